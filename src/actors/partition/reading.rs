@@ -48,6 +48,7 @@ impl PartitionActor {
     /// Remembers to tell a follower of more, if it has all there is. While it is not in sync it is to come
     /// again all the same: each fetch may be the one with which it is.
     fn watch(&mut self, replica: BrokerId, offset: Offset, session: WatchedBy) -> bool {
+        self.watches.note_read(self.key, replica, &session);
         let log_end = self.partition.log_end_offset();
         if offset != log_end {
             return false;

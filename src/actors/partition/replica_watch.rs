@@ -123,6 +123,16 @@ impl ReplicaWatches {
         });
     }
 
+    /// A follower reads in this session. Another one that watches for it reads again: this may be a fetch that the
+    /// network has held back, of a session that the follower has given up since.
+    pub(super) fn note_read(&mut self, key: PartitionKey, replica: BrokerId, session: &WatchedBy) {
+        let is_other =
+            |it: &mut Watching| it.replica == replica && !it.session.0.ptr_eq(&session.0);
+        for watching in self.0.extract_if(.., is_other) {
+            watching.tell(key, false);
+        }
+    }
+
     /// Which they are, and when each fetched last.
     pub(super) fn fetched(&self) -> impl Iterator<Item = (BrokerId, Moment)> + '_ {
         self.0.iter().filter_map(|watching| {
@@ -211,6 +221,17 @@ mod tests {
         watches.wake_all(KEY);
         assert_eq!(watch.take_changed(), [KEY]);
         assert_eq!(heard(&watch).await, (false, 0));
+    }
+
+    #[test]
+    fn a_late_fetch_of_an_old_session_does_not_silence_the_new_one() {
+        let (old, new) = (ReplicaWatch::default(), ReplicaWatch::default());
+        let mut watches = ReplicaWatches::default();
+        for (session, news) in [(&new, 0), (&new, 0), (&old, 1), (&new, 0)] {
+            watches.note_read(KEY, BrokerId(2), &session.partition());
+            watches.push(BrokerId(2), session.partition(), ends(5, 5));
+            assert_eq!(new.take_changed().len(), news);
+        }
     }
 
     #[test]
