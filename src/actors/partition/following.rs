@@ -99,9 +99,16 @@ impl PartitionActor {
         self.partition.handle_truncated(end);
         self.show_committed();
         self.unanswered.clear();
-        let (position, dir) = (self.position(end), self.dirs.directory_of(&self.name));
+        // Else a recovery would believe what the leader sends now without looking at it.
+        self.answer_checkpointed(self.position(end), slot);
+        self.carry_out(ctx);
+    }
+
+    /// Answers when the checkpoints have the bounds of the log.
+    fn answer_checkpointed(&mut self, position: Position, slot: Slot<FollowerReply>) {
+        self.checkpointed_start = position.log_start;
+        let dir = self.dirs.directory_of(&self.name);
         actix_rt::spawn(async move {
-            // Else a recovery would believe what the leader sends now without looking at it.
             let kept = match dir {
                 Some(dir) => dir.logs.keep_bounds().await,
                 None => Ok(()),
@@ -109,13 +116,18 @@ impl PartitionActor {
             let kept = kept.map_err(|error| AppendError::Storage(error).into());
             slot.answer(kept.map(|()| position));
         });
-        self.carry_out(ctx);
     }
 
     /// Answers those whose batches are stored as safely as is demanded.
     pub(super) fn answer_replicated(&mut self) {
         while let Some((end, slot)) = self.unanswered.next(self.partition.stored_end_offset()) {
-            slot.answer(Ok(self.position(end)));
+            match self.position(end) {
+                // The leader answers DeleteRecords when it hears this; what was deleted must not come back with a start.
+                moved if moved.log_start > self.checkpointed_start => {
+                    self.answer_checkpointed(moved, slot)
+                }
+                position => slot.answer(Ok(position)),
+            }
         }
     }
 

@@ -94,6 +94,8 @@ pub struct PartitionActor {
     effects: Vec<Effect>,
     /// Answers to whoever fetches from the leader.
     unanswered: Unanswered,
+    /// Of a follower: the log start offset for which a checkpoint was asked last.
+    checkpointed_start: Offset,
     /// Questions that wait until the log is led in this epoch.
     looks: Vec<Look>,
     isr_changes: IsrChanges,
@@ -140,6 +142,7 @@ impl PartitionActor {
     /// Assembles the actor.
     pub fn new(parts: PartitionParts) -> PartitionActor {
         let actor = PartitionActor {
+            checkpointed_start: parts.reader.log_start_offset(),
             key: parts.key,
             name: parts.name,
             dirs: parts.dirs,
