@@ -22,6 +22,11 @@ use crate::config::ServerConfig;
 use crate::storage::disk::Call;
 use crate::storage::disk::seeded::{Fault, Random, SeededDisk};
 
+tokio::task_local! {
+    /// The name of the node whose broker is at work.
+    pub(super) static AT_WORK: String;
+}
+
 /// See the module.
 pub struct Node {
     name: String,
@@ -65,14 +70,15 @@ impl Node {
         self.kill().await;
         let (world, environment) = (self.world(), self.environment());
         let (tell, told) = oneshot::channel();
-        self.life = Some(tokio::task::spawn_local(async {
+        let life = AT_WORK.scope(self.name.clone(), async {
             let tasks = LocalSet::new();
             let life = WhenWoken::new(live(world, config, environment, tell));
             let life = tasks.run_until(life);
             let tell_end = life.await;
             drop(tasks);
             tell_end();
-        }));
+        });
+        self.life = Some(tokio::task::spawn_local(life));
         let ended = || StartError::Threads(std::io::Error::other("the node ended meanwhile"));
         told.await.unwrap_or_else(|_| Err(ended()))
     }

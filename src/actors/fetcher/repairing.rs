@@ -64,6 +64,7 @@ impl Repairer {
             tokio::time::sleep(pause).await;
             if self.repair_all().await {
                 tokio::select! {
+                    biased;
                     () = self.dir.logs.damaged() => pause = first,
                     () = tokio::time::sleep(pause) => pause = (pause * 2).min(longest),
                 }

@@ -20,13 +20,15 @@ use crate::protocol::messages::{
 };
 use crate::simulation::Simulation;
 
-const TOPICS: [&str; 6] = [
+const TOPICS: [&str; 8] = [
     "kept",
     "latest",
     "passing",
     "trimmed",
     "risky",
+    "moves",
     "__consumer_offsets",
+    "__transaction_state",
 ];
 const PARTITIONS: u64 = 3;
 /// What may come of a move: it is begun, or unknown, there is none to cancel, or canceling it would
@@ -84,10 +86,7 @@ pub(super) async fn move_replicas(trial: &Trial) {
         let partition = simulation.below(PARTITIONS) as i32;
         let replicas = draw_replicas(simulation, trial.outlook.brokers.get());
         let chosen = simulation.below(6);
-        log::info!(
-            "{:?}: {topic}-{partition}: {chosen} {replicas:?}",
-            simulation.now()
-        );
+        log::info!("{topic}-{partition}: {chosen} {replicas:?}");
         match chosen {
             0 => elect(&client, (topic, partition)).await,
             kind => {
@@ -128,7 +127,7 @@ async fn elect(client: &Client, (topic, partition): (&str, i32)) {
 pub(super) async fn change_voters(trial: &Trial) {
     let simulation = &trial.simulation;
     while trial.goes_on() {
-        trial.rest(30 * 60_000).await;
+        trial.rest(10 * 60_000).await;
         if trial.outlook.is_calm.get() {
             continue;
         }
@@ -137,10 +136,7 @@ pub(super) async fn change_voters(trial: &Trial) {
         let client = Client::of(simulation, "elector", &format!("broker-{asked}"), 9093);
         let remove = message!(RemoveRaftVoterRequest { voter_id: voter });
         let removed = client.send(remove).await.map(|told| told.error_code);
-        log::info!(
-            "{:?}: the vote of {voter} is taken away: {removed:?}",
-            simulation.now()
-        );
+        log::info!("the vote of {voter} is taken away: {removed:?}");
         trial.breathe(60_000).await;
         // It may have been taken away, whatever was answered. 126: it votes.
         while !matches!(add_voter(&client, voter).await, Ok(0 | 126)) {
@@ -172,7 +168,7 @@ impl Machines {
         let at = self.simulation.below(self.machines.len() as u64) as usize;
         let id = self.machines[at].id;
         if self.outlook.all_vote.get() && self.can_lose(BrokerId(id as i32)) {
-            log::info!("{:?}: broker-{id} loses its disk", self.simulation.now());
+            log::info!("broker-{id} loses its disk");
             let machine = &mut self.machines[at];
             machine.broker = None;
             machine.node.kill().await;
@@ -221,7 +217,7 @@ impl Machines {
         for _ in 0..DRAINED_WITHIN {
             let image = self.first().image();
             let mut is_empty = true;
-            for topic in image.topics.values() {
+            for topic in image.topic_ids.keys().filter_map(|name| image.topic(name)) {
                 for (partition, index) in topic.partitions.iter().zip(0..) {
                     let special = partition.special();
                     let stays = |id: &&BrokerId| !special.removing.contains(id);

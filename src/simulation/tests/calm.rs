@@ -111,7 +111,7 @@ impl Machines {
     async fn compare_replicas(&self) {
         let mut committed = Vec::new();
         let image = self.first().image();
-        for name in ["kept", "trimmed", "passing", "risky"] {
+        for name in ["kept", "trimmed", "passing", "risky", "moves"] {
             let Some(topic) = image.topic(name) else {
                 continue;
             };
@@ -135,10 +135,10 @@ impl Machines {
                 )
             });
             let mut copies: Vec<_> = copies.collect();
-            // Each deletes for itself what is too old.
+            // Each deletes for itself what is too old, and a DeleteRecords that was never answered may have reached some.
             let first = |copy: &Vec<(Offset, &[u8])>| copy.first().map(|batch| batch.0);
             let common = copies.iter().filter_map(|(_, copy)| first(copy)).max();
-            if name.starts_with("passing") {
+            if name.starts_with("passing") || name.starts_with("trimmed") {
                 copies.retain(|(_, copy)| !copy.is_empty());
                 for (_, copy) in &mut copies {
                     copy.retain(|(offset, _)| Some(*offset) >= common);

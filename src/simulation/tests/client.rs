@@ -140,13 +140,24 @@ impl Client {
         Ok((partition.error_code, partition.base_offset))
     }
 
-    /// What there is from an offset on; waits for half a minute when there is nothing.
+    /// What there is from an offset on; waits so long when there is nothing.
     pub(super) async fn fetch(
         &self,
         topic: Topic,
         partition: i32,
         from: i64,
         wait: Duration,
+    ) -> Result<PartitionData, CallError> {
+        self.fetch_isolated((topic, partition), from, wait, 0).await
+    }
+
+    /// The same; at level 1 only up to the first transaction that is open.
+    pub(super) async fn fetch_isolated(
+        &self,
+        (topic, partition): (Topic, i32),
+        from: i64,
+        wait: Duration,
+        isolation_level: i8,
     ) -> Result<PartitionData, CallError> {
         let led = Led::Partition(topic.name, partition);
         let epoch = self.0.epoch(&led).await?;
@@ -168,6 +179,7 @@ impl Client {
             max_wait_ms: i32::try_from(wait.as_millis()).expect("a short time"),
             min_bytes: 1,
             max_bytes: 1 << 20,
+            isolation_level: isolation_level,
             session_epoch: -1,
             topics: vec![topic],
         });

@@ -18,6 +18,10 @@ use crate::simulation::{Node, Simulation};
 const MINUTE: u64 = 60 * 1000;
 /// How often the brokers' metadata is looked at.
 const LOOK_INTERVAL: u64 = 1000;
+/// How long all is well at the most, one of these each time: little is learnt meanwhile.
+const CALM_MS: &[u64] = &[1000, 5000, 5000, 20_000, 20_000, 2 * MINUTE];
+/// The same from one trouble to the next, which may fall into an election, or behind every time-out.
+const TROUBLED_MS: &[u64] = &[100, 2000, 15_000, MINUTE / 2, MINUTE];
 const CONTROLLERS: &str = "broker-1:9093,broker-2:9093,broker-3:9093";
 
 /// What is wrong with a machine, or its network.
@@ -71,6 +75,8 @@ const TOGETHER: &[Trouble] = &[
 pub(super) struct Outlook {
     /// Nothing is wrong, and it is being seen whether all is well: nothing is to be changed now.
     pub(super) is_calm: Cell<bool>,
+    /// Something is wrong with a machine, or with the network.
+    pub(super) is_troubled: Cell<bool>,
     /// Replicas may be placed on the brokers from 1 to this one.
     pub(super) brokers: Cell<i32>,
     /// No node has lost its vote.
@@ -114,6 +120,9 @@ impl Shape {
         let replicas = [
             ("default.replication.factor", "3"),
             ("offsets.topic.replication.factor", "3"),
+            ("transaction.state.log.replication.factor", "3"),
+            ("transaction.state.log.num.partitions", "3"),
+            ("transaction.state.log.min.isr", "2"),
             ("min.insync.replicas", "2"),
         ];
         let host = format!("broker-{id}");
@@ -181,6 +190,7 @@ impl Machines {
             simulation: simulation.clone(),
             outlook: Rc::new(Outlook {
                 is_calm: Cell::new(false),
+                is_troubled: Cell::new(false),
                 all_vote: Cell::new(true),
                 brokers: Cell::new(i32::try_from(shape.machines).unwrap()),
                 clocks_right_since: Cell::new(simulation.now()),
@@ -227,16 +237,21 @@ impl Machines {
         }
     }
 
-    /// Troubles them for so many minutes; all run then, and reach each other.
-    pub(super) async fn disturb(&mut self, minutes: u64) {
+    /// Troubles them for so many minutes; all run then, and reach each other. Gives how many troubles there were.
+    pub(super) async fn disturb(&mut self, minutes: u64) -> u64 {
+        let mut troubles = 0;
         let ends = self.simulation.now().0 + i64::try_from(minutes * MINUTE).unwrap();
         while self.simulation.now().0 < ends {
-            self.breathe(minutes.min(10) * MINUTE).await;
+            self.breathe(self.one_of(CALM_MS).min(minutes * MINUTE))
+                .await;
+            self.outlook.is_troubled.set(true);
             for _ in 0..=self.simulation.below(self.machines.len() as u64) {
                 self.trouble().await;
-                self.breathe(MINUTE / 2).await;
+                troubles += 1;
+                self.breathe(self.one_of(TROUBLED_MS)).await;
             }
             self.repair().await;
+            self.outlook.is_troubled.set(false);
             if self.shape.machines > 1 {
                 self.settle().await;
                 match self.simulation.below(8) {
@@ -246,6 +261,11 @@ impl Machines {
                 }
             }
         }
+        troubles
+    }
+
+    fn one_of(&self, times: &[u64]) -> u64 {
+        times[self.simulation.below(times.len() as u64) as usize]
     }
 
     async fn breathe(&self, millis: u64) {
@@ -283,7 +303,7 @@ impl Machines {
         let (calls, amount) = (self.simulation.below(200), self.simulation.below(1 << 20));
         let machine = &mut self.machines[at];
         let name = format!("broker-{}", machine.id);
-        log::info!("{:?}: {kind:?}, {name}", self.simulation.now());
+        log::info!("{kind:?}, {name}");
         let ms = Duration::from_millis;
         match kind {
             Trouble::Isolated => network.isolate(&name),

@@ -7,6 +7,7 @@ mod damages;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
 mod joining;
+mod lists;
 mod liveness;
 mod machines;
 mod making;
@@ -21,6 +22,7 @@ mod trial;
 mod trimmed;
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::path::PathBuf;
 
 use super::*;
@@ -105,6 +107,21 @@ const MINUTES: u64 = 10;
 /// The same of a cluster, which costs more.
 const CLUSTER_MINUTES: u64 = 2;
 
+/// With `RUST_LOG` set, tells what happens in the first run: when, in seconds, and on which node.
+fn log_if_asked(simulation: &Simulation) {
+    if std::env::var_os("RUST_LOG").is_none() {
+        return;
+    }
+    let (clock, mut logger) = (simulation.clock, env_logger::builder());
+    logger.format(move |line, record| {
+        let node = node::AT_WORK.try_with(String::clone).unwrap_or_default();
+        let seconds = Duration::from_millis(clock.now().0).as_secs_f64();
+        writeln!(line, "{seconds:.3} {node:8} {}", record.args())
+    });
+    // Another trial may have set it up.
+    let _ = logger.is_test(true).try_init();
+}
+
 fn number(variable: &str, otherwise: u64) -> u64 {
     let told = std::env::var(variable).ok();
     told.map_or(otherwise, |text| text.parse().expect("a number"))
@@ -128,6 +145,7 @@ fn a_cluster_keeps_its_promises_whatever_happens_to_its_brokers() {
     for seed in from..from + number("MILENA_SEEDS", 1) {
         eprintln!("seed {seed}");
         let outcomes = trial::run(seed, 3, minutes);
+        eprintln!("{} troubles", outcomes.troubles);
         assert!(outcomes.operations > 0);
     }
 }
@@ -135,13 +153,18 @@ fn a_cluster_keeps_its_promises_whatever_happens_to_its_brokers() {
 #[test]
 fn a_trial_runs_the_same_way_again() {
     let seed = number("MILENA_SEED_FROM", 3);
-    let (first, again) = (trial::run(seed, 1, MINUTES), trial::run(seed, 1, MINUTES));
-    assert_eq!(first.operations, again.operations);
-    let differs = first.files[0]
-        .iter()
-        .find(|(path, bytes)| again.files[0].get(*path) != Some(bytes));
-    assert_eq!(differs.map(|(path, _)| path), None);
-    assert_eq!(first.network, again.network);
+    for (machines, minutes) in [(1, MINUTES), (3, CLUSTER_MINUTES)] {
+        let run = || trial::run(seed, machines, number("MILENA_MINUTES", minutes));
+        let (first, again) = (run(), run());
+        assert_eq!(first.operations, again.operations);
+        for (first, again) in first.files.iter().zip(&again.files) {
+            let differs = first
+                .iter()
+                .find(|(path, bytes)| again.get(*path) != Some(bytes));
+            assert_eq!(differs.map(|(path, _)| path), None);
+        }
+        assert_eq!(first.network, again.network);
+    }
 }
 
 #[test]

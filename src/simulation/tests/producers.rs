@@ -15,7 +15,7 @@ const UNKNOWN: [i16; 2] = [7, 56];
 /// Sends to all partitions of `kept` in turn. An idempotent producer sends a batch again until it is
 /// answered, another one does not know what became of it.
 pub(super) async fn produce(trial: &Trial, name: &str, idempotent: bool) {
-    let (client, process) = (trial.client(name), trial.new_process());
+    let (client, mut process) = (trial.client(name), trial.new_process());
     let mut producer = None;
     let mut sequences = [0; PARTITIONS as usize];
     while trial.goes_on() {
@@ -36,6 +36,10 @@ pub(super) async fn produce(trial: &Trial, name: &str, idempotent: bool) {
             offset,
         });
         trial.note(process, outcome, Deed::Parts(parts.collect(), Vec::new()));
+        if outcome == Outcome::Unknown {
+            // It may still arrive, behind what is sent next.
+            process = trial.new_process();
+        }
         sequences[partition] += i32::try_from(values.len()).unwrap();
     }
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use super::client::Client;
 use super::cluster::config_with;
+use super::trimmed::delete_before;
 use super::*;
 use crate::broker::{AppendError, BrokerHandle};
 use crate::simulation::Node;
@@ -16,6 +18,16 @@ pub(super) fn config_of(id: usize) -> ServerConfig {
         ("replica.lag.time.max.ms", "2000"),
     ];
     config_with(&format!("broker-{id}"), id, &settings)
+}
+
+async fn start_all(nodes: &mut [Node; 3]) -> [BrokerHandle; 3] {
+    let [one, two, three] = nodes;
+    let started = tokio::join!(
+        one.start(config_of(1)),
+        two.start(config_of(2)),
+        three.start(config_of(3)),
+    );
+    [started.0, started.1, started.2].map(Result::unwrap)
 }
 
 /// Writes to every partition through whoever leads it, and gives what was acknowledged.
@@ -54,13 +66,7 @@ pub(super) fn logs(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
 fn what_one_broker_acknowledged_all_three_have() {
     Simulation::run(1, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
-        let [one, two, three] = &mut nodes;
-        let started = tokio::join!(
-            one.start(config_of(1)),
-            two.start(config_of(2)),
-            three.start(config_of(3)),
-        );
-        let [one, two, three] = [started.0, started.1, started.2].map(Result::unwrap);
+        let [one, two, three] = start_all(&mut nodes).await;
         one.create_topic("letters", PARTITIONS, &[]).await.unwrap();
         simulation.pass(Duration::from_secs(2)).await;
         let first = write(&[&one, &two, &three], "first").await;
@@ -97,13 +103,7 @@ fn what_one_broker_acknowledged_all_three_have() {
 fn disks_that_are_replaced_one_by_one_are_filled_again() {
     Simulation::run(2, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
-        let [one, two, three] = &mut nodes;
-        let started = tokio::join!(
-            one.start(config_of(1)),
-            two.start(config_of(2)),
-            three.start(config_of(3)),
-        );
-        let mut brokers = [started.0, started.1, started.2].map(Result::unwrap);
+        let mut brokers = start_all(&mut nodes).await;
         let created = brokers[0].create_topic("letters", PARTITIONS, &[]);
         created.await.unwrap();
         simulation.pass(Duration::from_secs(2)).await;
@@ -122,5 +122,33 @@ fn disks_that_are_replaced_one_by_one_are_filled_again() {
             let partitions = &image.topic("letters").unwrap().partitions;
             assert!(partitions.iter().all(|each| each.isr.len() == 3));
         }
+    });
+}
+
+#[test]
+fn what_was_deleted_stays_so_when_followers_are_killed_and_lead() {
+    Simulation::run(3, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let brokers = start_all(&mut nodes).await;
+        brokers[0].create_topic("trimmed", 1, &[]).await.unwrap();
+        simulation.pass(Duration::from_secs(2)).await;
+        let leader = brokers[0].image().topic("trimmed").unwrap().partitions[0].leader;
+        let partition = brokers[leader.0 as usize - 1].partition("trimmed", 0);
+        partition.send_all(["a", "b", "c"]).await.unwrap();
+        let client = Client::new(&simulation, "trimmer", 3);
+        assert_eq!(delete_before(&client, 0, 2).await, Ok((0, 2)));
+        for node in &mut nodes {
+            node.kill().await;
+        }
+        let others = nodes
+            .iter_mut()
+            .zip(1..)
+            .filter(|(_, id)| *id != leader.0 as usize);
+        let mut others = others.map(|(node, id)| node.start(config_of(id)));
+        let (one, other) = tokio::join!(others.next().unwrap(), others.next().unwrap());
+        simulation.pass(Duration::from_secs(20)).await;
+        let [one, other] = [&one, &other].map(|it| it.as_ref().unwrap().partition("trimmed", 0));
+        let offsets = one.offsets().await.or(other.offsets().await);
+        assert_eq!(offsets.unwrap(), Offset(2)..Offset(3));
     });
 }

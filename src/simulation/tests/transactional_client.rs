@@ -9,12 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::history::Value;
-use crate::message;
 use crate::model::{ProducerEpoch, ProducerId};
 use crate::net::connector::{Connector, ConnectorOptions, EncodedRequest};
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::{FetchRequest, Request, RequestResponsePair};
+use crate::protocol::messages::{Request, RequestResponsePair};
 use crate::protocol::{decode_body, encode_body};
 use crate::record::{Scratch, batches, records};
 use crate::simulation::Simulation;
@@ -46,7 +44,8 @@ impl Caller {
         };
         Caller {
             simulation: simulation.clone(),
-            brokers: (1..=3).map(connect).collect(),
+            // A fourth one may join.
+            brokers: (1..=4).map(connect).collect(),
             turn: Cell::new(0),
         }
     }
@@ -63,7 +62,7 @@ impl Caller {
     {
         let body = encode_body(request, version).expect("a version that has all fields");
         let mut last = None;
-        for _ in 0..TRIES_MAX {
+        for tries in 1..=TRIES_MAX {
             let body = vec![body.clone()];
             let encoded = EncodedRequest {
                 api_key: <R as Request>::API_KEY.value(),
@@ -81,7 +80,7 @@ impl Caller {
                 }
             }
             self.turn.set((turn + 1) % self.brokers.len());
-            let pause = 20 + self.simulation.below(100);
+            let pause = 20 + self.simulation.below(u64::from(tries.min(10)) * 100);
             self.simulation.pass(Duration::from_millis(pause)).await;
         }
         panic!(
@@ -89,49 +88,10 @@ impl Caller {
             <R as Request>::API_KEY.value()
         );
     }
-
-    /// The committed records of a partition from an offset on, and what the leader said.
-    pub(super) async fn read_committed(
-        &self,
-        topic: &str,
-        partition: i32,
-        from: i64,
-    ) -> (Vec<(i64, Value)>, i64, PartitionData) {
-        let asked = message!(FetchPartition {
-            partition: partition,
-            current_leader_epoch: -1,
-            last_fetched_epoch: -1,
-            fetch_offset: from,
-            log_start_offset: -1,
-            partition_max_bytes: 20_000,
-        });
-        let asked = message!(FetchTopic {
-            topic: topic.into(),
-            partitions: vec![asked],
-        });
-        let ask = message!(FetchRequest {
-            replica_id: -1,
-            max_wait_ms: 500,
-            min_bytes: 1,
-            max_bytes: 1 << 20,
-            isolation_level: 1,
-            session_epoch: -1,
-            topics: vec![asked],
-        });
-        let code = |answer: &crate::protocol::messages::FetchResponse| {
-            let topic = answer.responses.first();
-            topic.map_or(3, |topic| topic.partitions[0].error_code)
-        };
-        let mut answer = self.call(12, &ask, code).await;
-        let told = answer.responses.remove(0).partitions.remove(0);
-        assert_eq!(told.error_code, 0, "a fetch from {from}");
-        let (found, next) = committed(&told, from);
-        (found, next, told)
-    }
 }
 
 /// What a consumer that reads committed records hands on, and where it goes on.
-fn committed(told: &PartitionData, from: i64) -> (Vec<(i64, Value)>, i64) {
+pub(super) fn committed(told: &PartitionData, from: i64) -> (Vec<(i64, Value)>, i64) {
     let mut aborted = told.aborted_transactions.clone().unwrap_or_default();
     aborted.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
     let mut left_out = BTreeSet::new();

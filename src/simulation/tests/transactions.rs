@@ -6,9 +6,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use tokio::task::{JoinHandle, spawn_local};
+
+use super::client::{Client, Topic};
 use super::cluster::config_with;
 use super::history::{Deed, Offsets, Operation, Outcome, Part, Process, Value, broken_promises};
-use super::transactional_client::{Caller, Identity};
+use super::transactional_client::{Caller, Identity, committed};
 use crate::broker::BrokerHandle;
 use crate::message;
 use crate::model::{ProducerEpoch, ProducerId};
@@ -31,8 +34,12 @@ const TOPIC: &str = "moves";
 const PARTITIONS: i32 = 3;
 
 /// What all clients share.
-struct Moves {
+pub(super) struct Moves {
     simulation: Simulation,
+    topic: Topic,
+    /// Between two transactions of a producer.
+    pause_ms_max: u64,
+    clients: RefCell<Vec<JoinHandle<()>>>,
     ends: Cell<bool>,
     values: Cell<Value>,
     processes: Cell<Process>,
@@ -42,6 +49,57 @@ struct Moves {
 }
 
 impl Moves {
+    /// Makes the topic, and starts readers and producers: for each whether it goes by the new rules. By the old ones
+    /// an EndTxn that the network has held back for long may end the next transaction (KIP-890).
+    pub(super) async fn begin(
+        simulation: &Simulation,
+        broker: &BrokerHandle,
+        producers: &[bool],
+        pause_ms_max: u64,
+    ) -> Rc<Moves> {
+        broker.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
+        let id = broker.image().topic(TOPIC).unwrap().id;
+        let moves = Rc::new(Moves {
+            simulation: simulation.clone(),
+            topic: Topic { name: TOPIC, id },
+            pause_ms_max,
+            clients: RefCell::default(),
+            ends: Cell::new(false),
+            values: Cell::new(1),
+            processes: Cell::new(0),
+            history: RefCell::default(),
+            last: RefCell::default(),
+        });
+        let producers = producers.iter().enumerate().map(|(number, is_new)| {
+            let producer = Producer::start(Rc::clone(&moves), format!("mover-{number}"), *is_new);
+            spawn_local(async { producer.await.run().await })
+        });
+        let readers = (0..PARTITIONS).map(|at| spawn_local(read(Rc::clone(&moves), at, false)));
+        moves.clients.replace(producers.chain(readers).collect());
+        moves
+    }
+
+    /// Ends the clients and judges what they saw; how many transactions were committed.
+    pub(super) async fn end(self: Rc<Moves>) -> usize {
+        self.ends.set(true);
+        for client in self.clients.take() {
+            client.await.unwrap();
+        }
+        for partition in 0..PARTITIONS {
+            read(Rc::clone(&self), partition, true).await;
+        }
+        judge_offsets(&self).await;
+        let history = self.history.borrow();
+        let wrong = broken_promises(&history);
+        assert!(wrong.is_empty(), "{:?}", &wrong[..wrong.len().min(20)]);
+        assert_eq!(torn(&history), Vec::<Vec<Value>>::new());
+        let is_committed = |operation: &&Operation| {
+            operation.outcome == Outcome::Ok
+                && matches!(&operation.deed, Deed::Parts(parts, _) if matches!(parts[0], Part::Send { .. }))
+        };
+        history.iter().filter(is_committed).count()
+    }
+
     fn new_process(&self) -> Process {
         self.processes.replace(self.processes.get() + 1)
     }
@@ -252,12 +310,17 @@ impl Producer {
                 // Nothing stays open.
                 return self.begin_anew().await;
             }
-            let pause = Duration::from_millis(self.moves.simulation.below(2_000));
+            let pause = Duration::from_millis(self.moves.simulation.below(self.moves.pause_ms_max));
             self.moves.simulation.pass(pause).await;
             let mut parts = Vec::new();
             let filled = self.fill(number, &mut parts).await;
             let commits = filled.is_ok() && self.moves.simulation.below(4) > 0;
-            let outcome = match self.end(commits).await {
+            let ended = self.end(commits).await;
+            log::debug!(
+                "{}: {parts:?}: {filled:?}, commits: {commits}, {ended:?}",
+                self.name
+            );
+            let outcome = match ended {
                 _ if !commits => Outcome::Failed,
                 Ok(()) => Outcome::Ok,
                 // Its time may have been over, or an answer was lost.
@@ -266,7 +329,7 @@ impl Producer {
             self.moves.note_offset(&self.name, outcome, number);
             self.moves
                 .note(process, outcome, Deed::Parts(parts, Vec::new()));
-            if filled.is_err() || outcome == Outcome::Unknown {
+            if filled.is_err() || ended.is_err() {
                 self.begin_anew().await;
             }
         }
@@ -283,10 +346,16 @@ fn check(code: i16) -> Result<(), i16> {
 /// Reads a partition as consumers of committed records do, until the end of the trial or of the log.
 async fn read(moves: Rc<Moves>, partition: i32, to_the_end: bool) {
     let (process, key) = (moves.new_process(), u32::try_from(partition).unwrap());
-    let caller = Caller::new(&moves.simulation, &format!("reader-{process}"));
+    let client = Client::new(&moves.simulation, &format!("reader-{process}"), 3);
+    let wait = Duration::from_millis(if to_the_end { 500 } else { 15_000 });
     let (mut next, mut waited) = (0, 0);
     while to_the_end || !moves.ends.get() {
-        let (found, behind, told) = caller.read_committed(TOPIC, partition, next).await;
+        let told = client.fetch_isolated((moves.topic, partition), next, wait, 1);
+        let Some(told) = told.await.ok().filter(|told| told.error_code == 0) else {
+            moves.simulation.pass(Duration::from_millis(500)).await;
+            continue;
+        };
+        let (found, behind) = committed(&told, next);
         let offsets = Offsets {
             log_start: told.log_start_offset,
             last_stable: told.last_stable_offset,
@@ -406,11 +475,8 @@ fn config(id: usize) -> crate::config::ServerConfig {
 }
 
 fn trial(seed: u64, rounds: u64) -> usize {
-    if std::env::var_os("RUST_LOG").is_some() {
-        // Another trial may have set it up.
-        let _ = env_logger::builder().is_test(true).try_init();
-    }
     Simulation::run(seed, async |simulation| {
+        super::log_if_asked(&simulation);
         let mut nodes = (1..=3).map(|id| simulation.node(&format!("broker-{id}")));
         let mut nodes: Vec<Node> = nodes.by_ref().collect();
         let [one, two, three] = &mut nodes[..] else {
@@ -423,50 +489,11 @@ fn trial(seed: u64, rounds: u64) -> usize {
         );
         let started = [started.0, started.1, started.2];
         let mut brokers = started.map(Result::unwrap);
-        let created = brokers[0].create_topic(TOPIC, PARTITIONS, &[]).await;
-        created.unwrap();
-        let moves = Rc::new(Moves {
-            simulation: simulation.clone(),
-            ends: Cell::new(false),
-            values: Cell::new(1),
-            processes: Cell::new(0),
-            history: RefCell::default(),
-            last: RefCell::default(),
-        });
-        let mut clients = Vec::new();
-        for number in 0..4 {
-            let moves = Rc::clone(&moves);
-            clients.push(tokio::task::spawn_local(async move {
-                let name = format!("mover-{number}");
-                Producer::start(moves, name, number % 2 == 0)
-                    .await
-                    .run()
-                    .await;
-            }));
-        }
-        for partition in 0..PARTITIONS {
-            let reader = read(Rc::clone(&moves), partition, false);
-            clients.push(tokio::task::spawn_local(reader));
-        }
+        let producers = [true, false, true, false];
+        let moves = Moves::begin(&simulation, &brokers[0], &producers, 2_000).await;
         disturb(&simulation, &mut nodes, &mut brokers, rounds).await;
         simulation.pass(Duration::from_secs(20)).await;
-        moves.ends.set(true);
-        for client in clients {
-            client.await.unwrap();
-        }
-        for partition in 0..PARTITIONS {
-            read(Rc::clone(&moves), partition, true).await;
-        }
-        judge_offsets(&moves).await;
-        let history = moves.history.borrow();
-        let wrong = broken_promises(&history);
-        assert!(wrong.is_empty(), "{:?}", &wrong[..wrong.len().min(20)]);
-        assert_eq!(torn(&history), Vec::<Vec<Value>>::new());
-        let is_committed = |operation: &&Operation| {
-            operation.outcome == Outcome::Ok
-                && matches!(&operation.deed, Deed::Parts(parts, _) if matches!(parts[0], Part::Send { .. }))
-        };
-        history.iter().filter(is_committed).count()
+        moves.end().await
     })
 }
 

@@ -13,10 +13,12 @@ use tokio::task::JoinHandle;
 use super::administrators::{change_voters, move_replicas};
 use super::client::{Client, Topic, Written, read};
 use super::history::{Deed, Offsets, Operation, Outcome, Part, Process, broken_promises};
+use super::lists::{List, append_through};
 use super::machines::{Machines, Outlook, Shape};
 use super::making::make_topics;
 use super::members::{Commits, consume_in_group};
 use super::producers::{produce, produce_at_risk, produce_keys};
+use super::transactions::Moves;
 use super::trimmed::{Trimmed, trim};
 use crate::broker::BrokerHandle;
 use crate::model::Timestamp;
@@ -56,6 +58,7 @@ pub(super) struct Trial {
     pub(super) passed: RefCell<Vec<(Timestamp, u64)>>,
     pub(super) commits: Commits,
     pub(super) trimmed: Trimmed,
+    pub(super) list: List,
     pub(super) outlook: Rc<Outlook>,
 }
 
@@ -67,6 +70,7 @@ pub(super) struct Outcomes {
     /// Stands for all that went over the network.
     pub(super) network: u64,
     pub(super) operations: usize,
+    pub(super) troubles: u64,
 }
 
 impl Trial {
@@ -254,11 +258,8 @@ async fn judge_passing(trial: &Trial) {
 
 /// Runs a trial. With `RUST_LOG` set, the broker's log tells what happened.
 pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
-    if std::env::var_os("RUST_LOG").is_some() {
-        // Another trial may have set it up.
-        let _ = env_logger::builder().is_test(true).try_init();
-    }
     Simulation::run(seed, async |simulation| {
+        super::log_if_asked(&simulation);
         let flushes = simulation.below(2) == 0;
         let shape = Shape { machines, flushes };
         let mut machines = Machines::new(&simulation, shape);
@@ -276,15 +277,21 @@ pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
             passed: RefCell::default(),
             commits: Commits::default(),
             trimmed: Trimmed::default(),
+            list: List::default(),
             outlook: Rc::clone(&machines.outlook),
         });
+        let moves = match shape.machines {
+            1 => None,
+            _ => Some(Moves::begin(&simulation, machines.first(), &[true], 30_000).await),
+        };
         let clients = clients(&trial);
-        machines.disturb(minutes).await;
+        let troubles = machines.disturb(minutes).await;
         trial.ends.set(true);
         for client in clients {
             client.await.unwrap();
         }
-        if shape.machines > 1 {
+        if let Some(moves) = moves {
+            moves.end().await;
             machines.settle().await;
         }
         for partition in 0..PARTITIONS {
@@ -294,6 +301,7 @@ pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
         judge_passing(&trial).await;
         trial.commits.judge(&trial).await;
         trial.trimmed.judge(&trial).await;
+        trial.list.judge(&trial).await;
         machines.stop().await;
         let history = trial.history.borrow();
         let wrong = broken_promises(&history);
@@ -303,6 +311,7 @@ pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
             files: machines.nodes().map(Node::files).collect(),
             network: simulation.network().fingerprint(),
             operations: history.len(),
+            troubles,
         }
     })
 }
@@ -347,6 +356,12 @@ fn administrators(trial: &Rc<Trial>) -> Vec<ClientTask> {
         Box::pin(async move { trim(&first).await }),
         Box::pin(async move { make_topics(&second, "made").await }),
     ];
+    for id in 1..=trial.shape.machines {
+        let trial = Rc::clone(trial);
+        tasks.push(Box::pin(async move {
+            append_through(&trial, &format!("broker-{id}")).await;
+        }));
+    }
     if trial.shape.machines > 1 {
         tasks.push(Box::pin(async move { move_replicas(&third).await }));
         tasks.push(Box::pin(async move { change_voters(&fourth).await }));

@@ -37,6 +37,7 @@ pub(super) async fn trim(trial: &Trial) {
     while trial.goes_on() {
         trial.breathe(20_000).await;
         let at = trial.simulation.below(PARTITIONS as u64) as usize;
+        look_before_the_start(trial, &client, at).await;
         if trial.simulation.below(4) == 0 {
             delete(trial, &client, at).await;
             continue;
@@ -66,8 +67,11 @@ async fn delete(trial: &Trial, client: &Client, at: usize) {
     }
     assert!(start >= before, "{start} is below {before}");
     trial.trimmed.0.borrow_mut()[at].deleted = before;
-    trial.breathe(60_000).await;
-    // Whoever leads now, it does not come back.
+}
+
+/// Whoever leads now, what was deleted does not come back.
+async fn look_before_the_start(trial: &Trial, client: &Client, at: usize) {
+    let before = trial.trimmed.0.borrow()[at].deleted;
     if before > 0 {
         let topic = trial.topics.trimmed;
         let fetched = client.fetch(topic, at as i32, before - 1, Duration::ZERO);
@@ -76,7 +80,7 @@ async fn delete(trial: &Trial, client: &Client, at: usize) {
     }
 }
 
-async fn delete_before(
+pub(super) async fn delete_before(
     client: &Client,
     partition: i32,
     offset: i64,
