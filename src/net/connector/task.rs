@@ -170,12 +170,13 @@ impl Peer {
     }
 }
 
-/// Ready when this moment has come; never if there is none.
+/// Ready when this moment has come, or an earlier one that was waited for; never if there is none. Deadlines move
+/// on with every answer, and a timer that fires in vain now and then costs less than setting it each time.
 fn poll_timer(mut timer: Pin<&mut Sleep>, cx: &mut Context<'_>, due: Option<Instant>) -> Poll<()> {
     let Some(due) = due else {
         return Poll::Pending;
     };
-    if timer.deadline() != due {
+    if due < timer.deadline() || timer.is_elapsed() {
         timer.as_mut().reset(due);
     }
     timer.poll(cx)
