@@ -106,6 +106,8 @@ fn damaged(file: &dyn DiskFile, position: u64, error: &BatchError) -> StorageErr
 
 /// Bytes of offset and length, with which a batch of any format begins.
 const LENGTH_END: u64 = 12;
+/// Where a batch of any format says which one that is.
+const MAGIC_POSITION: usize = 16;
 
 /// Bytes of one read when whole batches matter.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -221,8 +223,12 @@ impl BatchScan {
 
     /// Whether what follows has an offset and a length that would be right here. Every format of
     /// Kafka's begins with them, and no garbage does by chance; nor do zeroes, which a loss of power
-    /// leaves where nothing arrived on the disk.
+    /// leaves where nothing arrived on the disk. Those may begin right behind the length, and are no format 0.
     fn is_like_a_batch(&self) -> bool {
+        let from_format = &self.buffer[self.used..][MAGIC_POSITION..HEADER_SIZE];
+        if from_format.iter().all(|byte| *byte == 0) {
+            return false;
+        }
         let Some((offset, rest)) = self.buffer[self.used..].split_first_chunk() else {
             return false;
         };

@@ -66,6 +66,22 @@ fn a_tail_of_zeroes_is_cut() {
 }
 
 #[test]
+fn a_batch_that_turns_into_zeroes_within_its_header_is_cut() {
+    for arrived in 0..40 {
+        let mut fixture = Fixture::new(LogConfig::default());
+        fill(&mut fixture, 3);
+        let log = path("00000000000000000000.log");
+        let file = fixture.disk.open(&log, OpenMode::Write).unwrap();
+        let whole = file.length().unwrap();
+        fill(&mut fixture, 4);
+        file.truncate(whole + arrived).unwrap();
+        file.truncate(5000).unwrap();
+        fixture.reopen(&RecoveryInput::unknown());
+        assert_eq!(fixture.read_all(1000), numbered(0..3), "{arrived} bytes");
+    }
+}
+
+#[test]
 fn a_log_of_nothing_but_zeroes_begins_anew() {
     let mut fixture = Fixture::new(LogConfig::default());
     fill(&mut fixture, 3);
