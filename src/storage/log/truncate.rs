@@ -16,7 +16,7 @@ use super::active::Active;
 use super::damages::Island;
 use super::producers::cut_transaction_index;
 use super::retention::{DeletedFiles, DeletionReason};
-use super::{Log, first_unsettled};
+use super::{Log, first_unsettled, unless_full};
 
 impl Log {
     /// Cuts everything at or above `offset` off, with the whole batch that contains it. What the
@@ -78,6 +78,25 @@ impl Log {
         view.epochs.clear();
         view.restart_damages();
         view.tail.restart(0);
+        Ok(deleted)
+    }
+
+    /// The same, and an empty segment says so: a log without files would begin at 0 at the next start.
+    pub(crate) fn restart_at(
+        &mut self,
+        offset: Offset,
+        now: Timestamp,
+    ) -> Result<Vec<DeletedFiles>, StorageError> {
+        self.refuse_if_poisoned()?;
+        // With its directory the checkpoints count, should there be no space for the segment.
+        let (disk, directory) = (&self.shared.disk, &self.shared.directory);
+        let parent = directory.parent().unwrap_or(directory);
+        let made = disk
+            .create_dir_all(directory)
+            .and_then(|()| disk.sync_dir(parent));
+        self.note_failure(made)?;
+        let deleted = self.truncate_fully(offset)?;
+        unless_full(self.make_first_segment(offset, now))?;
         Ok(deleted)
     }
 
