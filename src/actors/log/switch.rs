@@ -190,6 +190,7 @@ impl Step {
     fn settle(&self, mut copy: Box<Log>, log: &Log) -> Result<Box<Log>, NotSwitched> {
         let failed = |error: CopyError| NotSwitched::Failed(error);
         let reader = log.reader();
+        copy.follow_truncation(log, self.now).map_err(failed)?;
         let mut held = 0;
         while copy.log_end_offset() < log.log_end_offset() {
             if held >= HELD_BYTES_MAX {

@@ -111,6 +111,8 @@ pub struct Log {
     poisoned: bool,
     /// Rises when offsets are given back, so that a flush that began before does not count.
     generation: u64,
+    /// Of a copy: the generation of the log that its batches are from.
+    copied_generation: u64,
     /// How many rounds of compaction were begun.
     cleanings: u64,
     /// Shared with everybody for whose sake none begins.
@@ -225,6 +227,7 @@ impl Log {
             random,
             poisoned: false,
             generation: 0,
+            copied_generation: 0,
             cleanings: 0,
             cleaning_held: Arc::default(),
             bytes_appended: 0,

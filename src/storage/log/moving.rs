@@ -128,6 +128,7 @@ impl Log {
             config: Arc::clone(&self.config),
             topic_id: self.topic_id,
             random: self.random,
+            generation: self.generation,
         }
     }
 
@@ -152,6 +153,20 @@ impl Log {
             files.unlink(&*self.shared.disk)?;
         }
         self.make_first_segment(start, now)
+    }
+
+    /// Begins a copy anew if its original, a follower's log, was cut back meanwhile: other batches may have the
+    /// offsets of those that were copied.
+    pub(crate) fn follow_truncation(
+        &mut self,
+        original: &Log,
+        now: Timestamp,
+    ) -> Result<(), CopyError> {
+        if self.copied_generation != original.generation {
+            self.restart_copy(original.reader().copy_start()?, now)?;
+            self.copied_generation = original.generation;
+        }
+        Ok(())
     }
 
     /// Makes a copy that has every batch of `original` its twin in all else, and puts everything on
@@ -233,6 +248,7 @@ pub struct Blueprint {
     config: Arc<LogConfig>,
     topic_id: Option<TopicId>,
     random: u64,
+    generation: u64,
 }
 
 impl Blueprint {
@@ -254,6 +270,7 @@ impl Blueprint {
         };
         let (disk, config) = (Arc::clone(&self.disk), Arc::clone(&self.config));
         let (mut log, _) = Log::open(disk, directory, config, &input, now)?;
+        log.copied_generation = self.generation;
         log.make_first_segment(start, now)?;
         Ok(log)
     }

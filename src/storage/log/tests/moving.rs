@@ -178,3 +178,18 @@ fn a_damaged_batch_is_not_copied() {
         Err(CopyError::Damaged(_))
     ));
 }
+
+#[test]
+fn a_copy_keeps_nothing_that_was_cut_off_its_original() {
+    let mut fixture = Fixture::new(small());
+    fill(&mut fixture, 10);
+    let mut copy = begin(&fixture);
+    catch_up(&mut copy, &fixture.log.reader(), 1 << 20);
+    fixture.log.truncate_to(Offset(5), NOW).unwrap();
+    fill(&mut fixture, 10);
+    for end in [0, 10] {
+        copy.follow_truncation(&fixture.log, NOW).unwrap();
+        assert_eq!(copy.log_end_offset(), Offset(end), "begun anew once");
+        catch_up(&mut copy, &fixture.log.reader(), 1 << 20);
+    }
+}
