@@ -122,19 +122,23 @@ impl LogSite {
                 return Err(StorageError::corrupt(path, what));
             }
         }
-        let found = match read_partition_metadata(disk, path) {
+        let other = match read_partition_metadata(disk, path) {
+            // It was nobody's at the start: what a topic has left that was deleted while this broker was down.
+            Err(StorageError::Corrupt { .. }) if self.dir.startup.has_ended() => {
+                "unknown".to_owned()
+            }
             Err(StorageError::Corrupt { detail, .. }) => {
-                self.name_topic(path, &detail)?;
-                None
+                return self.name_topic(path, &detail).map(|()| true);
             }
-            Ok(None) => {
-                self.name_topic(path, "nothing says whose it is")?;
-                None
-            }
-            found => found?,
-        };
-        let Some(other) = found.filter(|found| *found != self.topic_id) else {
-            return Ok(true);
+            found => match found? {
+                None => {
+                    return self
+                        .name_topic(path, "nothing says whose it is")
+                        .map(|()| true);
+                }
+                Some(id) if id == self.topic_id => return Ok(true),
+                Some(other) => other.to_string(),
+            },
         };
         let name = current_directory_name(&self.name);
         let aside = rename_partition(

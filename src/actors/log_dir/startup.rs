@@ -3,6 +3,7 @@
 //! Asked by whoever opens logs. Most of it is forgotten when all logs that were to be opened at the
 //! start are.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::device::{Device, lock};
@@ -34,6 +35,7 @@ pub struct Startup {
     progress: OpeningProgress,
     /// Threads that open logs while the broker starts; afterwards the others do.
     recovery_threads: Mutex<Option<DiskThreads>>,
+    has_ended: AtomicBool,
 }
 
 impl Startup {
@@ -45,6 +47,7 @@ impl Startup {
             closed: Mutex::new(last_run.closed_logs),
             progress: OpeningProgress::new(last_run.stopped_cleanly),
             recovery_threads: Mutex::default(),
+            has_ended: AtomicBool::new(false),
         }
     }
 
@@ -80,6 +83,12 @@ impl Startup {
         lock(&self.closed).clear();
         *lock(&self.recovery_threads) = None;
         self.progress.end_start(self.device.path());
+        self.has_ended.store(true, Ordering::Release);
+    }
+
+    /// Whether a partition that is opened now is new on this broker.
+    pub(in crate::actors) fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
     }
 
     /// How a log was closed by the last broker, asked once.
