@@ -31,7 +31,7 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// eligible leader replicas, too, and level 2 what is known of users.
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
 /// The highest level of it.
-const RECORDS_VERSION_MAX: i16 = 2;
+pub const RECORDS_VERSION_MAX: i16 = 2;
 
 /// The level of [`RECORDS_VERSION`]. Ask it of the planned image before planning a record that needs
 /// one above 1: what the level does not allow is never written. Every cluster with a broker is at 1.

@@ -27,7 +27,7 @@ mod topics;
 pub use directories::Assignments;
 pub use features::{
     FEATURES, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
-    RECORDS_VERSION, TRANSACTION_VERSION, records_level,
+    RECORDS_VERSION, RECORDS_VERSION_MAX, TRANSACTION_VERSION, records_level,
 };
 pub use pipeline::{ControllerUnavailable, Leadership, Pipeline, ProposeError, Step};
 pub use requests::{
@@ -86,6 +86,11 @@ pub struct Controller {
 pub type Random<'a> = &'a mut dyn FnMut() -> [u8; 16];
 
 impl Controller {
+    /// Whether another node could have become the controller.
+    fn has_rivals(&self) -> bool {
+        !self.config.is_alone || self.planned().brokers.len() > 1
+    }
+
     /// A controller that has seen no record yet.
     pub fn new(config: ControllerConfig) -> Controller {
         Controller {

@@ -142,9 +142,12 @@ impl<A> Pipeline<A> {
         if let Some(why) = self.unavailable() {
             return vec![Step::Refuse(vec![asker], why)];
         }
+        // A controller that was cut off does not know that it is none, and would say "no such ACL" or "it is so
+        // already" of metadata that has changed since. An entry without records finds that out.
+        let needs_majority = request.is_of_client() && self.controller.has_rivals();
         let plan = self.controller.handle(request, random);
         let mut steps = Vec::new();
-        self.hold(asker, plan, &mut steps);
+        self.hold(asker, plan, needs_majority, &mut steps);
         self.propose(&mut steps);
         steps
     }
@@ -256,9 +259,9 @@ impl<A> Pipeline<A> {
     }
 
     /// Lets the answer to a plan wait for its records, and for all planned before.
-    fn hold(&mut self, asker: A, plan: Plan, steps: &mut Vec<Step<A>>) {
+    fn hold(&mut self, asker: A, plan: Plan, needs_majority: bool, steps: &mut Vec<Step<A>>) {
         let held = (asker, plan.reply);
-        if plan.records.is_empty() {
+        if plan.records.is_empty() && !needs_majority {
             let pending = self.pending.back_mut().map(|batch| &mut batch.held);
             let last = pending.or(self.proposed.as_mut());
             match last.or(self.committed.back_mut().map(|(_, held)| held)) {

@@ -166,6 +166,24 @@ pub enum Request {
     },
 }
 
+impl Request {
+    /// Whether a client acts on the reply. Brokers go by the metadata, whatever they are told.
+    pub(super) fn is_of_client(&self) -> bool {
+        !matches!(
+            self,
+            Request::RegisterBroker(_)
+                | Request::FenceBroker { .. }
+                | Request::Heartbeat(_)
+                | Request::AllocateProducerIds { .. }
+                | Request::AlterPartition { .. }
+                | Request::ChangeDirectories { .. }
+                | Request::AssignDirectories { .. }
+                | Request::EndBroker { .. }
+                | Request::BalanceLeaders
+        )
+    }
+}
+
 /// A credential that is set, or deleted when `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramChange {
