@@ -13,10 +13,13 @@ use crate::protocol::messages::add_raft_voter_request::Listener;
 use crate::protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
+use crate::protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use crate::protocol::messages::elect_leaders_request::TopicPartitions;
 use crate::protocol::messages::{
-    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, ElectLeadersRequest,
-    RemoveRaftVoterRequest, UnregisterBrokerRequest,
+    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
+    ElectLeadersRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
 };
 use crate::simulation::Simulation;
 
@@ -73,11 +76,11 @@ fn draw_replicas(simulation: &Simulation, brokers: i32) -> Vec<i32> {
     drawn.collect()
 }
 
-/// Moves partitions, also to more or fewer replicas, cancels some of it, and has first replicas lead.
+/// Moves partitions, also to more or fewer replicas, and to other directories, cancels some of it, and has first replicas lead.
 pub(super) async fn move_replicas(trial: &Trial) {
     let client = trial.client("mover");
     while trial.goes_on() {
-        trial.breathe(60_000).await;
+        trial.breathe(30_000).await;
         if trial.outlook.is_calm.get() {
             continue;
         }
@@ -85,10 +88,11 @@ pub(super) async fn move_replicas(trial: &Trial) {
         let topic = TOPICS[simulation.below(TOPICS.len() as u64) as usize];
         let partition = simulation.below(PARTITIONS) as i32;
         let replicas = draw_replicas(simulation, trial.outlook.brokers.get());
-        let chosen = simulation.below(6);
+        let chosen = simulation.below(8);
         log::info!("{topic}-{partition}: {chosen} {replicas:?}");
         match chosen {
             0 => elect(&client, (topic, partition)).await,
+            6 | 7 => change_directory(simulation, (topic, partition), replicas[0]).await,
             kind => {
                 let replicas = (kind > 1).then_some(replicas);
                 if let Ok(error) = reassign(&client, (topic, partition), replicas).await {
@@ -100,6 +104,22 @@ pub(super) async fn move_replicas(trial: &Trial) {
             }
         }
     }
+}
+
+async fn change_directory(simulation: &Simulation, (topic, partition): (&str, i32), broker: i32) {
+    let directory = message!(AlterReplicaLogDir {
+        path: ["/one", "/two"][simulation.below(2) as usize].into(),
+        topics: vec![message!(AlterReplicaLogDirTopic {
+            name: topic.into(),
+            partitions: vec![partition],
+        })],
+    });
+    let ask = message!(AlterReplicaLogDirsRequest {
+        dirs: vec![directory]
+    });
+    let client = Client::of(simulation, "mover", &format!("broker-{broker}"), 9092);
+    // Whatever becomes of it.
+    let _ = client.send(ask).await;
 }
 
 async fn elect(client: &Client, (topic, partition): (&str, i32)) {
@@ -160,19 +180,22 @@ async fn add_voter(client: &Client, voter: i32) -> Result<i16, CallError> {
 }
 
 impl Machines {
-    /// One broker comes back with an empty disk, if all it has is elsewhere, too.
-    pub(super) async fn replace_disk(&mut self) {
+    /// One broker comes back with an empty disk, or without what it had not flushed, if all it has is elsewhere, too.
+    pub(super) async fn lose_data(&mut self) {
         self.outlook.is_calm.set(true);
         // What was asked before that is done or given up by then.
         self.simulation.pass(Duration::from_secs(40)).await;
         let at = self.simulation.below(self.machines.len() as u64) as usize;
         let id = self.machines[at].id;
         if self.outlook.all_vote.get() && self.can_lose(BrokerId(id as i32)) {
-            log::info!("broker-{id} loses its disk");
+            let loses_all = self.simulation.below(2) == 0;
+            log::info!("broker-{id} loses its power, and its disk: {loses_all}");
             let machine = &mut self.machines[at];
             machine.broker = None;
-            machine.node.kill().await;
-            machine.node = self.simulation.node(&format!("broker-{id}"));
+            machine.node.lose_power().await;
+            if loses_all {
+                machine.node = self.simulation.node(&format!("broker-{id}"));
+            }
             self.start().await;
             self.settle().await;
         }

@@ -193,6 +193,22 @@ impl Client {
         partition.ok_or_else(|| CallError::NotSent(format!("error {}", told.error_code)))
     }
 
+    /// Records, or OFFSET_OUT_OF_RANGE. Also when all is well a first replica may just take over.
+    pub(super) async fn fetch_in_the_end(
+        &self,
+        topic: Topic,
+        partition: i32,
+        from: i64,
+    ) -> PartitionData {
+        for _ in 0..10 {
+            match self.fetch(topic, partition, from, Duration::ZERO).await {
+                Ok(fetched) if matches!(fetched.error_code, 0 | 1) => return fetched,
+                _ => tokio::time::sleep(Duration::from_millis(200)).await,
+            }
+        }
+        panic!("{}-{partition} cannot be read", topic.name);
+    }
+
     /// Has the coordinator of a group looked for, which makes the topic of offsets the first time; the
     /// error code.
     pub(super) async fn find_coordinator(&self, group: &str) -> Result<i16, CallError> {

@@ -1,6 +1,6 @@
 //! The machines of a trial, one or three, sometimes four, and what happens to them.
 //!
-//! A loss of power takes what was not flushed, so only machines that flush each write lose it.
+//! A loss of power takes what was not flushed, so amid other troubles only machines that flush each write lose it.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -92,6 +92,8 @@ pub(super) struct Shape {
     pub(super) machines: usize,
     /// Whether each write is flushed before it is acknowledged.
     pub(super) flushes: bool,
+    /// Whether logs roll, and the metadata has a snapshot, about once a minute.
+    pub(super) has_small_files: bool,
 }
 
 impl Shape {
@@ -101,11 +103,21 @@ impl Shape {
         } else {
             "9223372036854775807"
         };
+        let (roll_ms, snapshot_bytes) = match self.has_small_files {
+            true => ("60000", "20000"),
+            false => ("600000", "20971520"),
+        };
         let settings = [
             ("log.dirs", "/one,/two"),
             ("milena.data.threads", "2"),
             ("log.flush.interval.messages", flush),
-            ("log.roll.ms", "600000"),
+            // A move takes long enough for something to happen meanwhile.
+            ("replica.alter.log.dirs.io.max.bytes.per.second", "2000"),
+            ("log.roll.ms", roll_ms),
+            (
+                "metadata.log.max.record.bytes.between.snapshots",
+                snapshot_bytes,
+            ),
             ("log.retention.check.interval.ms", "60000"),
             ("log.cleaner.min.cleanable.ratio", "0.01"),
             ("log.cleaner.dedupe.buffer.size", "2097152"),
@@ -256,7 +268,7 @@ impl Machines {
                 self.settle().await;
                 match self.simulation.below(8) {
                     0 | 1 => self.change_size().await,
-                    2 => self.replace_disk().await,
+                    2 | 3 => self.lose_data().await,
                     _ => {}
                 }
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::administrators::reassign;
 use super::client::Client;
 use super::cluster::config_with;
 use super::trimmed::delete_before;
@@ -150,5 +151,79 @@ fn what_was_deleted_stays_so_when_followers_are_killed_and_lead() {
         let [one, other] = [&one, &other].map(|it| it.as_ref().unwrap().partition("trimmed", 0));
         let offsets = one.offsets().await.or(other.offsets().await);
         assert_eq!(offsets.unwrap(), Offset(2)..Offset(3));
+    });
+}
+
+#[test]
+fn a_controller_that_is_cut_off_says_nothing_of_what_it_last_knew() {
+    // One of the three is the controller.
+    for cut_off in 0..3 {
+        Simulation::run(4, async |simulation| {
+            let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+            let brokers = start_all(&mut nodes).await;
+            let other = &brokers[(cut_off + 1) % 3];
+            other.create_topic("letters", 1, &[]).await.unwrap();
+            simulation.pass(Duration::from_secs(2)).await;
+            let exists = other.create_topic("letters", 1, &[]).await.unwrap_err();
+            simulation.network().isolate(nodes[cut_off].name());
+            simulation.pass(Duration::from_secs(2)).await;
+            other.delete_topic("letters").await.unwrap();
+            let told = brokers[cut_off].create_topic("letters", 1, &[]).await;
+            assert_ne!(told.unwrap_err().to_string(), exists.to_string());
+        });
+    }
+}
+
+#[test]
+fn a_new_replica_without_records_keeps_its_offsets_at_a_restart() {
+    Simulation::run(5, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let brokers = start_all(&mut nodes).await;
+        brokers[0].create_topic("trimmed", 1, &[]).await.unwrap();
+        let client = Client::new(&simulation, "trimmer", 3);
+        let move_to = async |broker| {
+            assert_eq!(
+                reassign(&client, ("trimmed", 0), Some(vec![broker])).await,
+                Ok(0)
+            );
+            simulation.pass(Duration::from_secs(5)).await;
+        };
+        move_to(1).await;
+        let partition = brokers[0].partition("trimmed", 0);
+        partition.send_all(["a", "b", "c"]).await.unwrap();
+        assert_eq!(delete_before(&client, 0, 3).await, Ok((0, 3)));
+        move_to(2).await;
+        let second = nodes[1].start(config_of(2)).await.unwrap();
+        simulation.pass(Duration::from_secs(5)).await;
+        let next = second.partition("trimmed", 0).send("d").await;
+        assert_eq!(next.unwrap(), Offset(3));
+    });
+}
+
+#[test]
+fn a_new_topic_takes_nothing_over_from_one_that_was_deleted_while_a_broker_was_down() {
+    Simulation::run(6, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let [one, two, three] = start_all(&mut nodes).await;
+        one.create_topic("letters", PARTITIONS, &[]).await.unwrap();
+        simulation.pass(Duration::from_secs(2)).await;
+        assert_eq!(write(&[&one, &two, &three], "old").await.len(), 6);
+        nodes[2].kill().await;
+        // As a loss of power leaves them.
+        for path in logs(&nodes[2]).keys() {
+            nodes[2].write_file(&path.with_file_name("partition.metadata"), b"");
+        }
+        simulation.pass(Duration::from_secs(5)).await;
+        one.delete_topic("letters").await.unwrap();
+        let three = nodes[2].start(config_of(3)).await.unwrap();
+        simulation.pass(Duration::from_secs(5)).await;
+        one.create_topic("letters", PARTITIONS, &[]).await.unwrap();
+        simulation.pass(Duration::from_secs(2)).await;
+        let described = three.describe_topic("letters").await.unwrap();
+        let ends = described
+            .partitions
+            .iter()
+            .filter_map(|it| Some(it.offsets.as_ref()?.end));
+        assert_eq!(ends.max(), Some(Offset::ZERO));
     });
 }

@@ -193,14 +193,12 @@ async fn all(trial: &Trial, topic: Topic, partition: i32) -> Vec<Written> {
     let client = trial.client("judge");
     let (mut found, mut next) = (Vec::new(), 0);
     loop {
-        let fetched = client.fetch(topic, partition, next, Duration::ZERO).await;
-        let fetched = fetched.expect("the last broker answers");
+        let fetched = client.fetch_in_the_end(topic, partition, next).await;
         if fetched.error_code == 1 {
             // Out of range: it begins later.
             next = fetched.log_start_offset.max(next + 1);
             continue;
         }
-        assert_eq!(fetched.error_code, 0);
         let (records, behind) = read(fetched.records.as_ref(), next);
         found.extend(records.into_iter().map(|(_, written)| written));
         if behind == next && next >= fetched.high_watermark {
@@ -261,7 +259,11 @@ pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
     Simulation::run(seed, async |simulation| {
         super::log_if_asked(&simulation);
         let flushes = simulation.below(2) == 0;
-        let shape = Shape { machines, flushes };
+        let shape = Shape {
+            machines,
+            flushes,
+            has_small_files: simulation.below(2) == 0,
+        };
         let mut machines = Machines::new(&simulation, shape);
         machines.start().await;
         let topics = create_topics(machines.first()).await;

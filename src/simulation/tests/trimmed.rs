@@ -46,9 +46,10 @@ pub(super) async fn trim(trial: &Trial) {
         let written = [(None, value)];
         let told = client.produce(trial.topics.trimmed, at as i32, &written, now, None);
         if let Ok((0, offset)) = told.await {
-            trial.trimmed.0.borrow_mut()[at]
-                .written
-                .push((offset, value));
+            let written = &mut trial.trimmed.0.borrow_mut()[at].written;
+            let last = written.last().map_or(-1, |(offset, _)| *offset);
+            assert!(offset > last, "{at} goes on at {offset}, after {last}");
+            written.push((offset, value));
         }
     }
 }
@@ -113,14 +114,12 @@ impl Trimmed {
             let (mut found, mut next) = (Vec::new(), known.deleted);
             loop {
                 let topic = trial.topics.trimmed;
-                let fetched = client.fetch(topic, at as i32, next, Duration::ZERO).await;
-                let fetched = fetched.expect("the last broker answers");
+                let fetched = client.fetch_in_the_end(topic, at as i32, next).await;
                 if fetched.error_code == 1 {
                     assert!(next < known.asked, "{at} begins behind {next}");
                     next += 1;
                     continue;
                 }
-                assert_eq!(fetched.error_code, 0);
                 let (records, behind) = read(fetched.records.as_ref(), next);
                 found.extend(
                     records
