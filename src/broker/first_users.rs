@@ -18,7 +18,7 @@ use crate::metadata::controller::{Reply, Request, ScramChange};
 use crate::net::Shutdown;
 use crate::security::{ScramCredential, ScramMechanism};
 use crate::storage::StorageError;
-use crate::storage::disk::Disk;
+use crate::storage::disk::{Disk, OpenMode};
 
 /// The file in the metadata directory.
 const FILE: &str = "first-users.json";
@@ -45,6 +45,12 @@ pub(crate) fn leave(
     let path = metadata.join(FILE);
     let json = serde_json::to_vec(&changes);
     let json = json.map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
+    // The file that is written and renamed has its mode before it has a byte.
+    let beside = path.with_extension("json.tmp");
+    disk.open(&beside, OpenMode::Create)?;
+    if let Err(error) = disk.keep_from_others(&beside) {
+        log::warn!("other users of this machine can read the first users' credentials: {error}");
+    }
     disk.write_file_atomically(&path, &json)
 }
 

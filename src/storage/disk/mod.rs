@@ -96,6 +96,12 @@ pub trait Disk: Send + Sync + fmt::Debug {
         self.exists(path)
     }
 
+    /// Takes all rights to a file or directory from users who are neither its owner nor in its group. A disk
+    /// without users has nothing to do.
+    fn keep_from_others(&self, _path: &Path) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Renames a file or directory, replacing a file that has the new name.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError>;
 

@@ -168,6 +168,10 @@ impl Disk for MountedDisk {
         self.at(path, |disk| disk.create_dir_all(path))
     }
 
+    fn keep_from_others(&self, path: &Path) -> Result<(), StorageError> {
+        self.at(path, |disk| disk.keep_from_others(path))
+    }
+
     fn list(&self, path: &Path) -> Result<Vec<DirectoryEntry>, StorageError> {
         self.at(path, |disk| disk.list(path))
     }

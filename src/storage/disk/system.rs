@@ -7,7 +7,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -145,6 +145,18 @@ impl Disk for SystemDisk {
             (named.st_dev, named.st_ino) == (written.st_dev, written.st_ino)
                 || written.st_nlink > 0,
         )
+    }
+
+    fn keep_from_others(&self, path: &Path) -> Result<(), StorageError> {
+        const OTHERS: u32 = 0o007;
+        let mode = sorted("look at", path, fs::metadata(path))?
+            .permissions()
+            .mode();
+        if mode & OTHERS == 0 {
+            return Ok(());
+        }
+        let fewer = fs::Permissions::from_mode(mode & !OTHERS);
+        sorted("change the mode of", path, fs::set_permissions(path, fewer))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError> {

@@ -61,6 +61,12 @@ impl QuorumLog {
         segment_bytes: u64,
     ) -> Result<QuorumLog, StorageError> {
         disk.create_dir_all(&directory)?;
+        // Some file systems have no modes, and a volume may be somebody else's.
+        if let Err(error) = disk.keep_from_others(&directory) {
+            log::warn!(
+                "other users of this machine can read the credentials in the metadata: {error}"
+            );
+        }
         if let Some(parent) = directory.parent() {
             disk.sync_dir(parent)?;
         }
