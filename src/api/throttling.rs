@@ -30,6 +30,7 @@ use crate::model::{ErrorCode, Moment};
 use crate::net::{Admission, LocalBoxFuture, Reply};
 use crate::protocol::{RequestHead, api_key};
 use crate::security::{QuotaKey, QuotaShare, TokenBucket};
+use crate::telemetry::quota_metrics::QuotaMetrics;
 
 /// So many shares are remembered before those that owe nothing and that nobody has any more are forgotten.
 const SHARES_MIN: usize = 1_000;
@@ -71,6 +72,7 @@ impl QuotaWindows {
 pub struct ClientQuotas {
     windows: QuotaWindows,
     shares: Mutex<Shares>,
+    metrics: QuotaMetrics,
 }
 
 #[derive(Debug)]
@@ -84,6 +86,7 @@ struct Shares {
 /// One quota of one client.
 #[derive(Debug, Clone)]
 struct Limit {
+    key: QuotaKey,
     per_second: f64,
     bucket: Arc<TokenBucket>,
 }
@@ -92,6 +95,7 @@ struct Limit {
 #[derive(Debug)]
 pub struct Quotas {
     windows: QuotaWindows,
+    metrics: QuotaMetrics,
     produced: Option<Limit>,
     fetched: Option<Limit>,
     worked: Option<Limit>,
@@ -119,12 +123,18 @@ impl ClientQuotas {
     /// Of a broker at which nobody has used anything yet.
     pub fn new(tables: &ConfigTables) -> ClientQuotas {
         ClientQuotas {
+            metrics: QuotaMetrics::default(),
             windows: QuotaWindows::new(tables),
             shares: Mutex::new(Shares {
                 by_owner: HashMap::new(),
                 room: SHARES_MIN,
             }),
         }
+    }
+
+    /// The same, with what they enforce counted there.
+    pub fn counted_in(self, metrics: QuotaMetrics) -> ClientQuotas {
+        ClientQuotas { metrics, ..self }
     }
 
     /// What a client has, if it has any.
@@ -172,10 +182,15 @@ impl ClientQuotas {
         let limit = |key| {
             let (per_second, share) = image.security.client_quota(user, client_id, key)?;
             let bucket = self.bucket(share, per_second, now);
-            Some(Limit { per_second, bucket })
+            Some(Limit {
+                key,
+                per_second,
+                bucket,
+            })
         };
         let quotas = Quotas {
             windows: self.windows,
+            metrics: self.metrics.clone(),
             produced: limit(QuotaKey::ProducerByteRate),
             fetched: limit(QuotaKey::ConsumerByteRate),
             worked: limit(QuotaKey::RequestPercentage),
@@ -241,23 +256,36 @@ impl Throttle {
         until != Moment(0) && until > now()
     }
 
-    fn silence(&self, wait: Duration, now: Moment) {
-        if !wait.is_zero() {
-            // Whole milliseconds, as clients are told.
-            let until = now + wait + Duration::from_millis(1);
-            self.silent_until.set(self.silent_until.get().max(until));
-        }
+    /// Gives by how much the silence has grown.
+    fn silence(&self, wait: Duration, now: Moment) -> Duration {
+        // Whole milliseconds, as clients are told.
+        let until = now + wait + Duration::from_millis(1);
+        let before = self.silent_until.get();
+        self.silent_until.set(before.max(until));
+        until.since(before.max(now))
     }
 }
 
 impl RequestContext {
+    fn silence(&self, key: QuotaKey, wait: Duration, now: Moment) {
+        if let Some(quotas) = self.quotas.as_ref().filter(|_| !wait.is_zero()) {
+            let longer = self.connection.throttle.silence(wait, now);
+            quotas.metrics.throttled(key.name(), longer);
+        }
+    }
+
     /// Uses up a part of a quota, if the client has it; its connection is silent until that is paid for.
     fn use_up(&self, limit: impl FnOnce(&Quotas) -> &Option<Limit>, amount: f64, clock: Clock) {
         let Some(quotas) = &self.quotas else { return };
         let now = clock.now();
-        if let Some(Limit { per_second, bucket }) = limit(quotas) {
+        if let Some(Limit {
+            key,
+            per_second,
+            bucket,
+        }) = limit(quotas)
+        {
             let wait = bucket.take(amount, *per_second, quotas.windows.saved, now);
-            self.connection.throttle.silence(wait, now);
+            self.silence(*key, wait, now);
         }
     }
 
@@ -287,20 +315,28 @@ impl RequestContext {
     ) -> Result<(), ApiError> {
         let quotas = self.quotas.as_ref();
         let changed = quotas.and_then(|quotas| Some((quotas.changed.as_ref()?, &quotas.windows)));
-        let Some((Limit { per_second, bucket }, windows)) = changed else {
+        let Some((
+            Limit {
+                key,
+                per_second,
+                bucket,
+            },
+            windows,
+        )) = changed
+        else {
             return Ok(());
         };
         let now = clock.now();
         let debt = bucket.debt(now);
         if knows_refusal && !debt.is_zero() {
-            self.connection.throttle.silence(debt, now);
+            self.silence(*key, debt, now);
             return Err(ErrorCode::ThrottlingQuotaExceeded.into());
         }
         // The controller refuses more at once.
         let amount = partitions.min(PARTITIONS_PER_REQUEST_MAX) as f64;
         let debt = bucket.take(amount, *per_second, windows.changes, now);
         if !knows_refusal {
-            self.connection.throttle.silence(debt, now);
+            self.silence(*key, debt, now);
         }
         Ok(())
     }
@@ -319,12 +355,17 @@ impl RequestContext {
             return 0;
         };
         let now = clock.now();
-        if let Some(Limit { per_second, bucket }) = &quotas.worked {
+        if let Some(Limit {
+            key,
+            per_second,
+            bucket,
+        }) = &quotas.worked
+        {
             let percent = quotas.work.take().as_secs_f64() * 100.0;
             let QuotaWindows { sample, saved, .. } = quotas.windows;
             // As in Kafka never for longer than one sample; what is owed beyond it stays.
             let wait = bucket.take(percent, *per_second, saved, now).min(sample);
-            self.connection.throttle.silence(wait, now);
+            self.silence(*key, wait, now);
         }
         let wait = self.connection.throttle.silent_until.get().since(now);
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)

@@ -288,7 +288,9 @@ impl Running {
                 config.tables(),
             )),
             authorization: self.authorization.clone(),
-            quotas: Arc::new(ClientQuotas::new(&config.tables())),
+            quotas: Arc::new(
+                ClientQuotas::new(&config.tables()).counted_in(metrics.quotas.clone()),
+            ),
             controller: self.quorum.controller.clone(),
             quorum: self.quorum.status.clone(),
             members: self.quorum.members.clone(),

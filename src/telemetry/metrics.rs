@@ -15,6 +15,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::cleaner_metrics::CleanerMetrics;
 use super::connection_metrics::{ConnectionMetrics, ReasonLabel};
+use super::quota_metrics::QuotaMetrics;
 use super::record_metrics::RecordMetrics;
 use super::replication_metrics::ReplicationMetrics;
 use super::request_metrics::{RequestMetrics, RequestTimes};
@@ -35,6 +36,8 @@ pub struct Metrics {
     actor_panics: Family<ReasonLabel, Counter>,
     /// Of connections.
     pub connections: ConnectionMetrics,
+    /// Of the quotas of clients.
+    pub quotas: QuotaMetrics,
     /// Of records.
     pub records: RecordMetrics,
     /// Of records and requests, by topic.
@@ -69,6 +72,7 @@ impl Default for Metrics {
             requests: RequestMetrics::default(),
             actor_panics: Family::default(),
             connections: ConnectionMetrics::default(),
+            quotas: QuotaMetrics::default(),
             records: RecordMetrics::default(),
             topics: TopicMetrics::default(),
             fetch_sessions: Gauge::default(),
@@ -109,6 +113,7 @@ impl Metrics {
         let mut registry = Registry::with_prefix("milena");
         self.register_requests(&mut registry);
         self.connections.register(&mut registry);
+        self.quotas.register(&mut registry);
         self.records.register(&mut registry);
         self.register_broker(&mut registry);
         self.cleaner.register(&mut registry);

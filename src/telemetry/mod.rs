@@ -11,6 +11,7 @@ pub mod log_levels;
 pub mod log_setup;
 pub mod metrics;
 pub mod process_metrics;
+pub mod quota_metrics;
 pub mod record_metrics;
 pub mod replication_metrics;
 pub mod request_metrics;

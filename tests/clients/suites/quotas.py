@@ -1,14 +1,16 @@
 """Quotas: set by Kafka's tool and by an admin client, kept by producers and consumers, which are told how long they are throttled."""
+import os
 import pathlib
 import socket
 import struct
 import tempfile
 import time
+import urllib.request
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from checks import BOOTSTRAP, SERVER, check, equal, finish, true
+from checks import BOOTSTRAP, SERVER, Skip, check, equal, finish, true
 from kafka_tools import TOOLS, has, tool
 
 RATE = 500_000
@@ -95,6 +97,14 @@ with check("a producer keeps to its rate, and hears that it is throttled"):
     # Kafka lets a new client have ten seconds' worth at once.
     close(rate, RATE, 1.0 if SERVER == "kafka" else 0.05, "produced")
     true(throttled > 0, "it was not told")
+
+with check("/metrics says for how long clients were throttled"):
+    if SERVER != "milena" or "," in os.environ["BROKERS"]:
+        raise Skip("it counts on one broker of this repository")
+    host, port = BOOTSTRAP.split(":")
+    with urllib.request.urlopen(f"http://{host}:{int(port) + 312}/metrics", timeout=30) as answer:
+        seconds = answer.read().decode().split('milena_throttled_seconds_total{quota="producer_byte_rate"} ')[1].split()[0]
+    true(float(seconds) > 0, f"{seconds} seconds")
 
 with check("who has no quota is not held back"):
     rate, throttled = produce("fast", 3)
