@@ -5,6 +5,7 @@
 //! Invariant: nothing in Kafka's directories is changed here.
 
 mod kafka_cluster;
+mod kafka_users;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -45,7 +45,8 @@ use crate::actors::runtime::disk_threads::DiskThreads;
 use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use crate::config::ServerConfig;
 use crate::metadata::controller::{
-    BrokerRegistration, Controller, ControllerConfig, Reply, Request,
+    BrokerRegistration, Controller, ControllerConfig, RECORDS_VERSION, RECORDS_VERSION_MAX, Reply,
+    Request,
 };
 use crate::metadata::{EffectiveConfig, MetadataRecord, Refusal};
 use crate::model::BrokerId;
@@ -239,7 +240,12 @@ impl Quorum {
         }
         let failed = StartError::Registration;
         self.wait_for_leader().await.map_err(failed)?;
-        for records in records.chunks(BEGINNING_RECORDS_MAX) {
+        // Records about users are written only behind the level that allows them.
+        let level = [MetadataRecord::FeatureLevel {
+            name: RECORDS_VERSION.to_owned(),
+            level: RECORDS_VERSION_MAX,
+        }];
+        for records in std::iter::once(&level[..]).chain(records.chunks(BEGINNING_RECORDS_MAX)) {
             let proposed = self.quorum.send(Propose(records.to_vec())).await;
             let proposed = proposed.map_err(|_| failed("the quorum has ended".to_owned()))?;
             proposed.map_err(|error| failed(error.to_string()))?;

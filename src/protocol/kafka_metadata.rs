@@ -6,7 +6,7 @@
 
 use super::cursor::Cursor;
 use super::error::ProtocolError;
-use crate::model::{BrokerId, TopicId};
+use crate::model::{BrokerId, TopicId, Uuid};
 
 /// One record.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +63,31 @@ pub enum KafkaRecord {
         /// The next one.
         next: i64,
     },
+    /// An ACL exists, or is gone.
+    Acl {
+        /// Its identity.
+        id: Uuid,
+        /// What it says.
+        acl: Option<KafkaAcl>,
+    },
+    /// A user has a password, or none any more.
+    ScramCredential {
+        /// His name.
+        user: String,
+        /// The number of the mechanism.
+        mechanism: i8,
+        /// Salt, stored key and server key; and how often it was hashed.
+        credential: Option<([Vec<u8>; 3], i32)>,
+    },
+    /// A quota was set, or removed.
+    ClientQuota {
+        /// Whose it is: kinds with their names, or with none for the default.
+        entity: Vec<(String, Option<String>)>,
+        /// What it limits.
+        key: String,
+        /// The bits of a floating-point number.
+        value: Option<u64>,
+    },
     /// What follows counts once it has ended (KIP-868).
     BeginTransaction,
     /// It counts.
@@ -78,6 +103,25 @@ pub enum KafkaRecord {
         /// 1 or -1.
         change: i64,
     },
+}
+
+/// An ACL, with the numbers of Kafka's protocol.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KafkaAcl {
+    /// The kind of resource.
+    pub resource_type: i8,
+    /// Its name, or the beginning of it.
+    pub name: String,
+    /// Which of the two.
+    pub pattern_type: i8,
+    /// Who.
+    pub principal: String,
+    /// From where.
+    pub host: String,
+    /// What.
+    pub operation: i8,
+    /// Whether it is allowed or denied.
+    pub permission: i8,
 }
 
 /// The version of the frame around every record.
@@ -124,13 +168,48 @@ pub fn decode(value: &[u8]) -> Result<KafkaRecord, ProtocolError> {
         0 | 1 | 7 | 8 | 12 | 17 | 20 | 21 | 27 | 28 => Ok(KafkaRecord::OfTheCluster),
         10 => other("delegation tokens", 1),
         26 => other("delegation tokens", -1),
-        11 => other("SCRAM credentials", 1),
-        22 => other("SCRAM credentials", -1),
-        14 => other("client quotas", 1),
-        18 => other("ACLs", 1),
-        19 => other("ACLs", -1),
+        11 | 22 => Ok(KafkaRecord::ScramCredential {
+            user: fields.text(true)?.to_owned(),
+            mechanism: fields.i8()?,
+            credential: (kind == 11).then(|| credential(&mut fields)).transpose()?,
+        }),
+        14 => client_quota(&mut fields),
+        18 | 19 => Ok(KafkaRecord::Acl {
+            id: fields.uuid()?,
+            acl: (kind == 18).then(|| acl(&mut fields)).transpose()?,
+        }),
         _ => Err(fields.malformed(&format!("a metadata record of kind {kind}"))),
     }
+}
+
+fn acl(fields: &mut Cursor<'_>) -> Result<KafkaAcl, ProtocolError> {
+    Ok(KafkaAcl {
+        resource_type: fields.i8()?,
+        name: fields.text(true)?.to_owned(),
+        pattern_type: fields.i8()?,
+        principal: fields.text(true)?.to_owned(),
+        host: fields.text(true)?.to_owned(),
+        operation: fields.i8()?,
+        permission: fields.i8()?,
+    })
+}
+
+fn credential(fields: &mut Cursor<'_>) -> Result<([Vec<u8>; 3], i32), ProtocolError> {
+    let mut next = || fields.bytes(true).map(<[u8]>::to_vec);
+    Ok(([next()?, next()?, next()?], fields.i32()?))
+}
+
+fn client_quota(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
+    let mut entity = Vec::new();
+    for _ in 0..fields.count(true, 3)? {
+        let kind = fields.text(true)?.to_owned();
+        entity.push((kind, fields.nullable_text(true)?.map(str::to_owned)));
+        fields.skip_tagged_fields()?;
+    }
+    let key = fields.text(true)?.to_owned();
+    let (bits, is_removed) = (fields.i64()?.cast_unsigned(), fields.i8()? != 0);
+    let value = (!is_removed).then_some(bits);
+    Ok(KafkaRecord::ClientQuota { entity, key, value })
 }
 
 fn brokers(fields: &mut Cursor<'_>) -> Result<Vec<BrokerId>, ProtocolError> {
@@ -173,7 +252,6 @@ fn partition_change(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolErro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Uuid;
 
     #[test]
     fn a_topic_and_its_partition_are_read() {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::kafka_users::KafkaUsers;
 use crate::metadata::config_check::check_value;
 use crate::metadata::{ConfigResource, ConfigTables, MetadataRecord, ResourceKind};
 use crate::model::{BrokerId, TopicId, TopicPartition, UNASSIGNED_DIRECTORY};
@@ -16,6 +17,7 @@ pub(crate) struct KafkaCluster {
     topics: BTreeMap<TopicId, KafkaTopic>,
     configs: BTreeMap<(ConfigResource, String), String>,
     next_producer_id: i64,
+    users: KafkaUsers,
     others: BTreeMap<&'static str, i64>,
     /// What was written in a transaction that has not ended.
     open: Option<Vec<KafkaRecord>>,
@@ -101,6 +103,9 @@ impl KafkaCluster {
             } => self.take_config(resource_type, resource, key, value),
             KafkaRecord::ProducerIds { next } => self.next_producer_id = next,
             KafkaRecord::Other { what, change } => *self.others.entry(what).or_default() += change,
+            KafkaRecord::Acl { .. }
+            | KafkaRecord::ScramCredential { .. }
+            | KafkaRecord::ClientQuota { .. } => self.users.replay(record),
             KafkaRecord::OfTheCluster
             | KafkaRecord::BeginTransaction
             | KafkaRecord::EndTransaction
@@ -186,6 +191,12 @@ impl KafkaCluster {
                 }
             }
         }
+        for ours in self.users.into_records() {
+            match ours {
+                Ok(record) => records.push(record),
+                Err(what) => left.push(what),
+            }
+        }
         (records, left)
     }
 }
@@ -265,15 +276,15 @@ mod tests {
             config("retention.ms", None),
             config("follower.colour", Some("red")),
             KafkaRecord::Other {
-                what: "ACLs",
+                what: "delegation tokens",
                 change: 1,
             },
             KafkaRecord::Other {
-                what: "client quotas",
+                what: "others",
                 change: 1,
             },
             KafkaRecord::Other {
-                what: "client quotas",
+                what: "others",
                 change: -1,
             },
         ]);
@@ -282,7 +293,7 @@ mod tests {
         assert_eq!(
             left,
             [
-                "ACLs",
+                "delegation tokens",
                 "follower.colour of Topic `letters`: there is no such key here"
             ]
         );
