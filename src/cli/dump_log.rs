@@ -4,9 +4,11 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use clap::Args;
 
+use super::internal_records::{Decoded, Fields, InternalTopic};
 use super::session::read_file;
 use super::{fail, print};
 use crate::model::shown;
@@ -14,6 +16,10 @@ use crate::record::{
     BatchHeader, Codec, ControlType, EndTransactionMarker, HEADER_SIZE, RecordFault, RecordView,
     Scratch, TimestampType, batches, next_sequence, records, verify_crc,
 };
+use crate::storage::disk::{Disk, SystemDisk};
+use crate::storage::producer_state::decode_snapshot;
+use crate::storage::transaction_index::AbortedTransaction;
+use crate::storage::verify::{Weight, verify_partition};
 
 /// The records of a batch may come to so many bytes.
 const BATCH_BYTES_MAX: usize = 1 << 30;
@@ -23,7 +29,7 @@ const LETTERS_MAX: usize = 1 << 20;
 /// Which files are shown, and how much of them.
 #[derive(Debug, Args)]
 pub(super) struct DumpLogArguments {
-    /// Files of a partition (.log, .index, .timeindex), with commas in between
+    /// Files of a partition (.log, .index, .timeindex, .txnindex, .snapshot), with commas in between
     #[arg(
         long,
         value_name = "FILES",
@@ -41,8 +47,17 @@ pub(super) struct DumpLogArguments {
     #[arg(long)]
     print_data_log: bool,
     /// Show keys and values without what goes with them
-    #[arg(long, requires = "print_data_log")]
+    #[arg(long)]
     skip_record_metadata: bool,
+    /// Show keys and values as records of `__consumer_offsets`
+    #[arg(long, group = "decoder")]
+    offsets_decoder: bool,
+    /// Show keys and values as records of `__transaction_state`
+    #[arg(long, group = "decoder")]
+    transaction_log_decoder: bool,
+    /// Compare indexes with their log, instead of showing them
+    #[arg(long, alias = "verify-index-only")]
+    index_sanity_check: bool,
     /// Read no more than this of each log
     #[arg(long, value_name = "BYTES", default_value_t = usize::MAX, hide_default_value = true)]
     max_bytes: usize,
@@ -61,6 +76,15 @@ pub(super) fn run(arguments: &DumpLogArguments) -> ExitCode {
 }
 
 impl DumpLogArguments {
+    fn decoder(&self) -> Option<InternalTopic> {
+        let offsets = self
+            .offsets_decoder
+            .then_some(InternalTopic::ConsumerOffsets);
+        offsets.or(self
+            .transaction_log_decoder
+            .then_some(InternalTopic::TransactionState))
+    }
+
     fn dump(&self, path: &Path) -> Result<(), String> {
         let bytes = read_file(path)?;
         let base = path
@@ -73,6 +97,13 @@ impl DumpLogArguments {
                     print(&format!("Log starting offset: {base}\n"));
                 }
                 self.log(path, bytes.get(..self.max_bytes).unwrap_or(&bytes))
+            }
+            Some("index" | "timeindex") if self.index_sanity_check => check_index(path),
+            Some("txnindex") => {
+                aborted_transactions(&bytes).ok_or_else(|| format!("{} is damaged", path.display()))
+            }
+            Some("snapshot") => {
+                producers(&bytes).map_err(|why| format!("{}: {why}", path.display()))
             }
             Some("index") => {
                 index::<8>(&bytes, |entry| {
@@ -95,7 +126,7 @@ impl DumpLogArguments {
                 Ok(())
             }
             _ => Err(format!(
-                "{} is no file that can be shown: .log, .index and .timeindex can",
+                "{} is no file that can be shown: .log, .index, .timeindex, .txnindex and .snapshot can",
                 path.display()
             )),
         }
@@ -114,7 +145,7 @@ impl DumpLogArguments {
         while let Some(batch) = all.next() {
             let (header, batch) = batch.map_err(|error| damaged(position, error.to_string()))?;
             print(&batch_line(&header, batch, position));
-            if self.deep_iteration || self.print_data_log {
+            if self.deep_iteration || self.print_data_log || self.decoder().is_some() {
                 let told = self.records(&header, batch, &mut scratch);
                 told.map_err(|error| damaged(position, error.to_string()))?;
             }
@@ -142,7 +173,9 @@ impl DumpLogArguments {
             if !self.skip_record_metadata {
                 fields.push(record_fields(header, &record));
             }
-            if self.print_data_log && !header.is_control() {
+            if let Some(topic) = self.decoder().filter(|_| !header.is_control()) {
+                fields.push(decoded(topic, &record));
+            } else if self.print_data_log && !header.is_control() {
                 let text = |bytes: &[u8]| {
                     let text = String::from_utf8_lossy(bytes).into_owned();
                     shown(text).up_to(LETTERS_MAX).to_string()
@@ -160,6 +193,94 @@ impl DumpLogArguments {
     }
 }
 
+fn decoded(topic: InternalTopic, record: &RecordView<'_>) -> String {
+    let part = |name, (number, data)| format!(r#"{{"{name}":"{number}","data":{data}}}"#);
+    match topic.decode(
+        record.key.unwrap_or_default(),
+        record.value,
+        Fields::Explained,
+    ) {
+        Ok(Some(Decoded { key, value })) => {
+            let value = value.map_or("<DELETE>".to_owned(), |value| part("version", value));
+            format!("key: {} payload: {value}", part("type", key))
+        }
+        Ok(None) => "key: of a type that is not known here".to_owned(),
+        Err(why) => format!("key: not readable: {why}"),
+    }
+}
+
+/// The error is a sentence.
+fn check_index(path: &Path) -> Result<(), String> {
+    let digits = path.file_stem().unwrap_or_default().as_encoded_bytes();
+    let is_segments = digits.len() == 20 && digits.iter().all(u8::is_ascii_digit);
+    if !is_segments || !path.with_extension("log").is_file() {
+        return Err(format!(
+            "{} is checked only beside its .log, under the name that the broker gave it",
+            path.display()
+        ));
+    }
+    let whole = std::path::absolute(path).map_err(|error| error.to_string())?;
+    let (disk, mut damage): (Arc<dyn Disk>, _) = (Arc::new(SystemDisk), None);
+    let checked = verify_partition(&disk, whole.parent().unwrap_or(&whole), &mut |finding| {
+        if finding.path == whole && finding.weight == Weight::Damage {
+            damage.get_or_insert(finding.to_string());
+        }
+    });
+    checked.map_err(|error| error.to_string())?;
+    damage.map_or(Ok(()), Err)?;
+    print(&format!("{} passed sanity check.\n", path.display()));
+    Ok(())
+}
+
+/// `None` if not all of it could be read.
+fn aborted_transactions(bytes: &[u8]) -> Option<()> {
+    let (entries, rest) = bytes.as_chunks();
+    for entry in entries {
+        let aborted = AbortedTransaction::decode(entry)?;
+        print(&format!(
+            "version: 0 producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}\n",
+            aborted.producer_id.0,
+            aborted.first_offset,
+            aborted.last_offset,
+            aborted.last_stable_offset
+        ));
+    }
+    rest.is_empty().then_some(())
+}
+
+/// The error is a sentence.
+fn producers(snapshot: &[u8]) -> Result<(), String> {
+    for (id, entry) in decode_snapshot(snapshot).map_err(|error| error.to_string())? {
+        let last = entry.last_batch().map(|batch| {
+            format!(
+                "firstSequence: {} lastSequence: {} lastOffset: {} offsetDelta: {} timestamp: {}",
+                batch.first_sequence(),
+                batch.last_sequence,
+                batch.last_offset,
+                batch.offset_delta,
+                batch.timestamp.0
+            )
+        });
+        print(&format!(
+            "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {} lastTimestamp: {} {}\n",
+            id.0,
+            entry.producer_epoch.0,
+            entry.coordinator_epoch,
+            optional(entry.transaction_first_offset.map(|offset| offset.0)),
+            entry.last_timestamp.0,
+            last.unwrap_or_default()
+        ));
+    }
+    Ok(())
+}
+
+/// As Java prints it.
+fn optional(number: Option<i64>) -> String {
+    number.map_or("OptionalLong.empty".to_owned(), |number| {
+        format!("OptionalLong[{number}]")
+    })
+}
+
 fn timestamp_type(header: &BatchHeader) -> &'static str {
     match header.timestamp_type() {
         TimestampType::CreateTime => "CreateTime",
@@ -168,10 +289,8 @@ fn timestamp_type(header: &BatchHeader) -> &'static str {
 }
 
 fn batch_line(header: &BatchHeader, batch: &[u8], position: usize) -> String {
-    let horizon = match header.attributes.has_delete_horizon() {
-        true => format!("OptionalLong[{}]", header.base_timestamp.0),
-        false => "OptionalLong.empty".to_owned(),
-    };
+    let has_horizon = header.attributes.has_delete_horizon();
+    let horizon = optional(has_horizon.then_some(header.base_timestamp.0));
     let codec = header.codec().map_or("unknown", Codec::name);
     format!(
         "baseOffset: {} lastOffset: {} count: {} baseSequence: {} lastSequence: {} producerId: {} \
@@ -238,9 +357,12 @@ fn number(bytes: &[u8]) -> i64 {
 
 /// Shows the entries of an index; behind the last one there may be zeros.
 fn index<const SIZE: usize>(bytes: &[u8], line: impl Fn(&[u8; SIZE]) -> String) {
-    let (entries, _) = bytes.as_chunks::<SIZE>();
+    let (entries, rest) = bytes.as_chunks::<SIZE>();
     let used = entries.iter().enumerate();
     let used = used.take_while(|(at, entry)| *at == 0 || entry.iter().any(|byte| *byte != 0));
     let lines: String = used.map(|(_, entry)| line(entry)).collect();
     print(&lines);
+    if !rest.is_empty() {
+        print(&format!("Found {} invalid bytes at the end\n", rest.len()));
+    }
 }

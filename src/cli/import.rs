@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use clap::Args;
 
+use super::terminal::Progress;
 use crate::broker::import::{self, FirstRecords, KAFKA_METADATA, KafkaCluster};
 use crate::broker::{BrokerHandle, Environment, StartError};
 use crate::config::ServerConfig;
@@ -204,7 +205,9 @@ impl Copied {
             is_kept: false,
         };
         fs::create_dir_all(to).map_err(|error| format!("{}: {error}", to.display()))?;
-        for (partition, from) in partitions {
+        let mut progress = Progress::new(partitions.len() as u64, "partitions");
+        for ((partition, from), count) in partitions.iter().zip(0..) {
+            progress.show(count);
             let done = copy(from, &to.join(partition.to_string()));
             done.map_err(|error| format!("{} cannot be copied: {error}", from.display()))?;
         }

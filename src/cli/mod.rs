@@ -5,9 +5,11 @@
 
 mod acls;
 mod api_versions;
+mod brokers;
 mod cluster;
 mod configs;
 mod consume;
+mod delegation_tokens;
 mod delete_records;
 mod dump_log;
 mod elect_leaders;
@@ -16,6 +18,7 @@ mod format;
 mod groups;
 mod host;
 mod import;
+mod internal_records;
 mod log_dirs;
 mod names;
 mod offsets;
@@ -34,6 +37,7 @@ mod sources;
 mod stops;
 mod storage;
 mod table;
+mod terminal;
 mod topics;
 mod transactions;
 mod users;
@@ -47,6 +51,7 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 
 use self::sources::SourceArguments;
+use self::terminal::Style;
 use crate::config::{Notice, Place, StaticValues};
 
 /// An Apache-Kafka-compatible broker, and the tools for it and for any other Kafka.
@@ -81,12 +86,16 @@ enum Command {
         #[command(flatten)]
         cluster: cluster::ClusterArguments,
     },
+    /// Show the brokers of a cluster and its id, and have it forget one.
+    Brokers(Box<brokers::BrokersArguments>),
     /// List, make, describe, change and delete topics.
     Topics(Box<topics::TopicsArguments>),
     /// Show and change configurations of topics, brokers, loggers, groups and client metrics.
     Configs(Box<configs::ConfigsArguments>),
     /// Say who may do what: list, add and remove ACLs.
     Acls(Box<acls::AclsArguments>),
+    /// Make, renew, end and show tokens by which a user lends his name.
+    DelegationTokens(Box<delegation_tokens::TokensArguments>),
     /// List, describe and delete consumer groups, and have them go on elsewhere.
     Groups(Box<groups::GroupsArguments>),
     /// Print where partitions begin and end.
@@ -163,7 +172,7 @@ enum StorageAction {
     },
     /// Take over what a stopped Apache Kafka node has stored.
     ///
-    /// Topics with their configurations, records, group offsets, transactions, producers. Without --execute it
+    /// Topics with their configurations, records, group offsets, transactions, producers, users, ACLs, quotas. Without --execute it
     /// only tells what would be done. For a cluster of one node, in KRaft mode.
     Import {
         #[command(flatten)]
@@ -224,10 +233,16 @@ pub fn main() -> ExitCode {
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };
+    run(arguments)
+}
+
+fn run(arguments: Arguments) -> ExitCode {
     match arguments.command {
         None => serve::run(&arguments.serve),
         Some(Command::Serve { serve }) => serve::run(&serve),
         Some(Command::Cluster { cluster }) => cluster::run(&cluster),
+        Some(Command::Brokers(arguments)) => brokers::run(&arguments),
+        Some(Command::DelegationTokens(arguments)) => delegation_tokens::run(&arguments),
         Some(Command::Topics(arguments)) => topics::run(&arguments),
         Some(Command::Configs(arguments)) => configs::run(&arguments),
         Some(Command::Acls(arguments)) => acls::run(&arguments),
@@ -339,7 +354,9 @@ fn print(text: &str) -> ExitCode {
 
 /// One sentence on standard error, and status 1.
 fn fail(sentence: &str) -> ExitCode {
-    let _ = writeln!(std::io::stderr().lock(), "milena: {sentence}");
+    let mut errors = std::io::stderr().lock();
+    let name = Style::Red.of("milena:", &errors);
+    let _ = writeln!(errors, "{name} {sentence}");
     ExitCode::FAILURE
 }
 

@@ -10,6 +10,8 @@ use crate::config::nearest;
 const SCRIPTS: &[(&str, &[&str])] = &[
     ("kafka-server-start", &["serve"]),
     ("kafka-topics", &["topics"]),
+    ("kafka-cluster", &["brokers"]),
+    ("kafka-delegation-tokens", &["delegation-tokens"]),
     ("kafka-configs", &["configs"]),
     ("kafka-acls", &["acls"]),
     ("kafka-consumer-groups", &["groups"]),
@@ -34,9 +36,9 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("kafka-storage", &["storage"]),
 ];
 
-/// Options that Kafka's tools had once, the commands that still have one of that name, and what is
-/// written instead.
-const OUTDATED: &[(&str, &[&str], &str)] = &[
+/// Options that Kafka's tools had once or that have no meaning here, the commands that do have one of that name,
+/// and what is written instead.
+const EXPLAINED: &[(&str, &[&str], &str)] = &[
     (
         "--zookeeper",
         &[],
@@ -58,7 +60,39 @@ const OUTDATED: &[(&str, &[&str], &str)] = &[
         &[],
         "write --include with a pattern that fits the others",
     ),
+    (
+        "--delete-config",
+        &["configs"],
+        "that is for milena configs --alter --topic NAME",
+    ),
+    (
+        "--bootstrap-controller",
+        &[],
+        "write --bootstrap-server: a broker asks the controller",
+    ),
+    (
+        "--socket-buffer-size",
+        &[],
+        "leave it out: the system tunes the buffers of sockets",
+    ),
+    (
+        "--max-message-size",
+        &[],
+        "leave it out: batches of any size are read",
+    ),
+    (
+        "--cluster-metadata-decoder",
+        &[],
+        "milena shell shows the metadata of a cluster that runs",
+    ),
+    ("--print-metrics", &[], OF_JAVA),
+    ("--date-format", &[], OF_JAVA),
+    ("--line-reader", &[], OF_JAVA),
+    ("--key-decoder-class", &[], OF_JAVA),
+    ("--value-decoder-class", &[], OF_JAVA),
 ];
+
+const OF_JAVA: &str = "leave it out: it needs classes of Java, which only Kafka's own script has";
 
 /// The words of a command line as this binary understands them. `commands` are the names there are. The
 /// error is a sentence.
@@ -67,6 +101,10 @@ pub(super) fn words(
     commands: Vec<&str>,
 ) -> Result<Vec<OsString>, String> {
     let mut words: Vec<OsString> = given.collect();
+    // Every script tells its version.
+    if words.len() == 2 && words[1] == "--version" {
+        return Ok(words);
+    }
     let script = words.first().and_then(|name| script(Path::new(name)));
     if let Some(ours) = script {
         words.splice(1..1, ours.iter().map(OsString::from));
@@ -75,7 +113,7 @@ pub(super) fn words(
     let command = words.get(1).and_then(text).unwrap_or_default();
     for word in words.iter().filter_map(text) {
         let option = word.split_once('=').map_or(&*word, |(option, _)| option);
-        let known = OUTDATED.iter().find(|(name, ..)| *name == option);
+        let known = EXPLAINED.iter().find(|(name, ..)| *name == option);
         if let Some((_, still, instead)) = known
             && !still.contains(&&*command)
         {

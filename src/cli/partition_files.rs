@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::session::read_file;
+use super::session::read_json;
 use crate::model::TopicPartition;
 
 /// What a file says of one partition.
@@ -24,11 +24,7 @@ impl Entry {
 
 /// Reads `{"version":1,"partitions":[{"topic":"letters","partition":0, …}]}`. The error is a sentence.
 pub(super) fn read(path: &Path) -> Result<Vec<Entry>, String> {
-    let name = path.display();
-    let wrong = |why: &str| format!("{name}: {why}");
-    let found = serde_json::from_slice(&read_file(path)?);
-    let file: Value = found.map_err(|error| wrong(&format!("this is no JSON: {error}")))?;
-    parse(file).map_err(|why| wrong(&why))
+    parse(read_json(path)?).map_err(|why| format!("{}: {why}", path.display()))
 }
 
 fn parse(mut file: Value) -> Result<Vec<Entry>, String> {

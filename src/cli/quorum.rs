@@ -177,7 +177,9 @@ fn replica(one: &QuorumReplica) -> Value {
 /// JSON with blanks, in the order in which Kafka's tool has it.
 fn line(replica: &Value) -> String {
     let fields = ["id", "directoryId", "endpoints"];
-    let fields = fields.map(|name| format!("\"{name}\": {}", replica[name]));
+    let is_known = |name: &&str| !replica[name].is_null() && replica[name] != json!([]);
+    let field = |name| format!("\"{name}\": {}", replica[name]);
+    let fields: Vec<String> = fields.into_iter().filter(is_known).map(field).collect();
     format!("{{{}}}", fields.join(", "))
 }
 

@@ -16,8 +16,9 @@ use clap::{Args, ValueEnum};
 
 use super::fail;
 use super::table::Table;
+use super::terminal::Style;
 use crate::client::{Admin, Client, ClientError};
-use crate::config::properties;
+use crate::config::{encoding, properties};
 use crate::model::shown;
 
 /// How long a broker is looked for: one that was just started is there by then.
@@ -140,6 +141,13 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(unreadable)
 }
 
+/// The same for JSON, in any encoding that a file of properties may have.
+pub(super) fn read_json(path: &Path) -> Result<serde_json::Value, String> {
+    let (name, bytes) = (path.display(), read_file(path)?);
+    let text = encoding::decode(&bytes).map_err(|(line, why)| format!("{name}:{line}: {why}"))?;
+    serde_json::from_str(&text).map_err(|error| format!("{name}: this is no JSON: {error}"))
+}
+
 /// The properties of a file, and then those of the command line. The error is a sentence.
 pub(super) fn properties_of(
     file: Option<&Path>,
@@ -175,8 +183,8 @@ impl SessionArguments {
 
     /// A client with these keys on top, and an admin client that has found a broker.
     async fn connect(&self, more: &[(&str, String)]) -> Result<Session, Failure> {
-        let settings = self.settings()?;
-        let mut settings: Vec<(&str, &str)> = settings.iter().map(|(k, v)| (&**k, &**v)).collect();
+        let given = self.settings()?;
+        let mut settings: Vec<(&str, &str)> = given.iter().map(|(k, v)| (&**k, &**v)).collect();
         settings.extend(more.iter().map(|(key, value)| (*key, &**value)));
         let client = Client::with(&settings)?;
         let admin = client.admin()?;
@@ -192,6 +200,7 @@ impl SessionArguments {
         Ok(Session {
             client,
             admin,
+            settings: given,
             format: self.output,
             status: Cell::new(0),
             has_told: Cell::new(false),
@@ -205,6 +214,7 @@ pub(super) struct Session {
     pub(super) client: Client,
     /// Connected already.
     pub(super) admin: Admin,
+    settings: Vec<(String, String)>,
     format: Format,
     /// That of the worst failure so far.
     status: Cell<u8>,
@@ -251,6 +261,12 @@ impl Session {
         failure
     }
 
+    /// Whether somebody has set this key of the clients.
+    pub(super) fn has_setting(&self, key: &str) -> bool {
+        let last = self.settings.iter().rfind(|(name, _)| name == key);
+        last.is_some_and(|(_, value)| !value.is_empty())
+    }
+
     /// Whether JSON is asked for.
     pub(super) fn is_json(&self) -> bool {
         self.format == Format::Json
@@ -263,8 +279,12 @@ impl Session {
             true => Cow::Owned(written_out(text)),
             false => Cow::Borrowed(text),
         };
+        self.write(&text);
+    }
+
+    fn write(&self, text: &str) {
         self.has_told.set(true);
-        if super::print(&text) != ExitCode::SUCCESS {
+        if super::print(text) != ExitCode::SUCCESS {
             self.status.set(FAILED);
         }
     }
@@ -274,9 +294,20 @@ impl Session {
         self.print(&format!("{value:#}\n"));
     }
 
+    /// Prints a result: a line, or the same as JSON.
+    pub(super) fn tell(&self, line: &str, value: &serde_json::Value) {
+        match self.is_json() {
+            true => self.print_json(value),
+            false => self.print(&format!("{line}\n")),
+        }
+    }
+
     /// Prints a table: one that fits where people look at it, else one with the columns of Kafka's tools.
     pub(super) fn print_table(&self, table: &Table) {
-        self.print(&table.text(self.room()));
+        let text = table.text(self.room());
+        let (head, rows) = text.split_at(text.find('\n').unwrap_or_default());
+        self.write(&Style::Bold.of(head, &std::io::stdout()));
+        self.print(rows);
     }
 
     /// Prints a table whose columns are parted by tabs where a program reads it, or as JSON.

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use super::terminal::Progress;
 use crate::storage::StorageError;
 use crate::storage::disk::{Disk, DiskFile, SystemDisk};
 use crate::storage::log_dir::{DirectoryRole, LOCK_FILE, PartitionDirectory};
@@ -150,6 +151,7 @@ fn look_at_all(disk: &Arc<dyn Disk>, partitions: &[PathBuf], tally: &mut Tally) 
     let next = AtomicUsize::new(0);
     let (sender, told) = mpsc::channel();
     let mut told_at = now();
+    let mut progress = Progress::new(partitions.len() as u64, "partitions");
     std::thread::scope(|scope| {
         for _ in 0..threads {
             let (sender, next) = (sender.clone(), &next);
@@ -164,12 +166,16 @@ fn look_at_all(disk: &Arc<dyn Disk>, partitions: &[PathBuf], tally: &mut Tally) 
         drop(sender);
         loop {
             match told.recv_timeout(TOLD_EVERY) {
-                Ok(Told::Found(finding)) => tally.tell(&finding),
+                Ok(Told::Found(finding)) => {
+                    progress.hide();
+                    tally.tell(&finding);
+                }
                 Ok(Told::Done(path, checked)) => tally.count(&path, checked),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             }
-            if told_at.elapsed() >= TOLD_EVERY {
+            progress.show(tally.partitions);
+            if !progress.is_seen() && told_at.elapsed() >= TOLD_EVERY {
                 told_at = now();
                 tally.tell_progress(partitions.len());
             }

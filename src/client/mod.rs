@@ -24,12 +24,12 @@ use std::sync::Arc;
 pub use admin::{
     AbortTransactionSpec, Admin, AlterConfigOp, ApiVersion, ClusterDescription, ConfigEntry,
     ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, ConsumerGroupDescription,
-    CreatedTopic, Each, ElectionType, FeatureMetadata, FeatureUpdate, GroupFilter, GroupListing,
-    IsolationLevel, ListedOffset, LogDirDescription, MemberDescription, MemberToRemove,
-    NewPartitions, NewTopic, Node, OffsetSpec, PartitionReassignment, ProducerState, QuorumInfo,
-    QuorumReplica, QuotaFilter, ReplicaInfo, ScramCredentialInfo, TopicDescription, TopicListing,
-    TopicPartitionInfo, TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
-    UserScramCredentialAlteration, VersionLevels, VoterEndpoint,
+    CreatedTopic, DelegationToken, Each, ElectionType, FeatureMetadata, FeatureUpdate, GroupFilter,
+    GroupListing, IsolationLevel, ListedOffset, LogDirDescription, MemberDescription,
+    MemberToRemove, NewPartitions, NewTopic, Node, OffsetSpec, PartitionReassignment,
+    ProducerState, QuorumInfo, QuorumReplica, QuotaFilter, ReplicaInfo, ScramCredentialInfo,
+    TopicDescription, TopicListing, TopicPartitionInfo, TransactionDescription, TransactionFilter,
+    TransactionListing, UpgradeType, UserScramCredentialAlteration, VersionLevels, VoterEndpoint,
 };
 pub use consumer::{Consumer, ConsumerRebalanceListener, ConsumerStream, OffsetAndTimestamp};
 pub use error::ClientError;

@@ -15,7 +15,7 @@ const UTF_16_MARKS: [([u8; 2], Unit); 2] = [
 
 /// The text of a file: UTF-16 if its byte-order mark says so, else UTF-8, with or without a mark, else
 /// ISO 8859-1, which is what Java assumes. The error is the line and what is wrong there.
-pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, (usize, &'static str)> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, (usize, &'static str)> {
     let text = match UTF_16_MARKS
         .iter()
         .find(|(mark, _)| bytes.starts_with(mark))

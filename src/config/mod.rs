@@ -7,7 +7,7 @@
 mod addresses;
 mod authorizer;
 mod cluster;
-mod encoding;
+pub(crate) mod encoding;
 mod error;
 pub mod keys;
 mod listener_values;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 
-use super::{BatchHeader, RecordFault, Scratch, SharedRecords, batches, verify_crc};
+use super::{BatchHeader, RecordFault, Scratch, SharedRecords, TimestampType, batches, verify_crc};
 use crate::model::{LeaderEpoch, Offset, ProducerId, Timestamp, TopicPartition};
 
 /// A record that was read, with everything its producer gave it.
@@ -27,6 +27,8 @@ pub struct ConsumerRecord {
     /// When it was written, by its producer's clock or by the broker's, as the topic wants it
     /// (`message.timestamp.type`).
     pub timestamp: Timestamp,
+    /// Which of the two that is.
+    pub timestamp_type: TimestampType,
     /// Its key; `None` is null, which is not the same as empty.
     pub key: Option<Bytes>,
     /// Its value; `None` is null, which makes it a tombstone on a compacted topic.
@@ -196,6 +198,7 @@ impl ConsumerRecords {
                 partition: self.partition,
                 offset,
                 timestamp: header.record_timestamp(record.timestamp_delta),
+                timestamp_type: header.timestamp_type(),
                 key: record.key.map(part),
                 value: record.value.map(part),
                 headers: headers

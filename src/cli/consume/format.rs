@@ -4,11 +4,15 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use crate::model::shown;
+use crate::cli::internal_records::{Decoded, Fields, InternalTopic};
+use crate::model::{LeaderEpoch, shown};
 use crate::record::ConsumerRecord;
 
 /// Letters of a key or a value that a terminal gets.
 const LETTERS_MAX: usize = 1 << 16;
+
+/// A topic of the brokers' own, and the types of its records that are shown.
+type Internal = (InternalTopic, &'static [i16]);
 
 /// How bytes are read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,6 +30,7 @@ enum Deserializer {
 #[derive(Debug, Clone)]
 pub(super) struct Formatter {
     prints: Prints,
+    internal: Option<Internal>,
     key_separator: String,
     line_separator: String,
     headers_separator: String,
@@ -62,6 +67,7 @@ impl Formatter {
                 key: false,
                 value: true,
             },
+            internal: None,
             key_separator: "\t".to_owned(),
             line_separator: "\n".to_owned(),
             headers_separator: ",".to_owned(),
@@ -75,6 +81,24 @@ impl Formatter {
             formatter.set(key, value)?;
         }
         Ok(formatter)
+    }
+
+    /// Prints as this class of Kafka's does, or the one whose name begins so. The error is a sentence.
+    pub(super) fn imitate(&mut self, class: &str) -> Result<(), String> {
+        let name = class.rsplit(['.', '$']).next().unwrap_or_default();
+        self.internal = match name.strip_suffix("MessageFormatter").unwrap_or(name) {
+            "Default" => None,
+            "Offsets" => Some((InternalTopic::ConsumerOffsets, &[0, 1])),
+            "GroupMetadata" => Some((InternalTopic::ConsumerOffsets, &[2])),
+            "ConsumerGroup" => Some((InternalTopic::ConsumerOffsets, &[3, 5, 6, 7, 8, 16])),
+            "TransactionLog" => Some((InternalTopic::TransactionState, &[0])),
+            _ => {
+                return Err(format!(
+                    "--formatter {class} is not known here: there are Default, Offsets, GroupMetadata, ConsumerGroup and TransactionLog"
+                ));
+            }
+        };
+        Ok(())
     }
 
     /// Sets a property. The error is a sentence.
@@ -107,6 +131,9 @@ impl Formatter {
 
     /// Writes a record.
     pub(super) fn write(&self, record: &ConsumerRecord, to: &mut impl Write) -> io::Result<()> {
+        if let Some(internal) = self.internal {
+            return decoded(internal, record).map_or(Ok(()), |line| writeln!(to, "{line}"));
+        }
         if self.is_json {
             return writeln!(to, "{}", self.json(record));
         }
@@ -121,7 +148,7 @@ impl Formatter {
         if prints.timestamp {
             let kind = match record.timestamp.0 {
                 -1 => "NO_TIMESTAMP".to_owned(),
-                time => format!("CreateTime:{time}"),
+                time => format!("{:?}:{time}", record.timestamp_type),
             };
             field(to, kind.as_bytes())?;
         }
@@ -132,7 +159,11 @@ impl Formatter {
             field(to, format!("Offset:{}", record.offset).as_bytes())?;
         }
         if prints.epoch {
-            field(to, b"Epoch:NOT_PRESENT")?;
+            let epoch = match record.leader_epoch {
+                LeaderEpoch::NONE => "NOT_PRESENT".to_owned(),
+                epoch => epoch.to_string(),
+            };
+            field(to, format!("Epoch:{epoch}").as_bytes())?;
         }
         if prints.headers {
             field(to, &self.headers(record))?;
@@ -195,6 +226,20 @@ impl Formatter {
             "headers": headers.collect::<Vec<_>>(),
         })
     }
+}
+
+fn decoded((topic, types): Internal, record: &ConsumerRecord) -> Option<Value> {
+    let (key, value) = (record.key.as_deref()?, record.value.as_deref());
+    let Decoded {
+        key: (kind, key),
+        value,
+    } = match topic.decode(key, value, Fields::AsStored) {
+        Ok(decoded) => decoded?,
+        Err(why) => return Some(json!({ "offset": record.offset.0, "error": why })),
+    };
+    let value = value.map(|(version, data)| json!({ "version": version, "data": data }));
+    let line = json!({ "key": { "type": kind, "data": key }, "value": value });
+    types.contains(&kind).then_some(line)
 }
 
 /// The one of a class of Kafka's, or of its first word.

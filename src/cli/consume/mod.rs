@@ -60,8 +60,11 @@ pub(super) struct ConsumeArguments {
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u64>,
     /// read_committed leaves out what open and aborted transactions wrote
-    #[arg(long, value_name = "LEVEL", default_value = "read_uncommitted")]
-    isolation_level: String,
+    #[arg(long, value_name = "LEVEL")]
+    isolation_level: Option<String>,
+    /// For the brokers' own topics: Offsets, GroupMetadata, ConsumerGroup or TransactionLog, or Kafka's class for it
+    #[arg(long, value_name = "CLASS", default_value = "Default")]
+    formatter: String,
     /// What is printed: print.key=true, print.timestamp=true, print.partition=true, key.separator=:
     #[arg(long, alias = "property", value_name = "KEY=VALUE")]
     formatter_property: Vec<String>,
@@ -85,8 +88,11 @@ pub(super) struct ConsumeArguments {
 pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let formatter = arguments.formatter(session)?;
-        let consumer = session.client.consumer(&arguments.settings())?;
-        arguments.begin(session, &consumer).await?;
+        // Who looks into one partition moves the offsets of no group, whatever his file says.
+        let has_group = arguments.group.is_some()
+            || session.has_setting("group.id") && arguments.partition.is_none();
+        let consumer = session.client.consumer(&arguments.settings(has_group))?;
+        arguments.begin(session, &consumer, has_group).await?;
         let mut count = 0;
         let told = arguments.print(&consumer, &formatter, &mut count).await;
         // A group goes on behind what was printed; what nobody could read is not committed.
@@ -112,33 +118,44 @@ impl ConsumeArguments {
                 formatter.set(key, class)?;
             }
         }
+        formatter.imitate(&self.formatter)?;
         formatter.is_terminal = std::io::stdout().is_terminal();
         formatter.is_json = session.is_json();
         Ok(formatter)
     }
 
-    fn settings(&self) -> Vec<(&'static str, &str)> {
-        let reset = match (self.from_beginning, self.offset.as_deref()) {
-            (true, _) | (_, Some("earliest")) => "earliest",
-            _ => "latest",
-        };
-        let mut settings = vec![
-            ("auto.offset.reset", reset),
-            ("isolation.level", &self.isolation_level),
-        ];
-        if let Some(group) = &self.group {
-            settings.push(("group.id", group));
-        }
+    /// What no option says is left to `--command-config`.
+    fn settings(&self, has_group: bool) -> Vec<(&'static str, &str)> {
+        let end = self
+            .offset
+            .as_deref()
+            .filter(|offset| matches!(*offset, "earliest" | "latest"));
         // A group commits what a poll gave, and more than is wanted must not be among it.
-        if self.group.is_some() && self.max_messages.is_some() {
-            settings.push(("max.poll.records", "1"));
-        }
-        settings
+        let counts = has_group && self.max_messages.is_some();
+        let settings = [
+            (
+                "auto.offset.reset",
+                end.or(self.from_beginning.then_some("earliest")),
+            ),
+            ("isolation.level", self.isolation_level.as_deref()),
+            (
+                "group.id",
+                if has_group {
+                    self.group.as_deref()
+                } else {
+                    Some("")
+                },
+            ),
+            ("enable.auto.commit", (!has_group).then_some("false")),
+            ("max.poll.records", counts.then_some("1")),
+        ];
+        let set = settings.into_iter();
+        set.filter_map(|(key, value)| Some((key, value?))).collect()
     }
 
     /// Chooses the partitions, or has the group do it.
-    async fn begin(&self, session: &Session, consumer: &Consumer) -> Done {
-        if self.group.is_some() {
+    async fn begin(&self, session: &Session, consumer: &Consumer, has_group: bool) -> Done {
+        if has_group {
             match (&self.topic, &self.include) {
                 (Some(topic), _) => consumer.subscribe([topic]).await?,
                 (_, pattern) => {

@@ -15,6 +15,7 @@ use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::table::{NOTHING, Table};
 use crate::client::{GroupFilter, GroupListing};
 use crate::model::TopicPartition;
+use crate::model::topic_pattern::TopicPattern;
 
 /// What is to be done with which groups. Without an action they are listed, or the one that is named is
 /// described.
@@ -35,6 +36,9 @@ pub(in crate::cli) struct GroupsArguments {
     /// Forget what a group has committed for topics
     #[arg(long, group = "action")]
     delete_offsets: bool,
+    /// Say whether members can subscribe to a pattern; asks no broker
+    #[arg(long, group = "action", value_name = "PATTERN")]
+    validate_regex: Option<String>,
     /// The group; may be repeated
     #[arg(long, value_name = "ID")]
     group: Vec<String>,
@@ -74,8 +78,20 @@ struct View {
     #[arg(long, value_name = "STATES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
     state: Option<Vec<String>>,
     /// With --list: types as well, or only groups of these
-    #[arg(long = "type", value_name = "TYPES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
+    #[arg(long = "type", alias = "group-type", value_name = "TYPES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
     types: Option<Vec<String>>,
+    /// With --list: only groups of this protocol, such as connect
+    #[arg(long, group = "kind")]
+    protocol: Option<String>,
+    /// With --list: only groups of consumers
+    #[arg(long, group = "kind")]
+    consumer: bool,
+    /// With --list: only share groups
+    #[arg(long, group = "kind")]
+    share: bool,
+    /// With --list: only streams groups
+    #[arg(long, group = "kind")]
+    streams: bool,
     /// With --describe: more columns
     #[arg(long)]
     verbose: bool,
@@ -83,6 +99,13 @@ struct View {
 
 /// Runs the command.
 pub(in crate::cli) fn run(arguments: &GroupsArguments) -> ExitCode {
+    if let Some(pattern) = &arguments.validate_regex {
+        let subject = format!("The regular expression `{pattern}`");
+        return match TopicPattern::new(pattern) {
+            Ok(_) => super::print(&format!("{subject} is valid.\n")),
+            Err(error) => super::fail(&format!("{subject} is invalid: {error}")),
+        };
+    }
     let timeout = ("default.api.timeout.ms", arguments.timeout.to_string());
     session::run(&arguments.session, &[timeout], async |session| {
         if arguments.delete {
@@ -139,7 +162,12 @@ async fn list(session: &Session, arguments: &GroupsArguments) -> Done {
         types: wanted(&view.types),
     };
     let groups = listed(session, filter).await?.into_iter();
-    let groups = groups.filter(|group| arguments.every_kind || group.is_consumer_group());
+    let groups = groups.filter(|group| match &view.protocol {
+        Some(protocol) => group.protocol_type == *protocol,
+        None if view.share => group.group_type.eq_ignore_ascii_case("share"),
+        None if view.streams => group.group_type.eq_ignore_ascii_case("streams"),
+        None => arguments.every_kind && !view.consumer || group.is_consumer_group(),
+    });
     let groups: Vec<GroupListing> = groups.collect();
     if session.is_json() {
         let groups = groups.iter().map(|group| {

@@ -2,6 +2,8 @@
 
 mod consume;
 mod produce;
+mod records;
+mod tally;
 
 use std::process::ExitCode;
 

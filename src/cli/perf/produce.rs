@@ -1,24 +1,31 @@
 //! `milena perf produce`: what `kafka-producer-perf-test` does.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use chrono::Utc;
 use clap::Args;
+use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::{megabytes, real};
-use crate::cli::session::{self, Done, Session, SessionArguments, properties_of, read_file};
-use crate::client::ClientError;
+use super::real;
+use super::records::{Records, RecordsArguments};
+use super::tally::Tally;
+use crate::cli::session::{self, Done, Failure, Session, SessionArguments, properties_of};
+use crate::cli::stops::Stops;
+use crate::cli::terminal::Progress;
+use crate::client::{ClientError, Producer, ProducerRecord};
 
-/// Longer waits count as this, in milliseconds.
-const LATENCY_MAX: usize = 120_000;
+/// How long a transaction is open where nobody says otherwise.
+const TRANSACTION_MS: u64 = 3_000;
+const TRANSACTIONAL_ID: &str = "transactional.id";
 /// Nobody sees a shorter pause than this between records.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// What is sent, and how fast.
 #[derive(Debug, Args)]
+#[command(mut_arg("command_property", |argument| argument.num_args(1..)))]
 pub(in crate::cli) struct PerfProduceArguments {
     /// The topic
     #[arg(long, value_name = "NAME")]
@@ -26,15 +33,17 @@ pub(in crate::cli) struct PerfProduceArguments {
     /// How many records
     #[arg(long, value_name = "COUNT")]
     num_records: u64,
-    /// The size of each, in bytes
-    #[arg(long, value_name = "BYTES", group = "payload", required_unless_present_any = ["payload_file", "payload_monotonic"])]
-    record_size: Option<usize>,
-    /// The lines of a file instead, one after the other
-    #[arg(long, value_name = "FILE", group = "payload")]
-    payload_file: Option<PathBuf>,
-    /// Numbers instead, one after the other
-    #[arg(long, group = "payload")]
-    payload_monotonic: bool,
+    #[command(flatten)]
+    records: RecordsArguments,
+    /// So many of the first are left out of a second summary
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    warmup_records: u64,
+    /// Send in transactions, under this id
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// Send in transactions, each committed after so long [default: 3000]
+    #[arg(long, value_name = "MS")]
+    transaction_duration_ms: Option<u64>,
     /// No more than so many records a second; -1 is as many as there can be
     #[arg(long, value_name = "COUNT", default_value_t = -1, allow_hyphen_values = true)]
     throughput: i64,
@@ -48,170 +57,162 @@ pub(in crate::cli) struct PerfProduceArguments {
     session: SessionArguments,
 }
 
-/// What is known of the records so far.
-struct Tally {
-    count: u64,
-    bytes: u64,
-    latency_ms: u64,
-    latency_max: usize,
-    /// How many took so many milliseconds.
-    latencies: Vec<u64>,
+/// What became of the records so far.
+#[derive(Default)]
+struct Tallies {
+    all: Tally,
+    /// Since something was told last.
+    window: Tally,
+    /// Behind the warm-up.
+    steady: Tally,
+    /// When that ended.
+    warm: Option<Instant>,
     failure: Option<ClientError>,
 }
 
-impl Tally {
-    fn new() -> Tally {
-        Tally {
-            count: 0,
-            bytes: 0,
-            latency_ms: 0,
-            latency_max: 0,
-            latencies: Vec::new(),
-            failure: None,
-        }
-    }
-
-    fn add(&mut self, bytes: usize, latency: Duration) {
-        let latency = usize::try_from(latency.as_millis()).unwrap_or(LATENCY_MAX);
-        let latency = latency.min(LATENCY_MAX);
-        self.count += 1;
-        self.bytes += bytes as u64;
-        self.latency_ms += latency as u64;
-        self.latency_max = self.latency_max.max(latency);
-        if self.latencies.len() <= latency {
-            self.latencies.resize(latency + 1, 0);
-        }
-        self.latencies[latency] += 1;
-    }
-
-    fn line(&self, elapsed: Duration) -> String {
-        let seconds = elapsed.as_secs_f64().max(0.001);
-        format!(
-            "{} records sent, {:.1} records/sec ({:.2} MB/sec), {:.2} ms avg latency, {:.2} ms max latency",
-            self.count,
-            real(self.count) / seconds,
-            megabytes(self.bytes) / seconds,
-            real(self.latency_ms) / real(self.count.max(1)),
-            real(self.latency_max as u64),
-        )
-    }
-
-    /// Within how many milliseconds so many of a thousand were stored.
-    fn within(&self, of_thousand: u64) -> usize {
-        let mut left = (self.count * of_thousand).div_ceil(1000);
-        let found = self.latencies.iter().position(|count| {
-            left = left.saturating_sub(*count);
-            left == 0
-        });
-        found.unwrap_or(self.latency_max)
-    }
+fn lock(tallies: &Mutex<Tallies>) -> MutexGuard<'_, Tallies> {
+    tallies.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs the command.
 pub(super) fn run(arguments: &PerfProduceArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        send(session, arguments).await
+        measure(session, arguments).await
     })
 }
 
 impl PerfProduceArguments {
-    fn payloads(&self) -> Result<Vec<Vec<u8>>, String> {
-        let Some(path) = &self.payload_file else {
-            let size = self.record_size.unwrap_or_default();
-            // Letters that hardly compress, the same each time.
-            let mut state = 0x9e37_79b9_u32;
-            let letters = std::iter::repeat_with(|| {
-                state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                b'A' + u8::try_from((state >> 16) % 26).unwrap_or_default()
-            });
-            return Ok(vec![letters.take(size).collect()]);
-        };
-        let file = read_file(path)?;
-        let lines = file.split(|byte| *byte == b'\n').map(<[u8]>::to_vec);
-        let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
-        match lines.is_empty() {
-            true => Err(format!("{} has no lines", path.display())),
-            false => Ok(lines),
+    /// The producer, and how long its transactions are if it has any; the first one is begun.
+    async fn producer(&self, session: &Session) -> Result<(Producer, Option<Duration>), Failure> {
+        let props = properties_of(None, &self.props)?;
+        let mut props: Vec<(&str, &str)> = props.iter().map(|(k, v)| (&**k, &**v)).collect();
+        props.extend(
+            self.transactional_id
+                .as_deref()
+                .map(|id| (TRANSACTIONAL_ID, id)),
+        );
+        let has_id = props.iter().any(|(key, _)| *key == TRANSACTIONAL_ID)
+            || session.has_setting(TRANSACTIONAL_ID);
+        let duration = self
+            .transaction_duration_ms
+            .or(has_id.then_some(TRANSACTION_MS));
+        let own = format!("performance-producer-{}", Utc::now().timestamp_micros());
+        if duration.is_some() && !has_id {
+            props.push((TRANSACTIONAL_ID, &own));
         }
+        let producer = session.client.producer(&props)?;
+        if duration.is_some() {
+            producer.init_transactions().await?;
+            producer.begin_transaction()?;
+        }
+        Ok((producer, duration.map(Duration::from_millis)))
     }
-}
 
-async fn send(session: &Session, arguments: &PerfProduceArguments) -> Done {
-    let props = properties_of(None, &arguments.props)?;
-    let props: Vec<(&str, &str)> = props
-        .iter()
-        .map(|(key, value)| (&**key, &**value))
-        .collect();
-    let producer = session.client.producer(&props)?;
-    let payloads = arguments.payloads()?;
-    let tallies = Arc::new(Mutex::new((Tally::new(), Tally::new())));
-    let lock = || tallies.lock().unwrap_or_else(PoisonError::into_inner);
-    let interval = Duration::from_millis(arguments.reporting_interval.max(1));
-    let began = Instant::now();
-    let mut told = began;
-    for number in 0..arguments.num_records {
-        if let Ok(limit @ 1..) = u32::try_from(arguments.throughput) {
+    /// Waits until this record is due.
+    async fn pace(&self, began: Instant, number: u64) {
+        if let Ok(limit @ 1..) = u32::try_from(self.throughput) {
             let due = began + Duration::from_secs_f64(real(number) / f64::from(limit));
             if due > Instant::now() + PAUSE_MIN {
                 sleep_until(due).await;
             }
         }
-        let text = number.to_string();
-        let index = usize::try_from(number).unwrap_or_default() % payloads.len();
-        let payload = match arguments.payload_monotonic {
-            true => text.as_bytes(),
-            false => &payloads[index],
-        };
-        producer.ready().await?;
-        let (sent, size, tallies) = (Instant::now(), payload.len(), Arc::clone(&tallies));
-        producer.send_with(&arguments.topic, payload, move |stored| {
-            let mut tallies = tallies.lock().unwrap_or_else(PoisonError::into_inner);
-            match stored {
-                Ok(_) => {
-                    let latency = sent.elapsed();
-                    tallies.0.add(size, latency);
-                    tallies.1.add(size, latency);
-                }
-                Err(error) => tallies.0.failure = Some(error),
-            }
-        });
-        if sent.duration_since(told) >= interval {
-            let window = std::mem::replace(&mut lock().1, Tally::new());
-            session.print(&format!("{}.\n", window.line(sent.duration_since(told))));
-            told = sent;
-        }
-    }
-    let closed = producer.close().await;
-    let all = &lock().0;
-    session.print(&format!(
-        "{}, {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.\n",
-        all.line(began.elapsed()),
-        all.within(500),
-        all.within(950),
-        all.within(990),
-        all.within(999)
-    ));
-    match &all.failure {
-        Some(error) => Err(error.clone().into()),
-        None => Ok(closed?),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn latencies_are_told_by_how_many_were_faster() {
-        let mut tally = Tally::new();
-        for latency in 1..=100 {
-            tally.add(10, Duration::from_millis(latency));
+impl Tallies {
+    fn tell(&self, session: &Session, began: Instant) {
+        let (mut lines, all) = self.all.summary(began.elapsed());
+        let mut figures = json!({ "all": all });
+        if let Some(warm) = self.warm {
+            let (line, steady) = self.steady.summary(warm.elapsed());
+            lines = format!(
+                "{lines}\n{}",
+                line.replacen("records", "steady state records", 1)
+            );
+            figures["steadyState"] = steady;
         }
-        assert_eq!((tally.within(500), tally.within(990)), (50, 99));
-        assert_eq!(tally.within(999), 100);
-        let line = tally.line(Duration::from_secs(1));
-        assert!(
-            line.starts_with("100 records sent, 100.0 records/sec (0.00 MB/sec), 50.50 ms avg")
-        );
+        session.tell(&lines, &figures);
     }
+
+    fn add(&mut self, bytes: usize, latency: Duration, is_steady: bool) {
+        self.all.add(bytes, latency);
+        self.window.add(bytes, latency);
+        if is_steady {
+            self.steady.add(bytes, latency);
+        }
+    }
+}
+
+async fn measure(session: &Session, arguments: &PerfProduceArguments) -> Done {
+    if arguments.warmup_records >= arguments.num_records.max(1) {
+        return Err("--warmup-records leaves none of --num-records".into());
+    }
+    let records = arguments.records.records()?;
+    let (producer, transaction) = arguments.producer(session).await?;
+    let mut stops = Stops::listen().map_err(|error| format!("signals: {error}"))?;
+    let (tallies, began) = (Arc::default(), Instant::now());
+    let sent = tokio::select! {
+        biased;
+        (_, status) = stops.next() => Err(Failure::stopped(status)),
+        sent = send_all(session, arguments, (&producer, transaction), &records, &tallies) => sent,
+    };
+    // A transaction that stays open holds up everybody who reads committed records.
+    let ending = async {
+        match (transaction, &sent) {
+            (None, _) => {}
+            (Some(_), Ok(())) => producer.commit_transaction().await?,
+            (Some(_), Err(_)) => producer.abort_transaction().await?,
+        }
+        producer.close().await
+    };
+    let ended = tokio::select! {
+        ended = ending => ended,
+        (_, status) = stops.next() => return Err(Failure::stopped(status)),
+    };
+    let tallies = lock(&tallies);
+    tallies.tell(session, began);
+    sent?;
+    Ok(tallies.failure.clone().map_or(ended, Err)?)
+}
+
+async fn send_all(
+    session: &Session,
+    arguments: &PerfProduceArguments,
+    (producer, transaction): (&Producer, Option<Duration>),
+    records: &Records<'_>,
+    tallies: &Arc<Mutex<Tallies>>,
+) -> Done {
+    let interval = Duration::from_millis(arguments.reporting_interval.max(1));
+    let mut progress = Progress::new(arguments.num_records, "records");
+    let began = Instant::now();
+    let (mut told, mut committed, mut is_warm) = (began, began, false);
+    for number in 0..arguments.num_records {
+        arguments.pace(began, number).await;
+        producer.ready().await?;
+        let (key, value) = (records.key(number), records.value(number));
+        let (sent, size, counted) = (Instant::now(), value.len(), Arc::clone(tallies));
+        if number > 0 && number == arguments.warmup_records {
+            (is_warm, lock(tallies).warm) = (true, Some(sent));
+        }
+        let record = ProducerRecord::new(&*value).key(key.as_deref());
+        producer.send_with(&arguments.topic, record, move |stored| match stored {
+            Ok(_) => lock(&counted).add(size, sent.elapsed(), is_warm),
+            Err(error) => lock(&counted).failure = Some(error),
+        });
+        if transaction.is_some_and(|duration| sent - committed >= duration) {
+            producer.commit_transaction().await?;
+            producer.begin_transaction()?;
+            committed = Instant::now();
+        }
+        if sent - told >= interval && !session.is_json() {
+            let window = std::mem::take(&mut lock(tallies).window);
+            progress.hide();
+            session.print(&format!("{}.\n", window.line(sent - told)));
+            told = sent;
+        }
+        progress.show(number);
+        // So that a signal is heard while nothing has to be waited for.
+        tokio::task::consume_budget().await;
+    }
+    Ok(())
 }

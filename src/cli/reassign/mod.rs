@@ -11,10 +11,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use self::plan::{Plan, Replicas, spread, to_json};
-use super::session::{self, Done, Failure, Session, SessionArguments, read_file};
+use self::plan::{Directories, Plan, Replicas, spread, to_json};
+use super::session::{self, Done, Failure, Session, SessionArguments, read_json};
 use crate::client::{LogDirDescription, PartitionReassignment, TopicPartitionInfo};
 use crate::model::{BrokerId, ErrorCode, TopicPartition};
 
@@ -108,7 +108,7 @@ async fn list(session: &Session) -> Done {
     let moving = session.admin.list_partition_reassignments(None).await?;
     if session.is_json() {
         let replicas = moving.into_iter().map(|(at, moving)| (at, moving.replicas));
-        session.print_json(&to_json(&replicas.collect()));
+        session.print_json(&to_json(&replicas.collect(), &Directories::new()));
         return Ok(());
     }
     if moving.is_empty() {
@@ -158,11 +158,24 @@ fn replicas(topics: &BTreeMap<String, Vec<TopicPartitionInfo>>) -> Replicas {
     partitions.collect()
 }
 
+/// The file that brings replicas back to where they are now; into any directory of a broker that does not tell.
+async fn way_back(session: &Session, current: &Replicas) -> Value {
+    let mut directories = Directories::new();
+    let told = session.admin.describe_log_dirs(None).await;
+    for (broker, found) in told.into_iter().flatten() {
+        for directory in found.into_iter().flatten() {
+            let replicas = directory.replicas.into_iter();
+            let replicas = replicas.filter(|(_, replica)| !replica.is_future);
+            directories.extend(replicas.map(|(at, _)| ((broker, at), directory.path.clone())));
+        }
+    }
+    to_json(current, &directories)
+}
+
 async fn generate(session: &Session, arguments: &ReassignArguments) -> Done {
     let path = arguments.topics_to_move_json_file.as_ref();
     let path = path.ok_or("which topics? Add --topics-to-move-json-file FILE")?;
-    let file = serde_json::from_slice::<Value>(&read_file(path)?);
-    let file = file.map_err(|error| format!("{} is no JSON: {error}", path.display()))?;
+    let file = read_json(path)?;
     let topics = file.get("topics").and_then(Value::as_array);
     let topics = topics.into_iter().flatten();
     let topics = topics.filter_map(|topic| Some(topic.get("topic")?.as_str()?.to_owned()));
@@ -185,11 +198,18 @@ async fn generate(session: &Session, arguments: &ReassignArguments) -> Done {
         })
         .collect();
     let proposed = spread(&topics, &brokers)?;
-    session.print(&format!(
-        "Current partition replica assignment\n{}\n\nProposed partition reassignment configuration\n{}\n",
-        to_json(&replicas(&topics)),
-        to_json(&proposed)
-    ));
+    for (id, _) in brokers
+        .iter()
+        .filter(|(id, _)| nodes.iter().all(|node| node.id != *id))
+    {
+        session.note(&format!("warning: no broker {id} runs in this cluster"));
+    }
+    let current = way_back(session, &replicas(&topics)).await;
+    let proposed = to_json(&proposed, &Directories::new());
+    let lines = format!(
+        "Current partition replica assignment\n{current}\n\nProposed partition reassignment configuration\n{proposed}"
+    );
+    session.tell(&lines, &json!({ "current": current, "proposed": proposed }));
     Ok(())
 }
 
@@ -203,32 +223,28 @@ async fn execute(session: &Session, arguments: &ReassignArguments, plan: Plan) -
     current.retain(|at, _| plan.replicas.contains_key(at));
     session.print(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback\n",
-        to_json(&current)
+        way_back(session, &current).await
     ));
-    // Those that only change their directory stay where they are.
     let moves = plan.replicas.iter();
-    let moves = moves.filter(|(at, wanted)| current.get(at) != Some(wanted));
     let moves: BTreeMap<_, _> = moves
         .map(|(at, ids)| (at.clone(), Some(ids.clone())))
         .collect();
     throttle(session, arguments, &current, &plan).await?;
     let may_change = !arguments.disallow_replication_factor_change;
     let mut started = Vec::new();
-    if !moves.is_empty() {
-        let told = session
-            .admin
-            .alter_partition_reassignments(moves, may_change);
-        for (at, result) in told.await? {
-            match result {
-                Ok(()) => started.push(name(&at)),
-                Err(error) => session.failed(name(&at), &error),
-            }
+    let told = session
+        .admin
+        .alter_partition_reassignments(moves, may_change);
+    for (at, result) in told.await? {
+        match result {
+            Ok(()) => started.push(name(&at)),
+            Err(error) => session.failed(name(&at), &error),
         }
     }
     if !started.is_empty() {
-        let all = started.join(",");
+        let (all, plural) = (started.join(","), if started.len() > 1 { "s" } else { "" });
         session.print(&format!(
-            "Successfully started partition reassignment(s) for {all}\n"
+            "Successfully started partition reassignment{plural} for {all}\n"
         ));
     }
     choose_directories(session, plan, Duration::from_millis(arguments.timeout)).await

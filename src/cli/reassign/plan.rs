@@ -15,12 +15,15 @@ const ANY: &str = "any";
 /// The replicas of partitions, the preferred leader first.
 pub(super) type Replicas = BTreeMap<TopicPartition, Vec<BrokerId>>;
 
+/// The log directories of replicas.
+pub(super) type Directories = BTreeMap<(BrokerId, TopicPartition), String>;
+
 /// See the module.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) replicas: Replicas,
     /// Directories that were named.
-    pub(super) directories: BTreeMap<(BrokerId, TopicPartition), String>,
+    pub(super) directories: Directories,
 }
 
 impl Plan {
@@ -65,13 +68,18 @@ impl Plan {
 }
 
 /// The file that brings about this assignment.
-pub(super) fn to_json(replicas: &Replicas) -> Value {
+pub(super) fn to_json(replicas: &Replicas, directories: &Directories) -> Value {
     let partitions = replicas.iter().map(|(at, brokers)| {
+        let directory = |id: &BrokerId| {
+            directories
+                .get(&(*id, at.clone()))
+                .map_or(ANY, String::as_str)
+        };
         json!({
             "topic": &*at.topic,
             "partition": at.partition,
             "replicas": brokers.iter().map(|id| id.0).collect::<Vec<_>>(),
-            "log_dirs": vec![ANY; brokers.len()],
+            "log_dirs": brokers.iter().map(directory).collect::<Vec<_>>(),
         })
     });
     json!({"version": 1, "partitions": partitions.collect::<Vec<_>>()})

@@ -8,7 +8,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::tell;
-use crate::cli::session::{self, Done, Failure, Session, SessionArguments};
+use crate::cli::session::{self, Done, Failure, SessionArguments};
 use crate::cli::stops::Stops;
 use crate::client::{Consumer, ConsumerRebalanceListener, OffsetAndMetadata};
 use crate::model::{Offset, TopicPartition};
@@ -50,6 +50,9 @@ pub(in crate::cli) struct VerifiableConsumerArguments {
     /// Have the consumer commit by itself
     #[arg(long)]
     enable_autocommit: bool,
+    /// How long it may take to leave the group
+    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    close_timeout: u64,
     /// Tell each record
     #[arg(long)]
     verbose: bool,
@@ -80,8 +83,10 @@ impl ConsumerRebalanceListener for Telling {
 pub(in crate::cli) fn run(arguments: &VerifiableConsumerArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let consumer = session.client.consumer(&arguments.settings())?;
-        let told = read(session, arguments, &consumer).await;
-        consumer.close().await?;
+        let told = read(arguments, &consumer).await;
+        let timeout = Duration::from_millis(arguments.close_timeout);
+        let closed = tokio::time::timeout(timeout, consumer.close()).await;
+        closed.map_err(|_| "the group was not left within --close-timeout")??;
         tell("shutdown_complete", json!({}));
         told
     })
@@ -112,7 +117,7 @@ impl VerifiableConsumerArguments {
     }
 }
 
-async fn read(_: &Session, arguments: &VerifiableConsumerArguments, consumer: &Consumer) -> Done {
+async fn read(arguments: &VerifiableConsumerArguments, consumer: &Consumer) -> Done {
     let mut stops = Stops::listen().map_err(|error| format!("signals: {error}"))?;
     consumer.subscribe_with([&arguments.topic], Telling).await?;
     tell("startup_complete", json!({}));
@@ -121,7 +126,10 @@ async fn read(_: &Session, arguments: &VerifiableConsumerArguments, consumer: &C
     while count < enough {
         let records = tokio::select! {
             biased;
-            (_, status) = stops.next() => return Err(Failure::stopped(status)),
+            (_, status) = stops.next() => {
+                tell("shutdown_requested", json!({}));
+                return Err(Failure::stopped(status));
+            }
             records = consumer.poll(POLL) => records?,
         };
         let records = &records[..records.len().min(enough - count)];

@@ -8,6 +8,7 @@ mod acls;
 mod asking;
 mod brokers;
 mod configs;
+mod delegation_tokens;
 mod explanations;
 mod features;
 mod groups;
@@ -28,6 +29,7 @@ pub use brokers::{ApiVersion, ClusterDescription, Node};
 pub use configs::{
     AlterConfigOp, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym,
 };
+pub use delegation_tokens::DelegationToken;
 pub use features::{FeatureMetadata, FeatureUpdate, UpgradeType, VersionLevels};
 pub use groups::{
     ConsumerGroupDescription, GroupFilter, GroupListing, MemberDescription, MemberToRemove,

@@ -24,7 +24,7 @@ pub fn encode(bytes: &[u8]) -> String {
 }
 
 /// The bytes of a text; none if it is not what [`encode`] writes.
-pub(super) fn decode(text: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn decode(text: &[u8]) -> Option<Vec<u8>> {
     if !text.len().is_multiple_of(GROUP) {
         return None;
     }

@@ -22,6 +22,7 @@ use std::fmt;
 use super::principal::Principal;
 use super::scram_credential::{ScramCredential, ScramMechanism};
 
+pub(crate) use base64::decode as decode_base64;
 pub use base64::encode as encode_base64;
 pub use bearer::{BearerRules, Denied};
 pub use client::{ClientExchange, ClientLogin};

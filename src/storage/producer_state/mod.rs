@@ -21,6 +21,7 @@ pub use files::{
     load_snapshot, snapshot_path, write_snapshot,
 };
 pub use snapshot::InvalidSnapshot;
+pub(crate) use snapshot::decode as decode_snapshot;
 
 use crate::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use crate::record::BatchHeader;

@@ -92,7 +92,7 @@ fn encode_entry(
 }
 
 /// Reads a snapshot, ours or Kafka's, in the order of the file; a producer comes once.
-pub(super) fn decode(bytes: &[u8]) -> Result<Vec<(ProducerId, ProducerEntry)>, InvalidSnapshot> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<(ProducerId, ProducerEntry)>, InvalidSnapshot> {
     let Some((head, entries)) = bytes.split_first_chunk::<HEAD_SIZE>() else {
         return Err(InvalidSnapshot::TooShort(bytes.len()));
     };

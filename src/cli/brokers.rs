@@ -1,0 +1,82 @@
+//! `milena brokers`: what `kafka-cluster` does.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::session::{self, Done, Session, SessionArguments};
+use super::table::Table;
+use crate::model::BrokerId;
+
+/// What is asked of a cluster. Without an action its brokers are listed.
+#[derive(Debug, Args)]
+pub(super) struct BrokersArguments {
+    #[command(subcommand)]
+    action: Option<Action>,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print the id of the cluster.
+    ClusterId,
+    /// Show where each broker listens.
+    ListEndpoints {
+        /// Also those that start, have stopped or are silent
+        #[arg(long)]
+        include_fenced_brokers: bool,
+    },
+    /// Forget a broker that will not come back.
+    Unregister {
+        /// Its node.id
+        #[arg(long, short)]
+        id: i32,
+    },
+}
+
+/// Runs the command.
+pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
+    session::run(&arguments.session, &[], async |session| {
+        match arguments.action {
+            None => list(session, false).await?,
+            Some(Action::ListEndpoints {
+                include_fenced_brokers,
+            }) => list(session, include_fenced_brokers).await?,
+            Some(Action::ClusterId) => {
+                let id = session.admin.describe_cluster(false).await?.cluster_id;
+                session.tell(&format!("Cluster ID: {id}"), &json!({ "clusterId": id }));
+            }
+            Some(Action::Unregister { id }) => {
+                session.admin.unregister_broker(BrokerId(id)).await?;
+                let line = format!("Broker {id} is no longer registered.");
+                session.tell(&line, &json!({ "unregistered": id }));
+            }
+        }
+        Ok(())
+    })
+}
+
+async fn list(session: &Session, with_fenced: bool) -> Done {
+    let mut table = Table::new(
+        &["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"].map(|name| (name, 10)),
+    );
+    let no_rack = if session.is_json() { "" } else { "null" };
+    for node in session.admin.describe_cluster(with_fenced).await?.nodes {
+        let state = if node.is_fenced { "fenced" } else { "unfenced" };
+        table.row([
+            node.id.to_string(),
+            node.host,
+            node.port.to_string(),
+            node.rack.unwrap_or_else(|| no_rack.to_owned()),
+            state.to_owned(),
+            "broker".to_owned(),
+        ]);
+    }
+    match session.is_json() {
+        true => session.print_json(&table.json()),
+        false => session.print_table(&table),
+    }
+    Ok(())
+}

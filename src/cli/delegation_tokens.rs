@@ -1,0 +1,140 @@
+//! `milena delegation-tokens`: what `kafka-delegation-tokens` does. Times are in UTC.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use chrono::DateTime;
+use clap::Args;
+use serde_json::json;
+
+use super::session::{self, Done, Session, SessionArguments};
+use super::table::{NOTHING, Table};
+use crate::client::DelegationToken;
+use crate::model::Timestamp;
+use crate::security::Principal;
+
+/// What is to be done with which token. Without an action they are described.
+#[derive(Debug, Args)]
+#[command(allow_negative_numbers = true)]
+pub(super) struct TokensArguments {
+    /// Make a token
+    #[arg(long, group = "action")]
+    create: bool,
+    /// Have a token hold for longer
+    #[arg(long, group = "action", requires = "hmac")]
+    renew: bool,
+    /// End a token
+    #[arg(long, group = "action", requires = "hmac")]
+    expire: bool,
+    /// Show the tokens that one may see
+    #[arg(long, group = "action")]
+    describe: bool,
+    /// Whose token it is, as User:alice; may be repeated with --describe
+    #[arg(long, value_name = "PRINCIPAL", conflicts_with = "hmac")]
+    owner_principal: Vec<Principal>,
+    /// With --create: who else may renew it; may be repeated
+    #[arg(long, value_name = "PRINCIPAL", requires = "action", conflicts_with_all = ["renew", "expire", "describe"])]
+    renewer_principal: Vec<Principal>,
+    /// The secret of the token
+    #[arg(long, requires = "action", conflicts_with_all = ["create", "describe"])]
+    hmac: Option<String>,
+    /// With --create: when it ends in any case; -1 is as late as brokers allow
+    #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["renew", "expire", "describe"])]
+    max_life_time_period: i64,
+    /// With --renew: for how long; -1 is as long as brokers allow
+    #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["create", "expire", "describe"])]
+    renew_time_period: i64,
+    /// With --expire: after how long; -1 is at once
+    #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["create", "renew", "describe"])]
+    expiry_time_period: i64,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+/// Runs the command.
+pub(super) fn run(arguments: &TokensArguments) -> ExitCode {
+    session::run(&arguments.session, &[], async |session| {
+        let (admin, hmac) = (
+            &session.admin,
+            arguments.hmac.as_deref().unwrap_or_default(),
+        );
+        if arguments.create {
+            create(session, arguments).await?;
+        } else if arguments.renew {
+            let renewed = admin.renew_delegation_token(hmac, period(arguments.renew_time_period));
+            tell_end(session, "renew", renewed.await?);
+        } else if arguments.expire {
+            let expired = admin.expire_delegation_token(hmac, period(arguments.expiry_time_period));
+            tell_end(session, "expire", expired.await?);
+        } else {
+            let owners = arguments.owner_principal.clone();
+            let tokens = admin.describe_delegation_tokens(owners).await?;
+            let title = format!("Total number of tokens : {}", tokens.len());
+            show(session, &title, tokens);
+        }
+        Ok(())
+    })
+}
+
+async fn create(session: &Session, arguments: &TokensArguments) -> Done {
+    let owner = match &arguments.owner_principal[..] {
+        [_, _, ..] => return Err("a token has one --owner-principal".into()),
+        owner => owner.first().cloned(),
+    };
+    let renewers = arguments.renewer_principal.clone();
+    let lifetime = period(arguments.max_life_time_period);
+    let token = session
+        .admin
+        .create_delegation_token(owner, renewers, lifetime)
+        .await?;
+    let title = format!("Created delegation token with tokenId : {}", token.id);
+    show(session, &title, vec![token]);
+    Ok(())
+}
+
+fn period(milliseconds: i64) -> Option<Duration> {
+    milliseconds.try_into().ok().map(Duration::from_millis)
+}
+
+fn date(time: Timestamp) -> String {
+    let time = DateTime::from_timestamp_millis(time.0);
+    time.map_or(NOTHING.to_owned(), |time| {
+        time.format("%Y-%m-%dT%H:%M").to_string()
+    })
+}
+
+fn tell_end(session: &Session, action: &str, expires: Timestamp) {
+    let expires = date(expires);
+    let line = format!("Completed {action} operation. New expiry date : {expires}");
+    session.tell(&line, &json!({ "EXPIRYDATE": expires }));
+}
+
+/// Never cut to fit a terminal: half a secret is none.
+fn show(session: &Session, title: &str, tokens: Vec<DelegationToken>) {
+    let columns = [
+        "TOKENID",
+        "HMAC",
+        "OWNER",
+        "REQUESTER",
+        "RENEWERS",
+        "ISSUEDATE",
+        "EXPIRYDATE",
+        "MAXDATE",
+    ];
+    let mut table = Table::new(&columns.map(|name| (name, 15)));
+    for token in tokens {
+        let renewers: Vec<String> = token.renewers.iter().map(ToString::to_string).collect();
+        table.row([
+            token.id,
+            token.hmac,
+            token.owner.to_string(),
+            token.requester.to_string(),
+            format!("[{}]", renewers.join(", ")),
+            date(token.issued),
+            date(token.expires),
+            date(token.ends),
+        ]);
+    }
+    let text = format!("{title}\n{}", table.text(None));
+    session.tell(text.trim_end(), &table.json());
+}

@@ -1,0 +1,256 @@
+//! Records of `__consumer_offsets` and `__transaction_state` as JSON, under the names of Kafka's schemas.
+//!
+//! For `dump-log` and `consume`. As in Kafka's tools, a tagged field that has its default is left out.
+
+use serde_json::{Value, json};
+
+use crate::protocol::consumer_offsets::{
+    self, Assignment, ClassicGroupValue, CurrentMemberValue, MemberState, MemberValue, OffsetValue,
+    Record,
+};
+use crate::protocol::consumer_protocol::{MemberAssignment, NamedPartitions, Subscription};
+use crate::protocol::transaction_state::{self, TransactionState, TransactionValue};
+use crate::security::sasl::encode_base64;
+
+/// Whose records they are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum InternalTopic {
+    ConsumerOffsets,
+    TransactionState,
+}
+
+/// How fields are shown whose bytes are a structure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fields {
+    AsStored,
+    Explained,
+}
+
+/// One record.
+#[derive(Debug)]
+pub(super) struct Decoded {
+    /// Its type, and the fields of its key.
+    pub(super) key: (i16, Value),
+    /// The version and the fields of its value, unless it is a tombstone.
+    pub(super) value: Option<(i16, Value)>,
+}
+
+impl InternalTopic {
+    /// `None` for a record of a type that is not known here. The error is a sentence.
+    pub(super) fn decode(
+        self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        fields: Fields,
+    ) -> Result<Option<Decoded>, String> {
+        let decoded = match self {
+            InternalTopic::ConsumerOffsets => {
+                consumer_offsets::decode(key, value).map(|record| Some(of_group(record?, fields)))
+            }
+            InternalTopic::TransactionState => {
+                transaction_state::decode(key, value).map(|record| {
+                    let transaction_state::Record { id, value } = record?;
+                    let value = value.as_ref().map(transaction);
+                    Some((json!({ "transactionalId": id }), value))
+                })
+            }
+        };
+        let number = |bytes: &[u8]| bytes.first_chunk().copied().map_or(0, i16::from_be_bytes);
+        let decoded = decoded.map_err(|error| error.to_string())?;
+        Ok(decoded.map(|(of_key, of_value)| Decoded {
+            key: (number(key), of_key),
+            value: value.map(number).zip(of_value),
+        }))
+    }
+}
+
+fn of_group(record: Record, fields: Fields) -> (Value, Option<Value>) {
+    let of_member = |group, member| json!({ "groupId": group, "memberId": member });
+    match record {
+        Record::Offset { group, topic, partition, value } => (
+            json!({ "group": group, "topic": topic, "partition": partition }),
+            value.as_ref().map(offset),
+        ),
+        Record::ClassicGroup { group, value } => (json!({ "group": group }), value.map(|value| classic_group(&value, fields))),
+        Record::ConsumerGroup { group, value } => (
+            json!({ "groupId": group }),
+            value.map(|value| {
+                let hash = ("metadataHash", unless(0, value.metadata_hash));
+                with(json!({ "epoch": value.epoch }), [hash])
+            }),
+        ),
+        Record::TargetEpoch { group, value } => (
+            json!({ "groupId": group }),
+            value.map(|value| {
+                let computed = ("assignmentTimestamp", unless(0, value.computed.0));
+                with(json!({ "assignmentEpoch": value.epoch }), [computed])
+            }),
+        ),
+        Record::Member { group, member, value } => (of_member(group, member), value.as_ref().map(subscriber)),
+        Record::TargetMember { group, member, value } => (
+            of_member(group, member),
+            value.map(|value| json!({ "topicPartitions": assignment(&value, &Assignment::new()) })),
+        ),
+        Record::CurrentMember { group, member, value } => (of_member(group, member), value.as_ref().map(current)),
+        Record::RegularExpression { group, expression, value } => (
+            json!({ "groupId": group, "regularExpression": expression }),
+            value.map(|it| json!({ "topics": it.topics, "version": it.version, "timestamp": it.resolved.0 })),
+        ),
+    }
+}
+
+/// An object with those of these fields that are there.
+fn with<const N: usize>(mut object: Value, fields: [(&str, Option<Value>); N]) -> Value {
+    for (name, value) in fields {
+        if let Some(value) = value {
+            object[name] = value;
+        }
+    }
+    object
+}
+
+fn unless(default: i64, value: impl Into<i64>) -> Option<Value> {
+    let value = value.into();
+    (value != default).then(|| value.into())
+}
+
+fn offset(value: &OffsetValue) -> Value {
+    let always = json!({
+        "offset": value.offset.0,
+        "leaderEpoch": value.leader_epoch.0,
+        "metadata": value.metadata,
+        "commitTimestamp": value.committed.0,
+    });
+    let topic = (!value.topic_id.is_zero()).then(|| value.topic_id.to_string().into());
+    let expires = value.expires.map(|expires| expires.0.into());
+    with(always, [("topicId", topic), ("expireTimestamp", expires)])
+}
+
+fn classic_group(value: &ClassicGroupValue, fields: Fields) -> Value {
+    let explains = fields == Fields::Explained && &*value.protocol_type == "consumer";
+    let shown = |bytes: &[u8], explain: fn(&[u8]) -> Option<Value>| {
+        let explained = explains.then(|| explain(bytes)).flatten();
+        explained.unwrap_or_else(|| encode_base64(bytes).into())
+    };
+    let members = value.members.iter().map(|member| {
+        json!({
+            "memberId": member.member_id,
+            "groupInstanceId": member.instance_id,
+            "clientId": member.client_id,
+            "clientHost": member.client_host,
+            "rebalanceTimeout": member.rebalance_timeout_ms,
+            "sessionTimeout": member.session_timeout_ms,
+            "subscription": shown(&member.subscription, classic_subscription),
+            "assignment": shown(&member.assignment, classic_assignment),
+        })
+    });
+    json!({
+        "protocolType": value.protocol_type,
+        "generation": value.generation,
+        "protocol": value.protocol,
+        "leader": value.leader,
+        "currentStateTimestamp": value.state_since.0,
+        "members": members.collect::<Value>(),
+    })
+}
+
+fn classic_subscription(bytes: &[u8]) -> Option<Value> {
+    let subscription = Subscription::parse(bytes).ok()?;
+    Some(json!({
+        "topics": subscription.topics,
+        "userData": subscription.user_data.as_deref().map(encode_base64),
+        "ownedPartitions": named(&subscription.owned),
+        "generationId": subscription.generation,
+        "rackId": subscription.rack_id,
+    }))
+}
+
+fn classic_assignment(bytes: &[u8]) -> Option<Value> {
+    let assignment = MemberAssignment::parse(bytes).ok()?;
+    Some(json!({
+        "assignedPartitions": named(&assignment.partitions),
+        "userData": assignment.user_data.as_deref().map(encode_base64),
+    }))
+}
+
+fn named(topics: &NamedPartitions) -> Value {
+    let topic = |(topic, partitions): &(_, _)| json!({ "topic": topic, "partitions": partitions });
+    topics.iter().map(topic).collect()
+}
+
+fn subscriber(value: &MemberValue) -> Value {
+    let always = json!({
+        "instanceId": value.instance_id,
+        "rackId": value.rack_id,
+        "clientId": value.client_id,
+        "clientHost": value.client_host,
+        "subscribedTopicNames": value.subscribed_topics,
+        "subscribedTopicRegex": value.subscribed_regex,
+        "rebalanceTimeoutMs": value.rebalance_timeout_ms,
+        "serverAssignor": value.server_assignor,
+    });
+    let classic = value.classic.as_ref().map(|classic| {
+        let protocols = classic.supported_protocols.iter();
+        let protocols = protocols
+            .map(|(name, bytes)| json!({ "name": name, "metadata": encode_base64(bytes) }));
+        json!({
+            "sessionTimeoutMs": classic.session_timeout_ms,
+            "supportedProtocols": protocols.collect::<Value>(),
+        })
+    });
+    with(always, [("classicMemberMetadata", classic)])
+}
+
+fn assignment(partitions: &Assignment, epochs: &Assignment) -> Value {
+    let topics = partitions.iter().map(|(topic, partitions)| {
+        let always = json!({ "topicId": topic.to_string(), "partitions": partitions });
+        let epochs = epochs.get(topic).map(|epochs| json!(epochs));
+        with(always, [("assignmentEpochs", epochs)])
+    });
+    topics.collect()
+}
+
+fn current(value: &CurrentMemberValue) -> Value {
+    let state = match value.state {
+        MemberState::Stable => 0,
+        MemberState::UnrevokedPartitions => 1,
+        MemberState::UnreleasedPartitions => 2,
+        MemberState::Unknown(state) => state,
+    };
+    let pending = assignment(&value.pending_revocation, &value.pending_revocation_epochs);
+    json!({
+        "memberEpoch": value.member_epoch,
+        "previousMemberEpoch": value.previous_member_epoch,
+        "state": state,
+        "assignedPartitions": assignment(&value.assigned, &value.assigned_epochs),
+        "partitionsPendingRevocation": pending,
+    })
+}
+
+fn transaction(value: &TransactionValue) -> Value {
+    let topics = value.partitions.iter();
+    let topics = topics.map(|(topic, ids)| json!({ "topic": topic, "partitionIds": ids }));
+    let topics = (value.state != TransactionState::Empty).then(|| topics.collect::<Value>());
+    let always = json!({
+        "producerId": value.producer_id.0,
+        "producerEpoch": value.producer_epoch.0,
+        "transactionTimeoutMs": value.timeout_ms,
+        "transactionStatus": value.state.name(),
+        "transactionPartitions": topics,
+        "transactionLastUpdateTimestampMs": value.updated.0,
+        "transactionStartTimestampMs": value.started.0,
+    });
+    let tagged = [
+        (
+            "previousProducerId",
+            unless(-1, value.previous_producer_id.0),
+        ),
+        ("nextProducerId", unless(-1, value.next_producer_id.0)),
+        ("nextProducerEpoch", unless(-1, value.next_producer_epoch.0)),
+        (
+            "clientTransactionVersion",
+            unless(0, value.client_version.level()),
+        ),
+    ];
+    with(always, tagged)
+}
