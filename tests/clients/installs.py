@@ -25,9 +25,10 @@ KAFKAJS = "2.2.4"
 QUICK_GROUPS = ["group.initial.rebalance.delay.ms=0", "group.consumer.min.session.timeout.ms=6000",
                 "group.consumer.session.timeout.ms=6000", "group.consumer.min.heartbeat.interval.ms=500",
                 "group.consumer.heartbeat.interval.ms=500"]
+OPEN_AUTHORIZER = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true"]
 # Suites whose server is a cluster, and those that speak to one broker, whoever leads.
 FOR_CLUSTERS = ["failover", "rolling", "membership"]
-FOR_ONE_BROKER = ["ask", "waits", "importing", "sasl", "tls"]
+FOR_ONE_BROKER = ["ask", "waits", "importing", "sasl", "tls", "logins", "commands"]
 OVERRIDES = {
     **dict.fromkeys(["groups", "java", "franz-go", "sarama", "kafkajs", "kafka-python", "aiokafka"], QUICK_GROUPS),
     "durability": ["log.segment.bytes=1048576"],
@@ -35,8 +36,8 @@ OVERRIDES = {
     **dict.fromkeys(["copiers", "streams", "connect"], [
         *QUICK_GROUPS, "group.min.session.timeout.ms=1000", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"]),
     "tools": ["log.dirs={data},{data}-more"],
-    "acls": ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-             "allow.everyone.if.no.acl.found=true"],
+    "acls": OPEN_AUTHORIZER,
+    "commands": [*OPEN_AUTHORIZER, *QUICK_GROUPS, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"],
     "failover": ["broker.session.timeout.ms=3000", "replica.lag.time.max.ms=3000", "group.initial.rebalance.delay.ms=0"],
     # Dirt is looked for, and old files go, while somebody waits.
     "compaction": ["log.cleaner.backoff.ms=300", "log.segment.delete.delay.ms=500",
@@ -88,16 +89,27 @@ def script(name):
     return suite
 
 
+def debian(program):
+    """A program whose package has the same name."""
+    if shutil.which(program):
+        return
+    if os.geteuid() != 0 or not shutil.which("apt-get"):
+        raise Missing(f"needs {program} (Debian: apt-get install {program})")
+    try:
+        quiet(["apt-get", "install", "-y", "-qq", program])
+    except subprocess.CalledProcessError:
+        quiet(["apt-get", "update", "-qq"])
+        quiet(["apt-get", "install", "-y", "-qq", program])
+
+
 def kcat():
-    if not shutil.which("kcat"):
-        if os.geteuid() != 0 or not shutil.which("apt-get"):
-            raise Missing("needs kcat (Debian: apt-get install kcat)")
-        try:
-            quiet(["apt-get", "install", "-y", "-qq", "kcat"])
-        except subprocess.CalledProcessError:
-            quiet(["apt-get", "update", "-qq"])
-            quiet(["apt-get", "install", "-y", "-qq", "kcat"])
+    debian("kcat")
     return [sys.executable, str(SUITES_DIR / "kcat.py")], {}
+
+
+def terminal():
+    debian("tmux")
+    return [sys.executable, str(SUITES_DIR / "terminal.py")], {}
 
 
 def java_classes(folder, more=""):
@@ -192,8 +204,16 @@ def copiers():
 def tls():
     needs("keytool")
     needs("openssl")
-    kcat()
+    debian("kcat")
     return with_jars("tls")()
+
+
+def logins():
+    needs("openssl")
+    command, environment = with_jars("logins")()
+    (program,), _ = go("franz-go")()
+    _, of_node = kafkajs()
+    return command, {**environment, **of_node, "GO_SUITE": program}
 
 
 def streams():
@@ -221,6 +241,8 @@ SUITES = {
     "ask": ask,
     "waits": waits,
     "tools": tools,
+    "commands": with_jars("commands"),
+    "terminal": terminal,
     "acls": with_jars("acls"),
     "quotas": with_jars("quotas"),
     "durability": with_jars("durability"),
@@ -235,4 +257,5 @@ SUITES = {
     "streams": streams,
     "connect": connect,
     "tls": tls,
+    "logins": logins,
 }

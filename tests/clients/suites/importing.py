@@ -12,6 +12,7 @@ from checks import SERVER, Skip, check, equal, finish, true
 
 sys.path.insert(0, os.environ["CLIENTS"])
 import servers  # noqa: E402
+from installs import OPEN_AUTHORIZER  # noqa: E402
 
 HERE = pathlib.Path(os.environ["DATA_DIR"]).parent
 GROUP = {"group.id": "readers", "enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 6000}
@@ -76,6 +77,27 @@ def digest(directory):
     return {str(path.relative_to(directory)): hashlib.md5(path.read_bytes()).hexdigest() for path in files}
 
 
+def administer(server, line):
+    command = [servers.Milena.install(), *line.split(), "--bootstrap-server", server.bootstrap]
+    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=60).stdout
+
+
+def make_users(server):
+    """Alice has a password, quotas and an ACL; Bob had."""
+    for user in ("alice", "bob"):
+        administer(server, f"configs --user {user} --add-config SCRAM-SHA-256=[password=secret]")
+        administer(server, f"configs --user {user} --client-defaults --add-config producer_byte_rate=1234567")
+        administer(server, f"acls --add --deny-principal User:{user} --operation Read --topic private --resource-pattern-type prefixed")
+    administer(server, "configs --user bob --delete-config SCRAM-SHA-256")
+    administer(server, "configs --user bob --client-defaults --delete-config producer_byte_rate")
+    administer(server, "acls --remove --force --deny-principal User:bob --operation Read --topic private --resource-pattern-type prefixed")
+
+
+def users(server):
+    lines = ["acls --list", "configs --describe --entity-type users", "configs --describe --entity-type users --entity-type clients"]
+    return [administer(server, line) for line in lines]
+
+
 def milena(*arguments, status=0):
     command = [servers.Milena.install(), "storage", "import", *map(str, arguments)]
     done = subprocess.run(command, cwd=HERE, capture_output=True, text=True, timeout=240)
@@ -89,11 +111,12 @@ if SERVER != "milena":
     finish()
     sys.exit()
 
-kafka = servers.Kafka(HERE / "old-kafka")
+kafka = servers.Kafka(HERE / "old-kafka", OPEN_AUTHORIZER)
 kafka.start()
 try:
+    make_users(kafka)
     fill(kafka.bootstrap)
-    before = seen(kafka.bootstrap)
+    before, users_before = seen(kafka.bootstrap), users(kafka)
     with check("a Kafka node that runs is refused"):
         true("stop it first" in milena(kafka.data_dir, status=1), "it says why")
 finally:
@@ -107,7 +130,7 @@ with check("without --execute it is only told"):
 
 with check("with --execute clients see what they saw before, and the group goes on"):
     true("--override log.dirs=" in milena(kafka.data_dir, "--to", moved_in, "--execute"), "it says how to go on")
-    new = servers.Milena(HERE / "new", ["node.id=1"])
+    new = servers.Milena(HERE / "new", ["node.id=1", *OPEN_AUTHORIZER])
     new.data_dir = moved_in
     new.start()
     try:
@@ -123,6 +146,20 @@ with check("with --execute clients see what they saw before, and the group goes 
         group.subscribe(["letters"])
         true(group.poll(30), "the group reads on")
         group.close()
+    finally:
+        new.stop()
+
+with check("users log in with their passwords, and have their ACLs and quotas"):
+    with_login = f"127.0.0.1:{new.port + 1}"
+    new.overrides += [f"listeners=PLAINTEXT://{new.bootstrap},SASL_PLAINTEXT://{with_login}", "sasl.enabled.mechanisms=SCRAM-SHA-256"]
+    new.start()
+    try:
+        true(all("alice" in told and "bob" not in told for told in users_before), users_before)
+        equal(users(new), users_before)
+        alice = AdminClient({"bootstrap.servers": with_login, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256",
+                             "sasl.username": "alice", "sasl.password": "secret"})
+        true("letters" in alice.list_topics(timeout=30).topics, "she sees no topics")
+        equal((moved_in / "quorum").stat().st_mode & 0o007, 0, "what others may do where credentials are")
     finally:
         new.stop()
 

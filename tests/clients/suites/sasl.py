@@ -1,9 +1,7 @@
 """Logins: clients and Kafka's tools at a listener that asks for SASL, delegation tokens, and nodes that log in to each other.
 
 It starts servers of its own, because the runner's has no such listener. PLAINTEXT is where users are made."""
-import base64
 import http.server
-import json
 import os
 import pathlib
 import shutil
@@ -16,6 +14,7 @@ import confluent_kafka
 from confluent_kafka.admin import AdminClient
 
 from checks import SERVER, Skip, check, equal, finish, true
+from issuer import Issuer
 from kafka_tools import TOOLS, has, tool
 
 sys.path.insert(0, os.environ["CLIENTS"])
@@ -184,42 +183,6 @@ with check("clients log in again before their time is over, and lose nothing"):
                 "--command-config", file, "--command-property", "retries=0", bootstrap=sasl)
     has(text, "700 records sent")
     server.stop()
-
-
-def b64url(data):
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
-
-
-class Issuer(http.server.BaseHTTPRequestHandler):
-    """Signs tokens by RS256 with openssl, and serves its keys on the loopback interface."""
-
-    keys = {}
-
-    def do_GET(self):
-        body = json.dumps({"keys": list(self.keys.values())}).encode()
-        self.send_response(200)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_):
-        pass
-
-    @classmethod
-    def new_key(cls, name):
-        subprocess.run(["openssl", "genrsa", "-out", f"{name}.pem", "2048"], check=True, capture_output=True)
-        modulus = subprocess.run(["openssl", "rsa", "-in", f"{name}.pem", "-noout", "-modulus"], check=True, capture_output=True, text=True)
-        number = bytes.fromhex(modulus.stdout.strip().split("=")[1])
-        cls.keys = {name: {"kty": "RSA", "kid": name, "use": "sig", "alg": "RS256", "n": b64url(number), "e": "AQAB"}}
-
-    @classmethod
-    def token(cls, name, user="alice", seconds=60, **claims):
-        now = int(time.time())
-        claims = {"iss": "https://issuer", "aud": "kafka", "sub": user, "iat": now, "exp": now + seconds, **claims}
-        parts = [{"alg": "RS256", "kid": name}, claims]
-        signed = ".".join(b64url(json.dumps(part).encode()) for part in parts)
-        signature = subprocess.run(["openssl", "dgst", "-sha256", "-sign", f"{name}.pem"], input=signed.encode(), check=True, capture_output=True)
-        return f"{signed}.{b64url(signature.stdout)}", now + seconds
 
 
 def bearer(address, make):

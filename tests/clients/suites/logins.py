@@ -1,0 +1,187 @@
+"""Every client with every way to say who one is, over TLS and under ACLs: Alice writes to `letters`, and nobody else does.
+
+Each attempt sends a record with a value of its own. Whether it got in is read from the topic, not believed of the client.
+"""
+import json
+import os
+import pathlib
+import socket
+import ssl
+import subprocess
+import sys
+import time
+
+from confluent_kafka import Producer
+
+from checks import SERVER, Skip, check, equal, finish, true
+from issuer import Issuer
+from kafka_tools import JAVA, TOOLS, has, tool
+
+sys.path.insert(0, os.environ["CLIENTS"])
+import servers  # noqa: E402
+
+HERE, SUITES = pathlib.Path.cwd(), pathlib.Path(__file__).parent
+SECURITY = "org.apache.kafka.common.security."
+MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]
+TOKEN = HERE / "token"
+
+if SERVER != "milena":
+    with check("clients log in"):
+        raise Skip("it counts on files that are read again when they change")
+    finish()
+    sys.exit()
+
+
+def run(*command):
+    done = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=60)
+    equal(done.returncode, 0, f"status of {command[:2]} ({done.stderr[-300:]})")
+    return done.stdout
+
+
+def request(name, subject, *more):
+    run("openssl", "req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", f"/CN={subject}",
+        "-keyout", f"{name}.key", "-out", f"{name}.crt", *more)
+
+
+def keystore(name, subject, authority="ours", days=2):
+    """A new key with its certificate, in a file that is replaced at once."""
+    request(name, subject, "-addext", "subjectAltName=IP:127.0.0.1")
+    signed = run("openssl", "x509", "-req", "-in", f"{name}.crt", "-CA", f"{authority}.crt", "-CAkey", f"{authority}.key",
+                 "-days", days, "-copy_extensions", "copy")
+    (HERE / "next.pem").write_text((HERE / f"{name}.key").read_text() + signed)
+    return str((HERE / "next.pem").replace(HERE / f"{name}.pem"))
+
+
+def properties(keystore=None, mechanism=None, user=None, secret=None, more="", **_):
+    """A login as the file of Kafka's Java client, and of the one in Rust."""
+    lines = [f"security.protocol={'SASL_SSL' if mechanism else 'SSL'}", "ssl.truststore.type=PEM", "ssl.truststore.location=ours.crt"]
+    if keystore:
+        lines += ["ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}"]
+    if mechanism == "OAUTHBEARER":
+        TOKEN.write_text(secret)
+        lines += [f"sasl.mechanism={mechanism}", f"sasl.jaas.config={SECURITY}oauthbearer.OAuthBearerLoginModule required;",
+                  f"sasl.login.callback.handler.class={SECURITY}oauthbearer.OAuthBearerLoginCallbackHandler",
+                  f"sasl.oauthbearer.token.endpoint.url={TOKEN.as_uri()}"]
+    elif mechanism:
+        module = "plain.PlainLoginModule" if mechanism == "PLAIN" else "scram.ScramLoginModule"
+        lines += [f"sasl.mechanism={mechanism}", f'sasl.jaas.config={SECURITY}{module} required username="{user}" password="{secret}" {more};']
+    (HERE / "client.properties").write_text("\n".join(lines))
+    return "client.properties"
+
+
+def console(*program):
+    return lambda login: [*program, "--bootstrap-server", login["address"], "--topic", login["topic"], "--sync",
+                          "--max-block-ms", "10000", "--command-config", properties(**login)]
+
+
+def described(*program):
+    return lambda login: [*program, json.dumps(login)]
+
+
+CLIENTS = {
+    "Java": console(*JAVA, f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={TOKEN.as_uri()}", TOOLS + "ConsoleProducer"),
+    "librdkafka": described(sys.executable, SUITES / "login.py", "librdkafka"),
+    "kafka-python": described(sys.executable, SUITES / "login.py", "kafka-python"),
+    "franz-go": described(os.environ["GO_SUITE"], "login"),
+    "kafkajs": described("node", SUITES / "login.js"),
+    "milena": console(servers.Milena.install(), "produce"),
+}
+
+
+def milena(*arguments):
+    return run(servers.Milena.install(), *arguments, "--bootstrap-server", server.bootstrap)
+
+
+def stored(topic):
+    count = int(milena("offsets", "--topic", topic).rsplit(":", 1)[1])
+    return milena("consume", "--topic", topic, "--partition", 0, "--offset", 0, "--max-messages", count).split() if count else []
+
+
+def attempt(client, gets_in, **login):
+    value = str(time.monotonic_ns())
+    login |= {"address": WITH_SASL if "mechanism" in login else WITH_CERTIFICATES, "topic": "letters", "value": value, "authority": "ours.crt"}
+    done = subprocess.run(CLIENTS[client](login), input=value, capture_output=True, text=True, timeout=90)
+    equal((done.returncode == 0, value in stored("letters")), (gets_in, gets_in), f"told and stored ({done.stderr[-300:]})")
+
+
+def shown_certificate():
+    context = ssl.create_default_context(cafile="ours.crt")
+    with socket.create_connection(WITH_SASL.split(":"), 10) as plain, context.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
+        return connection.getpeercert()["serialNumber"]
+
+
+for authority in ("ours", "foreign"):
+    request(authority, authority, "-x509", "-days", "2")
+ALICE = keystore("alice", "alice")
+REFUSED = {"an expired certificate": keystore("expired", "alice", days=-1), "a foreign certificate": keystore("stranger", "alice", "foreign"),
+           "a certificate without rights": keystore("bob", "bob")}
+Issuer.new_key("issuer")
+(HERE / "keys.json").write_text(json.dumps({"keys": list(Issuer.keys.values())}))
+
+server = servers.Milena(HERE / "guarded")
+WITH_CERTIFICATES, WITH_SASL = f"127.0.0.1:{server.port + 1}", f"127.0.0.1:{servers.free_port()}"
+server.overrides = [
+    f"listeners=PLAINTEXT://{server.bootstrap},SSL://{WITH_CERTIFICATES},SASL_SSL://{WITH_SASL}",
+    f"ssl.keystore.location={keystore('broker', 'broker')}", f"ssl.truststore.location={HERE / 'ours.crt'}", "ssl.client.auth=required",
+    "ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/", "sasl.enabled.mechanisms=" + ",".join(MECHANISMS),
+    f'listener.name.sasl_ssl.plain.sasl.jaas.config={SECURITY}plain.PlainLoginModule required user_alice="secret";',
+    f"sasl.oauthbearer.jwks.endpoint.url={(HERE / 'keys.json').as_uri()}", "sasl.oauthbearer.expected.issuer=https://issuer",
+    "sasl.oauthbearer.expected.audience=kafka", "delegation.token.secret.key=for-tokens",
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"]
+server.start()
+try:
+    for topic in ("letters", "load"):
+        milena("topics", "--create", "--topic", topic)
+        milena("acls", "--add", "--allow-principal", "User:alice", "--producer", "--topic", topic)
+    for mechanism in MECHANISMS[1:3]:
+        milena("configs", "--user", "alice", "--add-config", f"{mechanism}=[password=secret]")
+
+    for client in CLIENTS:
+        for mechanism in MECHANISMS:
+            with check(f"{client} gets in by {mechanism}, and not with another secret"):
+                right, wrong = "secret", "wrong"
+                if (client, mechanism) == ("milena", "OAUTHBEARER"):
+                    raise Skip("the client in Rust shows no tokens of an issuer")
+                if mechanism == "OAUTHBEARER":
+                    (right, _), (wrong, _) = Issuer.token("issuer"), Issuer.token("issuer", aud="other")
+                attempt(client, True, mechanism=mechanism, user="alice", secret=right)
+                attempt(client, False, mechanism=mechanism, user="alice", secret=wrong)
+        with check(f"{client} is who its certificate names"):
+            attempt(client, True, keystore=ALICE)
+        for what, refused in REFUSED.items():
+            with check(f"{client} writes nothing with {what}"):
+                attempt(client, False, keystore=refused)
+
+    with check("milena delegation-tokens makes a token that Kafka's tool sees, and that lets in until it is revoked"):
+        def tokens(*arguments):
+            return run(servers.Milena.install(), "delegation-tokens", *arguments, "--bootstrap-server", WITH_CERTIFICATES,
+                       "--command-config", properties(ALICE))
+
+        token, hmac = tokens("--create", "--renewer-principal", "User:bob").splitlines()[-1].split()[:2]
+        has(tokens("--renew", "--hmac", hmac, "--renew-time-period", 600_000), "New expiry date")
+        theirs = tool(TOOLS + "DelegationTokenCommand", "--describe", "--command-config", properties(ALICE), bootstrap=WITH_CERTIFICATES)
+        equal(tokens("--describe").split()[-8:-3], theirs.split()[-8:-3], "its line, but for times")
+        by_token = {"mechanism": "SCRAM-SHA-256", "user": token, "secret": hmac, "more": 'tokenauth="true"'}
+        for client in ("Java", "milena"):
+            attempt(client, True, **by_token)
+        tokens("--expire", "--hmac", hmac)
+        for client in ("Java", "milena"):
+            attempt(client, False, **by_token)
+
+    with check("the broker's key is replaced three times under load, and no connection or record suffers"):
+        errors, sent, deadline = [], 0, time.monotonic() + 60
+        producer = Producer({"bootstrap.servers": WITH_CERTIFICATES, "security.protocol": "SSL", "ssl.ca.location": "ours.crt",
+                             "ssl.key.location": ALICE, "ssl.certificate.location": ALICE, "retries": 0, "error_cb": errors.append})
+        for _ in range(3):
+            before = shown_certificate()
+            keystore("broker", "broker")
+            while shown_certificate() == before:
+                true(time.monotonic() < deadline, "the old certificate stays")
+                for sent in range(sent + 1, sent + 201):
+                    producer.produce("load", str(sent))
+                producer.poll(0.02)
+        equal((producer.flush(30), errors), (0, []), "records left, and errors")
+        equal(stored("load"), [str(number) for number in range(1, sent + 1)])
+finally:
+    server.stop()
+finish()

@@ -1,0 +1,104 @@
+"""The `milena` command where people use it: in a terminal, which tmux is here, and in a pipe."""
+import os
+import pathlib
+import subprocess
+import sys
+import time
+
+from checks import BOOTSTRAP, check, equal, finish, true
+
+sys.path.insert(0, os.environ["CLIENTS"])
+import servers  # noqa: E402
+
+COLUMNS = 100
+ESCAPE = "\x1b"
+HERE = pathlib.Path.cwd()
+(HERE / "milena").symlink_to(servers.Milena.install())
+ENVIRONMENT = {"PATH": f"{HERE}:{os.environ['PATH']}", "AT": f"--bootstrap-server={BOOTSTRAP}", "LANG": "C.UTF-8"}
+
+
+def tmux(*arguments):
+    command = ["tmux", "-u", "-f", os.devnull, "-S", "tmux.socket", *arguments]
+    return subprocess.run(command, env=ENVIRONMENT, check=True, capture_output=True, text=True, timeout=30).stdout
+
+
+def screen(awaited):
+    """What the terminal shows, with its colours, once this is on it."""
+    deadline = time.monotonic() + 30
+    while awaited not in (shown := tmux("capture-pane", "-p", "-e", "-J")):
+        true(time.monotonic() < deadline, f"no {awaited!r} in {shown.strip()!r}")
+        time.sleep(0.05)
+    return shown
+
+
+def begin(line):
+    """Types a line on an empty screen."""
+    mark = time.monotonic_ns()
+    tmux("send-keys", f"clear; echo begun-$(({mark})); {line}; echo status $?.", "Enter")
+    screen(f"begun-{mark}")
+
+
+def typed(line, status=0):
+    begin(line)
+    return screen(f"status {status}.")
+
+
+def piped(line):
+    return subprocess.run(["bash", "-o", "pipefail", "-c", line], env=ENVIRONMENT, capture_output=True, timeout=60)
+
+
+tmux("new-session", "-d", "-x", str(COLUMNS), "-y", "50", "bash --norc")
+try:
+    with check("produce prompts for lines until Ctrl-D, consume reads until Ctrl-C"):
+        begin("milena produce $AT --topic letters")
+        screen(">")
+        tmux("send-keys", "dear Milena", "Enter", "C-d")
+        screen("status 0.")
+        begin(f"milena consume $AT --topic letters --from-beginning --group {'long' * 30}")
+        screen("dear Milena")
+        tmux("send-keys", "C-c")
+        screen("Processed a total of 1 messages")
+
+    with check("a table fits the terminal, and is whole in a pipe"):
+        describe = "milena groups $AT --describe --all-groups"
+        rows = [line.rstrip() for line in typed(f"NO_COLOR=1 {describe}").splitlines() if "letters" in line]
+        true(rows and all(len(row) <= COLUMNS and "…" in row for row in rows), rows)
+        true(b"long" * 30 + b" letters" in piped(describe).stdout, "the name is cut")
+
+    with check("heads of tables and errors stand out, but not in a pipe or with NO_COLOR"):
+        wrong = "milena topics $AT --describe --topic nothing"
+        true(f"{ESCAPE}[1mGROUP" in typed(describe), "the head is not bold")
+        true(f"{ESCAPE}[31mmilena:" in typed(wrong, status=1), "the error is not red")
+        true(ESCAPE not in typed(f"NO_COLOR=1 {describe}; NO_COLOR=1 {wrong}", status=1), "colours against NO_COLOR")
+        true(ESCAPE.encode() not in piped(f"({describe}; {wrong}) 2>&1").stdout, "colours in a pipe")
+
+    with check("a record commands no terminal, and comes through a pipe as it is"):
+        equal(piped(r"printf 'a\033[31mb\377\n' | milena produce $AT --topic binary").returncode, 0)
+        read = "milena consume $AT --topic binary --from-beginning --max-messages 1"
+        shown = typed(read)
+        true("[31mb" in shown and ESCAPE not in shown, repr(shown))
+        equal(piped(read).stdout, b"a\x1b[31mb\xff\n")
+
+    with check("what takes long shows a bar, which is gone in the end"):
+        begin("milena perf produce $AT --topic load --num-records 30000 --record-size 10 --throughput 10000")
+        screen("█")
+        shown = screen("status 0.")
+        true("30000 records sent" in shown and "█" not in shown, shown)
+
+    with check("a reader that goes away ends the command without a complaint"):
+        done = piped("milena consume $AT --topic load --from-beginning | head -n 1")
+        equal((done.returncode, len(done.stdout)), (0, 11), done.stderr.decode())
+
+    with check("Tab completes commands and options"):
+        typed("source <(milena completions bash)")
+        tmux("send-keys", "milena top", "Tab", "--under-r", "Tab")
+        screen("milena topics --under-replicated-partitions")
+        tmux("send-keys", "C-u")
+
+    with check("the shell walks the cluster"):
+        begin("milena shell $AT")
+        tmux("send-keys", "cd /brokers/topics", "Enter", "ls", "Enter", "exit", "Enter")
+        true("letters" in screen("status 0."), "no topic is listed")
+finally:
+    tmux("kill-server")
+finish()
