@@ -230,7 +230,7 @@ impl Handler<Truncate> for LogActor {
         let step = move |log: &mut Log| {
             let result = match to {
                 Truncation::To(offset) => log.truncate_to(offset, now),
-                Truncation::RestartAt(offset) => log.restart_at(offset, now),
+                Truncation::RestartAt(offset) => log.restart_at(offset),
             };
             show(log, &gauges);
             Stepped::Truncated {

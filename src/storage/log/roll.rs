@@ -39,15 +39,13 @@ impl Log {
         base_offset: Offset,
         now: Timestamp,
     ) -> Result<(), StorageError> {
-        let made = self.try_make_first_segment(base_offset, now);
+        let made = self
+            .make_directory()
+            .and_then(|()| self.make_segment(base_offset, now));
         self.note_failure(made)
     }
 
-    fn try_make_first_segment(
-        &mut self,
-        base_offset: Offset,
-        now: Timestamp,
-    ) -> Result<(), StorageError> {
+    pub(super) fn make_directory(&mut self) -> Result<(), StorageError> {
         let directory = self.shared.directory.clone();
         self.shared.disk.create_dir_all(&directory)?;
         if let Some(topic_id) = self.topic_id {
@@ -57,7 +55,7 @@ impl Log {
                 self.replace_file(&path, text.as_bytes())?;
             }
         }
-        self.make_segment(base_offset, now)
+        Ok(())
     }
 
     /// Closes the active segment and makes the next one. Without space nothing is changed but that

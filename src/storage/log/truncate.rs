@@ -16,7 +16,7 @@ use super::active::Active;
 use super::damages::Island;
 use super::producers::cut_transaction_index;
 use super::retention::{DeletedFiles, DeletionReason};
-use super::{Log, first_unsettled, unless_full};
+use super::{Log, first_unsettled};
 
 impl Log {
     /// Cuts everything at or above `offset` off, with the whole batch that contains it. What the
@@ -81,23 +81,18 @@ impl Log {
         Ok(deleted)
     }
 
-    /// The same, and an empty segment says so: a log without files would begin at 0 at the next start.
-    pub(crate) fn restart_at(
-        &mut self,
-        offset: Offset,
-        now: Timestamp,
-    ) -> Result<Vec<DeletedFiles>, StorageError> {
+    /// The same for a log that may have no directory yet: without one its checkpoints would not count at the next
+    /// start, and it would begin at 0. Its first segment comes with its first batch, which may begin before `offset`.
+    pub(crate) fn restart_at(&mut self, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
-        // With its directory the checkpoints count, should there be no space for the segment.
-        let (disk, directory) = (&self.shared.disk, &self.shared.directory);
-        let parent = directory.parent().unwrap_or(directory);
-        let made = disk
-            .create_dir_all(directory)
-            .and_then(|()| disk.sync_dir(parent));
+        let made = self.make_directory().and_then(|()| {
+            let directory = &self.shared.directory;
+            self.shared
+                .disk
+                .sync_dir(directory.parent().unwrap_or(directory))
+        });
         self.note_failure(made)?;
-        let deleted = self.truncate_fully(offset)?;
-        unless_full(self.make_first_segment(offset, now))?;
-        Ok(deleted)
+        self.truncate_fully(offset)
     }
 
     fn cut(&mut self, offset: Offset, now: Timestamp) -> Result<Vec<DeletedFiles>, StorageError> {
