@@ -85,6 +85,13 @@ pub(super) struct Outlook {
     pub(super) clocks_right_since: Cell<Timestamp>,
 }
 
+impl Outlook {
+    /// Whether the last troubles are over, and the cluster was seen to have got over them.
+    pub(super) fn is_all_well(&self) -> bool {
+        !self.is_troubled.get() && !self.is_calm.get()
+    }
+}
+
 /// What a trial is made of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Shape {
@@ -296,7 +303,11 @@ impl Machines {
             machine.node.repair_disk();
             if std::mem::take(&mut machine.has_failed) {
                 machine.broker = None;
-                machine.node.kill().await;
+                // After a failed flush the machine is restarted; one that loses nothing by it.
+                match self.shape.flushes {
+                    true => machine.node.lose_power().await,
+                    false => machine.node.kill().await,
+                }
             }
             if machine.node.set_clock(0) != 0 {
                 let now = self.simulation.now();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::client::{Client, Topic, read};
 use super::trial::Trial;
 use crate::message;
+use crate::model::Timestamp;
 use crate::protocol::messages::create_topics_request::CreatableTopic;
 use crate::protocol::messages::delete_topics_request::DeleteTopicState;
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
@@ -16,14 +17,17 @@ use crate::protocol::messages::{
 
 /// How long a consumer waits for more before it believes that it is at the end.
 const WAIT: Duration = Duration::from_millis(500);
+/// No troubles last longer, in which the network holds a request back.
+const HELD_MS_MAX: i64 = 10 * 60_000;
 
 /// Makes, uses and deletes a topic of this name, as long as the trial goes on.
 pub(super) async fn make_topics(trial: &Trial, name: &'static str) {
     let client = trial.client(name);
+    let partitions = 1 + trial.simulation.below(3) as i32;
+    let mut undecided = Timestamp(0);
     while trial.goes_on() {
         trial.rest(300_000).await;
-        let partitions = 1 + trial.simulation.below(3) as i32;
-        let topic = create(trial, &client, name, partitions).await;
+        let topic = create(trial, &client, name, partitions, &mut undecided).await;
         let mut written = BTreeSet::new();
         let mut tried = BTreeSet::new();
         for value in trial.new_values(trial.simulation.below(20)) {
@@ -49,8 +53,14 @@ pub(super) async fn make_topics(trial: &Trial, name: &'static str) {
     }
 }
 
-async fn create(trial: &Trial, client: &Client, name: &'static str, partitions: i32) -> Topic {
-    let mut may_exist = false;
+/// `undecided` is when a request was left without an outcome last.
+async fn create(
+    trial: &Trial,
+    client: &Client,
+    name: &'static str,
+    partitions: i32,
+    undecided: &mut Timestamp,
+) -> Topic {
     loop {
         if trial.outlook.is_calm.get() {
             trial.breathe(2000).await;
@@ -72,17 +82,17 @@ async fn create(trial: &Trial, client: &Client, name: &'static str, partitions: 
                     return Topic { name, id };
                 }
                 36 => {
-                    assert!(may_exist, "{name} exists");
+                    assert!(trial.now().0 - undecided.0 < HELD_MS_MAX, "{name} exists");
                     if let Some(topic) = find(client, name).await {
                         return topic;
                     }
                 }
-                7 => may_exist = true,
+                7 => *undecided = trial.now(),
                 // Too few brokers are there, or the disk of the metadata is full.
                 38 | 56 => {}
                 error => panic!("{name}: error {error}"),
             },
-            Err(_) => may_exist = true,
+            Err(_) => *undecided = trial.now(),
         }
         trial.breathe(2000).await;
     }

@@ -71,6 +71,7 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
             0 => member.leave(trial).await,
             // So long that others may have its partitions.
             1 => trial.breathe(120_000).await,
+            2..10 if trial.outlook.is_all_well() => member.check_commits(trial).await,
             _ => {}
         }
         member.heartbeat(trial).await;
@@ -82,6 +83,28 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
 }
 
 impl Member {
+    async fn check_commits(&self, trial: &Trial) {
+        for partition in self.held.keys() {
+            let before = trial
+                .commits
+                .0
+                .borrow()
+                .get(partition)
+                .map(|(last, _)| *last);
+            let told = self
+                .client
+                .committed(GROUP, trial.topics.kept, *partition)
+                .await;
+            // Another member may have taken it over, and gone on.
+            if let (Ok(found), true) = (told, trial.outlook.is_all_well()) {
+                assert!(
+                    Some(found) >= before,
+                    "partition {partition} is committed at {found}, after {before:?}"
+                );
+            }
+        }
+    }
+
     /// Leaves the group; it joins again with its next sign of life.
     async fn leave(&mut self, trial: &Trial) {
         self.membership.epoch = -1;
@@ -126,7 +149,10 @@ impl Member {
                 let committed = self.client.committed(GROUP, topic, partition).await;
                 // What it does not know yet it asks for once more.
                 if let Ok(committed) = committed {
-                    trial.commits.check(partition, committed);
+                    // A coordinator that is cut off commits nothing, and tells what it knew last, as Kafka's does.
+                    if trial.is_alone() || trial.outlook.is_all_well() {
+                        trial.commits.check(partition, committed);
+                    }
                     self.held.insert(partition, committed.max(0));
                 }
             }

@@ -78,6 +78,10 @@ impl Trial {
         !self.ends.get()
     }
 
+    pub(super) fn is_alone(&self) -> bool {
+        self.shape.machines == 1
+    }
+
     /// A client that others call by this name.
     pub(super) fn client(&self, name: &str) -> Client {
         Client::new(&self.simulation, name, self.shape.machines)

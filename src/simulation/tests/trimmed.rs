@@ -43,7 +43,8 @@ pub(super) async fn trim(trial: &Trial) {
             continue;
         }
         let (value, now) = (trial.new_values(1)[0], trial.now());
-        let written = [(None, value)];
+        // So that a log may begin inside of a batch.
+        let written = [(None, value), (None, value)];
         let told = client.produce(trial.topics.trimmed, at as i32, &written, now, None);
         if let Ok((0, offset)) = told.await {
             let written = &mut trial.trimmed.0.borrow_mut()[at].written;
@@ -56,10 +57,11 @@ pub(super) async fn trim(trial: &Trial) {
 
 async fn delete(trial: &Trial, client: &Client, at: usize) {
     let known = trial.trimmed.0.borrow()[at].clone();
-    let newest = known.written.last().map_or(0, |(offset, _)| offset + 1);
+    let newest = known.written.last().map_or(0, |(offset, _)| offset + 2);
     let left = u64::try_from(newest - known.deleted).unwrap_or(0);
     let before = known.deleted + trial.simulation.below(left + 1) as i64;
     trial.trimmed.0.borrow_mut()[at].asked = known.asked.max(before);
+    let were_all_there = trial.outlook.is_all_well();
     let Ok((error, start)) = delete_before(client, at as i32, before).await else {
         return;
     };
@@ -67,7 +69,10 @@ async fn delete(trial: &Trial, client: &Client, at: usize) {
         return assert!(PASSING.contains(&error), "error {error}");
     }
     assert!(start >= before, "{start} is below {before}");
-    trial.trimmed.0.borrow_mut()[at].deleted = before;
+    // As in Kafka nobody waits for a replica that is away, which may lead before it has heard of it.
+    if were_all_there && trial.outlook.is_all_well() {
+        trial.trimmed.0.borrow_mut()[at].deleted = before;
+    }
 }
 
 /// Whoever leads now, what was deleted does not come back.
