@@ -3,12 +3,16 @@
 
     benches/versus/tls.py [--rounds 5] [--records 300000] [--warm 15] [--server milena|kafka]
 
-librdkafka writes records of 1 KiB in batches of 16 KiB and reads them back, TLS 1.3 with AES-GCM, a key on P-256. Figures are
-microseconds of the broker's CPU per record, the median of the rounds.
+librdkafka writes records of 1 KiB in batches of 16 KiB and reads them back, TLS 1.3 with AES-GCM, a key on P-256. It gives each record
+to TLS, and to the socket, by itself; Kafka's Java producer, which writes the same, does that with whole requests. Handshakes are full
+ones, each with one request behind it. Figures are the median of the rounds.
 """
 import argparse
 import pathlib
+import socket
+import ssl
 import statistics
+import struct
 import subprocess
 import sys
 import tempfile
@@ -22,6 +26,8 @@ import installs  # noqa: E402
 
 HERE = pathlib.Path(__file__).resolve().parent
 RECORD_BYTES, BATCH_BYTES = 1024, 16_384
+CONNECTIONS = 500
+API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 
 
 def certificate(directory):
@@ -48,13 +54,58 @@ def start(kind, directory, keystore):
     return server, protected
 
 
-def measure(server, address, records, topic, **more):
+def per_record(server, address, records, **tls):
     """Microseconds of CPU per record that is written, and that is read."""
-    def run(load, **options):
-        options = {"addr": address, "topic": topic, "records": records, **options, **more}
+    topic, mib = f"records-{time.monotonic_ns()}", records * RECORD_BYTES >> 20
+
+    def librdkafka(load, touch_mib=0, **options):
+        options = {"addr": address, "topic": topic, "records": records, **options, **tls}
         command = [installs.python(), str(HERE / "librdkafka.py"), load, *driving.words(options)]
-        return driving.call(command, server)["cpu_ns"] / records / 1e3
-    return run("produce", record_bytes=RECORD_BYTES, batch_bytes=BATCH_BYTES), run("consume")
+        return driving.call(command, server, touch_mib=touch_mib)["cpu_ns"]
+
+    def java():
+        way = ["security.protocol=SSL", "ssl.truststore.type=PEM", f"ssl.truststore.location={tls['ca']}"] if tls else []
+        options = f"--bootstrap-server {address} --topic {topic} --num-records {records} --record-size {RECORD_BYTES} --throughput -1"
+        driving.touch_memory(2 * mib)
+        before = server.cpu_ns()
+        subprocess.run(brokers.kafka.java("org.apache.kafka.tools.ProducerPerformance", *options.split(), "--command-property", "acks=all", *way),
+                       check=True, capture_output=True, timeout=180)
+        return server.cpu_ns() - before
+
+    used = {"produce, librdkafka": librdkafka("produce", 2 * mib, record_bytes=RECORD_BYTES, batch_bytes=BATCH_BYTES),
+            "fetch, librdkafka": librdkafka("consume"), "produce, Java": java()}
+    subprocess.run([brokers.Milena.binary(), "topics", "--bootstrap-server", server.address, "--delete", "--topic", topic], check=True)
+    return {f"{name}{', TLS' if tls else ''}: µs of CPU per record": ns / records / 1e3 for name, ns in used.items()}
+
+
+def handshakes(server, address, chain):
+    """How many a core does in a second, and the KiB by which the server grows for each connection that then lies idle."""
+    context, connections = ssl.create_default_context(cafile=chain), []
+    # Else the configuration of the system chooses, and P-384 costs several times as much.
+    context.set_ecdh_curve("prime256v1")
+    cpu, resident = server.cpu_ns(), server.resident_kib()
+    for _ in range(CONNECTIONS):
+        connections.append(context.wrap_socket(socket.create_connection(address.split(":"), 30), server_hostname="127.0.0.1"))
+        connections[-1].sendall(API_VERSIONS)
+        connections[-1].recv(1 << 16)
+    found = CONNECTIONS * 1e9 / (server.cpu_ns() - cpu), (server.resident_kib() - resident) / CONNECTIONS
+    for connection in connections:
+        connection.close()
+    return found
+
+
+def measure(server, protected, chain, asked, warm):
+    def one_round():
+        return {**per_record(server, server.address, asked.records), **per_record(server, protected, asked.records, ca=chain),
+                "handshakes per second and core": handshakes(server, protected, chain)[0]}
+
+    # Before anything else has left memory that they could use.
+    _, idle = handshakes(server, protected, chain)
+    until = time.monotonic() + warm
+    while time.monotonic() < until:
+        one_round()
+    rounds = [one_round() for _ in range(asked.rounds)]
+    return {**{name: statistics.median(one[name] for one in rounds) for name in rounds[0]}, "KiB per idle connection": idle}
 
 
 def main():
@@ -64,24 +115,14 @@ def main():
     parser.add_argument("--warm", type=int, default=15, help="seconds that the JVM gets before it is measured")
     parser.add_argument("--server", choices=sorted(brokers.BROKERS))
     asked = parser.parse_args()
-    print(f"{'µs of CPU per record':22}{'produce':>10}{'over TLS':>10}{'fetch':>10}{'over TLS':>10}")
     with tempfile.TemporaryDirectory(prefix="milena-tls-") as directory:
         directory = pathlib.Path(directory)
         keystore, chain = certificate(directory)
         for kind in [asked.server] if asked.server else ["milena", "kafka"]:
             server, protected = start(kind, directory, keystore)
             try:
-                ways = {"plain": (server.address, {}), "tls": (protected, {"ca": chain})}
-                until = time.monotonic() + (asked.warm if kind == "kafka" else 0)
-                while time.monotonic() < until:
-                    for name, (address, more) in ways.items():
-                        measure(server, address, asked.records, f"warm-{name}-{time.monotonic_ns()}", **more)
-                found = {name: [] for name in ways}
-                for number in range(asked.rounds):
-                    for name, (address, more) in ways.items():
-                        found[name].append(measure(server, address, asked.records, f"{name}-{number}", **more))
-                medians = [statistics.median(one[way] for one in found[name]) for way in (0, 1) for name in ways]
-                print(f"{kind:22}" + "".join(f"{median:10.2f}" for median in medians), flush=True)
+                for name, value in measure(server, protected, chain, asked, asked.warm if kind == "kafka" else 0).items():
+                    print(f"{kind:8}{name:50}{value:10.2f}", flush=True)
             finally:
                 server.discard()
 
