@@ -120,7 +120,14 @@ impl Machines {
                     .brokers()
                     .find(|(id, _)| *id as i32 == partition.leader.0);
                 let handle = leader.expect("it runs").1.partition(name, index);
-                if let Ok(offsets) = handle.offsets().await {
+                let offsets = handle.offsets().await;
+                // A move that was asked before may have taken a replica away that the first broker still counts.
+                let is_newest = self.brokers().all(|(_, broker)| {
+                    let image = broker.image();
+                    let known = image.topic(name).and_then(|topic| topic.partition(index));
+                    known.is_none_or(|known| known.partition_epoch <= partition.partition_epoch)
+                });
+                if let (Ok(offsets), true) = (offsets, is_newest) {
                     committed.push((format!("{name}-{index}"), partition.clone(), offsets));
                 }
             }
