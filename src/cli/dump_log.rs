@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use super::internal_records::{Decoded, Fields, InternalTopic};
 use super::session::read_file;
 use super::{fail, print};
+use crate::client::internal_records::{Decoded, Fields, InternalTopic};
 use crate::model::shown;
 use crate::record::{
     BatchHeader, Codec, ControlType, EndTransactionMarker, HEADER_SIZE, RecordFault, RecordView,

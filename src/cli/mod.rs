@@ -18,7 +18,6 @@ mod format;
 mod groups;
 mod host;
 mod import;
-mod internal_records;
 mod log_dirs;
 mod names;
 mod offsets;

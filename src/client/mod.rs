@@ -14,6 +14,7 @@ pub(crate) mod cluster;
 mod consumer;
 mod error;
 mod group_offsets;
+pub(crate) mod internal_records;
 mod producer;
 pub(crate) mod settings;
 mod thread;

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use crate::cli::internal_records::{Decoded, Fields, InternalTopic};
+use crate::client::internal_records::{Decoded, Fields, InternalTopic};
 use crate::model::{LeaderEpoch, shown};
 use crate::record::ConsumerRecord;
 

@@ -87,7 +87,7 @@ pub type Random<'a> = &'a mut dyn FnMut() -> [u8; 16];
 
 impl Controller {
     /// Whether another node could have become the controller.
-    fn has_rivals(&self) -> bool {
+    fn can_be_replaced(&self) -> bool {
         !self.config.is_alone || self.planned().brokers.len() > 1
     }
 

@@ -144,7 +144,7 @@ impl<A> Pipeline<A> {
         }
         // A controller that was cut off does not know that it is none, and would say "no such ACL" or "it is so
         // already" of metadata that has changed since. An entry without records finds that out.
-        let needs_majority = request.is_of_client() && self.controller.has_rivals();
+        let needs_majority = request.is_of_client() && self.controller.can_be_replaced();
         let plan = self.controller.handle(request, random);
         let mut steps = Vec::new();
         self.hold(asker, plan, needs_majority, &mut steps);

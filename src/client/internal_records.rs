@@ -1,6 +1,6 @@
 //! Records of `__consumer_offsets` and `__transaction_state` as JSON, under the names of Kafka's schemas.
 //!
-//! For `dump-log` and `consume`. As in Kafka's tools, a tagged field that has its default is left out.
+//! For `milena dump-log` and `milena consume`. As in Kafka's tools, a tagged field that has its default is left out.
 
 use serde_json::{Value, json};
 
@@ -14,30 +14,30 @@ use crate::security::sasl::encode_base64;
 
 /// Whose records they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum InternalTopic {
+pub(crate) enum InternalTopic {
     ConsumerOffsets,
     TransactionState,
 }
 
 /// How fields are shown whose bytes are a structure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fields {
+pub(crate) enum Fields {
     AsStored,
     Explained,
 }
 
 /// One record.
 #[derive(Debug)]
-pub(super) struct Decoded {
+pub(crate) struct Decoded {
     /// Its type, and the fields of its key.
-    pub(super) key: (i16, Value),
+    pub(crate) key: (i16, Value),
     /// The version and the fields of its value, unless it is a tombstone.
-    pub(super) value: Option<(i16, Value)>,
+    pub(crate) value: Option<(i16, Value)>,
 }
 
 impl InternalTopic {
     /// `None` for a record of a type that is not known here. The error is a sentence.
-    pub(super) fn decode(
+    pub(crate) fn decode(
         self,
         key: &[u8],
         value: Option<&[u8]>,
