@@ -6,6 +6,7 @@ before acks=all is answered. CPU and memory are those of all three together.
 import pathlib
 import signal
 import subprocess
+import threading
 import time
 
 import brokers
@@ -100,6 +101,9 @@ def cluster(kinds, driver, directory, asked, note):
                     note(name, kind, lambda: measure(driver, server, size))
         for kind, server in found.items():
             note("cluster-idle", kind, lambda: idle(server, 2 if asked.quick else 10))
+        # A JVM does not start within the seconds that are measured.
+        for _ in range(min(asked.rounds, 3) if "milena" in found else 0):
+            note("cluster-catch-up", "milena", lambda: catching_up(driver, found["milena"], size))
         for _ in range(2 if asked.quick else 3):
             for kind, server in found.items():
                 for way in ("killed", "stopped"):
@@ -113,6 +117,29 @@ def idle(server, seconds):
     before = server.cpu_ns()
     time.sleep(seconds)
     return {"resident_mib": server.resident_kib() / 1024, "cpu_percent_of_a_core": (server.cpu_ns() - before) / seconds / 1e7}
+
+
+def catching_up(driver, server, size):
+    """Answers at 1,000/s for three seconds, without a follower and then while it copies the GiB that it has missed."""
+    with loads.Topic(driver, server) as topic:
+        time.sleep(1)
+        follower = next(node for node in server.nodes if node is not server.leader())
+        follower.end()
+        time.sleep(1)
+        driver.load("produce", server, topic=topic, records=int(size * (1 << 20)), record_bytes=1024, batch_bytes=1_000_000)
+
+        def p99():
+            return driver.load("ack", server, topic=topic, rate=1000, seconds=3, record_bytes=1024)["answered"]["p99_us"]
+
+        before = p99()
+        # The first second of a load does not count.
+        back = threading.Timer(1, follower.spawn)
+        back.start()
+        meanwhile = p99()
+        back.join()
+        follower.wait(time.perf_counter())
+        time.sleep(2)
+        return {"before_us": before, "meanwhile_us": meanwhile}
 
 
 def failed_over(driver, server, way):
@@ -170,6 +197,8 @@ ROWS = [
     ("cluster-latency", "p99", "1,000 records/s, send to receipt, p99 µs", 5000),
     ("cluster-ack", "p50", "send to answer, 300/s, p50 µs", ""),
     ("cluster-ack", "p99", "send to answer, 300/s, p99 µs", ""),
+    ("cluster-catch-up", "before_us", "send to answer without a follower, p99 µs", ""),
+    ("cluster-catch-up", "meanwhile_us", "the same while it catches up, p99 µs", ""),
     ("cluster-idle", "resident_mib", "resident after the loads, MiB", ""),
     ("cluster-idle", "cpu_percent_of_a_core", "CPU, idle, % of a core", ""),
     ("cluster-killed", "paused_ms", "leader killed: ms without an acknowledgement", 1000),
