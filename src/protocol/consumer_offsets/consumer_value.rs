@@ -105,9 +105,9 @@ fn parse_names(cursor: &mut Cursor<'_>) -> Result<Vec<Arc<str>>, ProtocolError> 
         .collect()
 }
 
-/// A structure that may be null begins with a byte, which is negative when it is.
+/// A structure that may be null begins with a byte, which in a tagged field is 0 when it is.
 fn parse_classic(field: &mut Cursor<'_>) -> Result<Option<ClassicMemberMetadata>, ProtocolError> {
-    if field.i8()? < 0 {
+    if field.i8()? <= 0 {
         return Ok(None);
     }
     let session_timeout_ms = field.i32()?;

@@ -296,6 +296,16 @@ fn members_are_written_as_kafka_writes_them() {
 }
 
 #[test]
+fn a_member_whose_classic_metadata_kafka_wrote_as_null_is_read() {
+    let record = member(plain_member());
+    let EncodedRecord { key, value } = encode(&record).unwrap();
+    let value = value.unwrap();
+    // In place of no tagged fields: one, of tag 0, with the single byte 0.
+    let value = [&value[..value.len() - 1], &[1, 0, 1, 0]].concat();
+    assert_eq!(decode(&key, Some(&value)), Ok(Some(record)));
+}
+
+#[test]
 fn assignments_are_written_as_kafka_writes_them() {
     let target = Record::TargetMember {
         group: name("g"),

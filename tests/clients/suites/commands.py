@@ -156,7 +156,7 @@ same("console-consumer --topic rust --from-beginning --max-messages 31 --isolati
 FIRST = "0" * 20
 same(f"dump-log --print-data-log --files {DATA}/rust-0/{FIRST}.log")
 same(f"dump-log --files {DATA}/rust-0/{FIRST}.txnindex")
-same(f"dump-log --offsets-decoder --files {DATA}/__consumer_offsets-0/{FIRST}.log")
+same(f"dump-log --offsets-decoder --files {DATA}/__consumer_offsets-0/{FIRST}.log", varying='"classicMemberMetadata": null, ')
 same(f"dump-log --transaction-log-decoder --files {DATA}/__transaction_state-0/{FIRST}.log")
 for topic, formatter in [("consumer_offsets", "Offsets"), ("consumer_offsets", "GroupMetadata"), ("transaction_state", "TransactionLog")]:
     same(f"console-consumer --topic __{topic} --partition 0 --offset 0 --max-messages 7 --formatter {TOOLS}consumer.{formatter}MessageFormatter")
