@@ -33,6 +33,8 @@ def fill(bootstrap):
             for record in range(20):
                 producer.produce("letters", f"{number} {record} ".encode() + b"x" * 2000, partition=partition)
         producer.produce("table", f"{number}", key=f"{number % 7}")
+        # An abort drops what was not sent, and Kafka refuses to end a transaction that it has not heard of.
+        producer.flush(30)
         producer.commit_transaction() if number % 4 else producer.abort_transaction()
     consumer = Consumer({**GROUP, "bootstrap.servers": bootstrap})
     consumer.subscribe(["letters"])
