@@ -38,6 +38,8 @@ OVERRIDES = {
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
     "commands": [*OPEN_AUTHORIZER, *QUICK_GROUPS, "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"],
+    # No coordinator lives for the three seconds that a new group would wait.
+    "rolling": ["group.initial.rebalance.delay.ms=0"],
     "failover": ["broker.session.timeout.ms=3000", "replica.lag.time.max.ms=3000", "group.initial.rebalance.delay.ms=0"],
     # Dirt is looked for, and old files go, while somebody waits.
     "compaction": ["log.cleaner.backoff.ms=300", "log.segment.delete.delay.ms=500",

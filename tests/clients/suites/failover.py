@@ -195,6 +195,8 @@ def disturb(writers, way, node):
 
 
 admin = AdminClient({"bootstrap.servers": BROKERS})
+while len(admin.list_topics(timeout=20).brokers) < 3:
+    time.sleep(0.1)
 writers = [Librdkafka(), KafkaPython(), Java()]
 aio = Aiokafka()
 for topic in [writer.topic for writer in [*writers, aio]]:
