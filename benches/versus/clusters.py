@@ -85,7 +85,7 @@ class Cluster:
 def cluster(kinds, driver, directory, asked, note):
     size = 0.125 if asked.quick else 1
     found = {kind: Cluster(kind, directory) for kind in kinds}
-    measures = {"cluster-produce": loads.produce(128, 1024, 16_384), "cluster-latency": loads.latency(1000, 3),
+    measures = {"cluster-produce": loads.produce(128, 1024, 16_384, replicas=3), "cluster-latency": loads.latency(1000, 3),
                 "cluster-ack": loads.acknowledged("", 1)}
     try:
         for server in found.values():
@@ -101,6 +101,7 @@ def cluster(kinds, driver, directory, asked, note):
                     note(name, kind, lambda: measure(driver, server, size))
         for kind, server in found.items():
             note("cluster-idle", kind, lambda: idle(server, 2 if asked.quick else 10))
+            note("cluster-metadata", kind, lambda: driver.load("propagation", None, topic="news", topics=100, brokers=server.addresses()))
         # A JVM does not start within the seconds that are measured.
         for _ in range(min(asked.rounds, 3) if "milena" in found else 0):
             note("cluster-catch-up", "milena", lambda: catching_up(driver, found["milena"], size))
@@ -199,6 +200,8 @@ ROWS = [
     ("cluster-ack", "p99", "send to answer, 300/s, p99 µs", ""),
     ("cluster-catch-up", "before_us", "send to answer without a follower, p99 µs", ""),
     ("cluster-catch-up", "meanwhile_us", "the same while it catches up, p99 µs", ""),
+    ("cluster-metadata", "p50_us", "from CreateTopics until every broker names the leader, p50 µs", ""),
+    ("cluster-metadata", "p99_us", "the same, p99 µs", 50_000),
     ("cluster-idle", "resident_mib", "resident after the loads, MiB", ""),
     ("cluster-idle", "cpu_percent_of_a_core", "CPU, idle, % of a core", ""),
     ("cluster-killed", "paused_ms", "leader killed: ms without an acknowledgement", 1000),

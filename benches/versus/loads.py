@@ -63,11 +63,11 @@ def touched(mib, size):
     return int(mib * size) + 64
 
 
-def produce(mib, record_bytes, batch_bytes, **more):
+def produce(mib, record_bytes, batch_bytes, replicas=1, **more):
     def measure(driver, server, size):
         records = int(mib * size * MIB // record_bytes)
         with Topic(driver, server) as topic:
-            return per_record(driver.load("produce", server, gated=True, touch_mib=touched(mib, size), topic=topic,
+            return per_record(driver.load("produce", server, gated=True, touch_mib=touched(mib * replicas, size), topic=topic,
                                           records=records, record_bytes=record_bytes, batch_bytes=batch_bytes, **more))
     return measure
 

@@ -1,6 +1,7 @@
 //! Making, changing, filling and deleting topics, off the measured path.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use milena::message;
 use milena::protocol::messages::{
@@ -44,7 +45,9 @@ pub(crate) fn create(args: &Args) -> Result<(), Failure> {
     let mut leader = None;
     for some in names.chunks(at_once.max(1)) {
         let since = now_ns();
-        let led_by = create_topics(&mut connection, some, partitions, configs)?;
+        create_topics(&mut connection, some, partitions, configs)?;
+        let pause = Duration::from_millis(20);
+        let led_by = wait_for_leaders(&mut connection, some, partitions, pause)?;
         leader.get_or_insert(led_by);
         waits.push(now_ns() - since);
     }
@@ -55,13 +58,31 @@ pub(crate) fn create(args: &Args) -> Result<(), Failure> {
     }))
 }
 
-/// Gives the leader of the first partition.
+/// `topic= topics= brokers=host:port,…`: makes each topic through another broker; told is the time from the
+/// request until every broker names its leader.
+pub(crate) fn propagation(args: &Args) -> Result<(), Failure> {
+    let mut brokers = Vec::new();
+    for address in args.text("brokers")?.split(',') {
+        brokers.push(Connection::open(address.parse()?, 1 << 16)?);
+    }
+    let (count, mut waits) = (brokers.len(), Vec::new());
+    for (number, name) in names(args)?.chunks(1).enumerate() {
+        let since = now_ns();
+        create_topics(&mut brokers[number % count], name, 1, "")?;
+        for broker in &mut brokers {
+            wait_for_leaders(broker, name, 1, Duration::from_millis(1))?;
+        }
+        waits.push(now_ns() - since);
+    }
+    gate::result(&stats::summary(&mut waits))
+}
+
 fn create_topics(
     connection: &mut Connection,
     names: &[String],
     partitions: i32,
     configs: &str,
-) -> Result<SocketAddr, Failure> {
+) -> Result<(), Failure> {
     let configs: Vec<_> = pairs(configs)?
         .into_iter()
         .map(|(key, value)| {
@@ -89,7 +110,7 @@ fn create_topics(
     if let Some(refused) = refused.filter(|refused| refused.error_code != ALREADY_EXISTS) {
         return Err(format!("a topic was not made: {refused:?}").into());
     }
-    wait_for_leaders(connection, names, partitions)
+    Ok(())
 }
 
 fn pairs(text: &str) -> Result<Vec<(&str, &str)>, Failure> {
@@ -99,10 +120,12 @@ fn pairs(text: &str) -> Result<Vec<(&str, &str)>, Failure> {
         .collect()
 }
 
+/// Gives the leader of the first partition.
 fn wait_for_leaders(
     connection: &mut Connection,
     names: &[String],
     partitions: i32,
+    pause: Duration,
 ) -> Result<SocketAddr, Failure> {
     let wanted = names.len() * usize::try_from(partitions)?;
     let begun = now_ns();
@@ -123,7 +146,7 @@ fn wait_for_leaders(
         if led.count() == wanted {
             return leader_address(&answer);
         }
-        std::thread::sleep(std::time::Duration::from_millis(20));
+        std::thread::sleep(pause);
     }
     Err(format!("{names:?} have no leaders").into())
 }

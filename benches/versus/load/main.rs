@@ -49,6 +49,7 @@ type Command = fn(&Args) -> Result<(), Failure>;
 
 const COMMANDS: &[(&str, Command)] = &[
     ("create", admin::create),
+    ("propagation", admin::propagation),
     ("alter", admin::alter),
     ("delete", admin::delete),
     ("fill", admin::fill),
