@@ -114,7 +114,6 @@ pub fn take_directories(
         disk,
         configured,
         cluster: cluster.unwrap_or(new_cluster_id),
-        is_new_cluster: survey.is_new_cluster,
         node,
         random,
         locks,
@@ -196,7 +195,6 @@ struct Taking<'a> {
     disk: &'a dyn Disk,
     configured: ConfiguredDirectories<'a>,
     cluster: ClusterId,
-    is_new_cluster: bool,
     node: BrokerId,
     random: &'a dyn Fn() -> [u8; 16],
     locks: Locks,
@@ -253,13 +251,8 @@ impl Taking<'_> {
         };
         log_dir::write_meta_properties(self.disk, path, &properties)?;
         log::info!(
-            "formatted the log directory {} for {} cluster: cluster.id={}, node.id={}, directory.id={id}",
+            "formatted the log directory {}: cluster.id={}, node.id={}, directory.id={id}",
             path.display(),
-            if self.is_new_cluster {
-                "a new"
-            } else {
-                "the existing"
-            },
             self.cluster,
             self.node,
         );

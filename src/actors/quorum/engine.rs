@@ -112,6 +112,7 @@ async fn begin(raft: &Raft, config: &QuorumConfig) -> Result<bool, String> {
     if !voters.contains_key(&own_id) {
         return Ok(true);
     }
+    log::info!("a new cluster begins");
     let is_single = voters.len() == 1;
     let initialized = raft.initialize(voters).await;
     initialized.map_err(|error| error.to_string())?;
