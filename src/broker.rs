@@ -96,7 +96,7 @@ use crate::actors::cleaner::StopCleaning;
 use crate::actors::partition::isr_changes::{AlterIsr, ask_controller};
 use crate::actors::partition::opening::Opening;
 use crate::actors::partition::settings::SettingsSource;
-use crate::actors::quorum::metadata::{MetadataActor, MetadataChanged};
+use crate::actors::quorum::metadata::{MetadataActor, MetadataChanged, TakeDeletedTopics};
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use crate::actors::runtime::placement::Placement;
@@ -353,7 +353,8 @@ impl Running {
             Ok(broker_epoch) => {
                 self.broker_epoch = broker_epoch;
                 if self.is_broker {
-                    self.look_after_directories(config.node.id);
+                    let deleted = metadata.send(TakeDeletedTopics).await.unwrap_or_default();
+                    self.look_after_directories(config.node.id, deleted);
                 }
                 first_users::take_over(&self, config, environment).await;
                 Ok(self)

@@ -1,6 +1,6 @@
 //! The broker's log directories, from taking them into use to the clean-shutdown file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::actors::log_dir::{EndRounds, LastCheckpoint, LogDir, LogDirActor, Log
 use crate::actors::moving::LeftCopy;
 use crate::config::ServerConfig;
 use crate::metadata::Image;
-use crate::model::{BrokerId, ClusterId, DirectoryId, TopicPartition, Uuid, shown_path};
+use crate::model::{BrokerId, ClusterId, DirectoryId, TopicId, TopicPartition, Uuid, shown_path};
 use crate::storage::disk::{Disk, DiskFile};
 use crate::storage::{OpenFiles, StorageError, log_dir};
 use crate::telemetry::metrics::Metrics;
@@ -208,18 +208,25 @@ impl Disks {
         devices.map(Arc::downgrade).collect()
     }
 
-    /// After all partitions were opened: sets those aside that are on other brokers now, and tells of
-    /// those on disk that belong to no topic of the cluster. They are left alone.
-    pub(super) fn look_at_others(&self, image: &Image, broker: BrokerId) {
+    /// After all partitions were opened: sets those aside that are on other brokers now, removes those of
+    /// `deleted` topics, and tells of others that belong to no topic of the cluster. They are left alone.
+    pub(super) fn look_at_others(
+        &self,
+        image: Arc<Image>,
+        broker: BrokerId,
+        deleted: BTreeSet<TopicId>,
+    ) {
         for dir in self.log_dirs.all() {
             dir.startup.end();
         }
-        self.log_dirs.set_strays_aside(image, broker, &*self.random);
-        let unknown = self.log_dirs.unknown(image);
-        tell_some(
-            &unknown,
-            "belongs to no topic of this cluster; it is left alone",
-        );
+        let dirs = Arc::clone(&self.log_dirs);
+        dirs.set_strays_aside(&image, broker, &*self.random);
+        let unique = Uuid::from_random((self.random)());
+        actix_rt::spawn(async move {
+            dirs.delete_remains(&image, deleted, unique).await;
+            let what = "belongs to no topic of this cluster; it is left alone";
+            tell_some(&dirs.unknown(&image), what);
+        });
     }
 }
 

@@ -4,7 +4,7 @@
 //! When the handle is dropped, the broker stops as if it had been told to. Invariant: when a stop
 //! has been answered, threads, sockets, files and locks are given back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -42,7 +42,7 @@ use crate::api::throttling::ClientQuotas;
 use crate::config::ServerConfig;
 use crate::metadata::Image;
 use crate::metadata::controller::{BrokerRegistration, Reply, Request};
-use crate::model::BrokerId;
+use crate::model::{BrokerId, TopicId};
 use crate::net::{ConnectionQuota, Shutdown};
 
 /// How long a stop waits for actors that have nothing left to do but to end.
@@ -233,9 +233,9 @@ impl Running {
         Ok(bound)
     }
 
-    /// The broker has registered and its partitions are open: what comes now is new, and what an
+    /// The broker has registered and its partitions are open: what comes now is new, and what a
     /// previous run had begun goes on.
-    pub(super) fn look_after_directories(&mut self, broker: BrokerId) {
+    pub(super) fn look_after_directories(&mut self, broker: BrokerId, deleted: BTreeSet<TopicId>) {
         let image = self.image.load();
         self.disks.log_dirs.note_started();
         if self.quorum.heartbeats.is_some() {
@@ -243,7 +243,8 @@ impl Running {
         }
         let registered = Registered(self.broker_epoch);
         self.directory_services.reporter.do_send(registered);
-        self.disks.look_at_others(&image, broker);
+        self.disks
+            .look_at_others(Arc::clone(&image), broker, deleted);
         let copies = std::mem::take(&mut self.disks.copies).into_iter();
         let known = |copy: LeftCopy| {
             let key = replica_here(&image, &copy.name, broker);

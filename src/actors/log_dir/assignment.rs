@@ -17,10 +17,11 @@ use actix::prelude::*;
 use super::LogDir;
 use super::device::DirectoryFailed;
 use super::open_logs::OpenLog;
+use super::strays::partition_named;
 use crate::actors::partition::messages::PartitionKey;
 use crate::actors::runtime::unfinished::{Finished, Unfinished, unfinished};
 use crate::metadata::Image;
-use crate::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicPartition};
+use crate::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
 use crate::storage::log_dir::current_directory_name;
 
 /// How many partitions that are not here may have a requested directory; further
@@ -208,13 +209,10 @@ impl LogDirs {
 
     /// Partitions on disk of which the metadata knows nothing, as `log.dirs` paths and names.
     pub fn unknown(&self, image: &Image) -> Vec<String> {
-        let known = |name: &TopicPartition| {
-            let topic = image.topic(&name.topic);
-            topic.is_some_and(|topic| topic.partition(name.partition).is_some())
-        };
         let locations = self.locations();
-        let unknown = locations.by_name.iter().filter(|(name, _)| !known(name));
-        unknown
+        let found = locations.by_name.iter();
+        found
+            .filter(|(name, place)| !place.is_taken && partition_named(image, name).is_none())
             .map(|(name, place)| {
                 let path = self.dirs[place.dir()].device.path();
                 path.join(current_directory_name(name))
@@ -224,20 +222,14 @@ impl LogDirs {
             .collect()
     }
 
-    /// Partitions on disk that the metadata has on other brokers only. Their names are taken.
-    pub(super) fn take_strays(
+    /// Those of the partitions on disk that nobody has opened and that are `wanted`. Their names are taken.
+    pub(super) fn take_unopened(
         &self,
-        image: &Image,
-        broker: BrokerId,
+        wanted: impl Fn(&TopicPartition) -> bool,
     ) -> Vec<(TopicPartition, Arc<LogDir>)> {
-        let is_elsewhere = |name: &TopicPartition| {
-            let topic = image.topic(&name.topic);
-            let partition = topic.and_then(|topic| topic.partition(name.partition));
-            partition.is_some_and(|partition| !partition.replicas.contains(&broker))
-        };
         let mut locations = self.locations();
         let free = locations.by_name.iter_mut();
-        let strays = free.filter(|(name, place)| !place.is_taken && is_elsewhere(name));
+        let strays = free.filter(|(name, place)| !place.is_taken && wanted(name));
         let strays = strays.map(|(name, place)| {
             place.is_taken = true;
             (name.clone(), Arc::clone(&self.dirs[place.dir()]))
@@ -489,6 +481,7 @@ impl LogDirs {
         if let Some(place) = locations.by_name.remove(name) {
             locations.counts[place.dir()] -= 1;
         }
+        locations.duplicates.remove(name);
         locations.awaited.remove(name);
         if let Some(stop) = locations.moves.remove(name) {
             stop.store(true, Ordering::Release);

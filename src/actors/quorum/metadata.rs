@@ -10,6 +10,7 @@
 mod history;
 mod publications;
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +26,8 @@ use super::messages::{Committed, SnapshotInstalled};
 use super::topic_changes;
 use crate::actors::runtime::panic_watch::PanicWatch;
 use crate::actors::runtime::unfinished::{Finished, Unfinished, unfinished};
-use crate::metadata::{ConfigResource, Delta, Image, ResourceKind, Touched};
-use crate::model::{BrokerId, Uuid};
+use crate::metadata::{ConfigResource, Delta, Image, MetadataRecord, ResourceKind, Touched};
+use crate::model::{BrokerId, TopicId, Uuid};
 
 /// Listeners act at once. One whose thread stands still, as behind a disk that hangs, does not keep
 /// the change from the others for longer; it finds it in its mailbox.
@@ -81,6 +82,12 @@ pub struct AwaitPublished(pub u64);
 #[rtype(result = "()")]
 pub struct BrokerStarted;
 
+/// The topics that were deleted before this run of the broker was registered, as far back as the log has
+/// records of that. Answered once.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "BTreeSet<TopicId>")]
+pub(crate) struct TakeDeletedTopics;
+
 /// The broker's file was reloaded: whatever is read there may be another now.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -99,6 +106,8 @@ pub struct MetadataActor {
     is_reloaded: bool,
     /// The run of the broker that is not registered yet.
     awaited: Option<(BrokerId, Uuid)>,
+    /// See [`TakeDeletedTopics`].
+    deleted: BTreeSet<TopicId>,
     has_started: bool,
     remembering: Option<Remembering>,
     publications: Publications,
@@ -135,6 +144,7 @@ impl MetadataActor {
             telling: false,
             is_reloaded: false,
             awaited: None,
+            deleted: BTreeSet::new(),
             has_started: false,
             remembering: None,
             stages,
@@ -270,6 +280,9 @@ impl Handler<Committed> for MetadataActor {
             if let Changes::Touched(touched) = &mut self.changes {
                 touched.note(&self.image, record);
             }
+            if let (MetadataRecord::RemoveTopic { id }, Some(_)) = (record, self.awaited) {
+                self.deleted.insert(*id);
+            }
             self.image.replay(record);
         }
         self.image.version = committed.index;
@@ -294,6 +307,14 @@ impl Handler<BrokerStarted> for MetadataActor {
     fn handle(&mut self, _: BrokerStarted, _: &mut Context<Self>) {
         self.has_started = true;
         self.publications.start();
+    }
+}
+
+impl Handler<TakeDeletedTopics> for MetadataActor {
+    type Result = MessageResult<TakeDeletedTopics>;
+
+    fn handle(&mut self, _: TakeDeletedTopics, _: &mut Context<Self>) -> Self::Result {
+        MessageResult(mem::take(&mut self.deleted))
     }
 }
 

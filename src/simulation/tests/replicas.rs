@@ -227,3 +227,23 @@ fn a_new_topic_takes_nothing_over_from_one_that_was_deleted_while_a_broker_was_d
         assert_eq!(ends.max(), Some(Offset::ZERO));
     });
 }
+
+#[test]
+fn a_broker_that_comes_back_removes_deleted_topics_and_nothing_that_is_only_unknown() {
+    Simulation::run(7, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let [one, two, three] = start_all(&mut nodes).await;
+        one.create_topic("letters", PARTITIONS, &[]).await.unwrap();
+        simulation.pass(Duration::from_secs(2)).await;
+        assert_eq!(write(&[&one, &two, &three], "old").await.len(), 6);
+        nodes[2].kill().await;
+        let (foreign, _) = logs(&nodes[2]).pop_first().unwrap();
+        let other_topic = b"version: 0\ntopic_id: MkU3OEVBNTcwNTJENDM2Qg";
+        nodes[2].write_file(&foreign.with_file_name("partition.metadata"), other_topic);
+        simulation.pass(Duration::from_secs(5)).await;
+        one.delete_topic("letters").await.unwrap();
+        let _three = nodes[2].start(config_of(3)).await.unwrap();
+        simulation.pass(Duration::from_secs(5)).await;
+        assert_eq!(Vec::from_iter(logs(&nodes[2]).into_keys()), [foreign]);
+    });
+}
