@@ -30,8 +30,13 @@ pub(super) fn explain(name: &str, table: &ConfigTable) -> String {
     }
 }
 
-/// Where a key of topics or of groups is set.
+/// Where a key of topics, of groups or of a running broker is set.
 fn belongs_elsewhere(name: &str) -> Option<String> {
+    if keys::dynamic_only_table().get(name).is_some() {
+        return Some(
+            "set it while the broker runs, with kafka-configs --entity-type brokers".to_owned(),
+        );
+    }
     let tables = [
         ("topic", keys::topic_table()),
         ("group", keys::group_table()),
@@ -128,5 +133,11 @@ mod tests {
             no key is called num.part\u{200b}itions, and it does nothing; was num.partitions meant?
             no key is called something.else, and it does nothing; config/reference.md lists them all
         "#]].assert_eq(&told);
+    }
+
+    #[test]
+    fn a_throttle_in_the_file_is_told_where_it_is_set() {
+        let told = explain("leader.replication.throttled.rate", &keys::broker_table());
+        assert!(told.contains("set it while the broker runs"), "{told}");
     }
 }
