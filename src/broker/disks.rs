@@ -104,27 +104,23 @@ impl Disks {
         let mut locks: Vec<_> = metadata_lock.into_iter().collect();
         let (mut dirs, mut copies) = (Vec::new(), Vec::new());
         let mut found = FoundPartitions::default();
-        for (index, mut taken) in taken.into_iter().enumerate() {
+        for (index, taken) in taken.into_iter().enumerate() {
             found.note(index, &taken.partitions);
             tell_some(
                 &taken.strange,
                 "is nothing of this broker's; it is left alone",
             );
-            let dir = taken.path.clone();
-            copies.extend(taken.copies.drain(..).map(|(name, path)| LeftCopy {
+            let (dir, left) = (taken.path.clone(), taken.copies.clone());
+            copies.extend(left.iter().cloned().map(|(name, path)| LeftCopy {
                 name,
                 dir: dir.clone(),
                 path,
             }));
             locks.push(Arc::clone(&taken.lock));
             let open_files = Arc::clone(&open_files);
-            dirs.push(start_directory(
-                config,
-                environment,
-                world,
-                taken,
-                open_files,
-            )?);
+            let dir = start_directory(config, environment, world, taken, open_files)?;
+            dir.startup.set_copies(left);
+            dirs.push(dir);
         }
         let rounds = dirs.iter().enumerate();
         let metrics = &environment.metrics;

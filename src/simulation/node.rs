@@ -161,6 +161,13 @@ impl Node {
         assert!(self.disk.flip_bit(path, position, 3), "no such file");
     }
 
+    /// Takes a directory off its disk.
+    #[cfg(test)]
+    pub(super) fn remove_directory(&self, path: &std::path::Path) {
+        use crate::storage::disk::Disk;
+        self.disk.remove_dir_all(path).expect("a disk that works");
+    }
+
     /// Puts a file on its disk.
     #[cfg(test)]
     pub(super) fn write_file(&self, path: &std::path::Path, bytes: &[u8]) {

@@ -11,6 +11,7 @@ mod duplicates;
 mod flushing;
 pub mod following;
 mod hanging;
+mod losses;
 mod markers;
 pub mod messages;
 pub(in crate::actors) mod opening;

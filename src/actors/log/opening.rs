@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::actors::log_dir::LogDir;
+use crate::actors::log_dir::assignment::Elsewhere;
 use crate::actors::log_dir::opening_progress::Told;
 use crate::actors::runtime::clock::Clock;
 use crate::model::{Offset, TopicId, TopicPartition, Uuid};
@@ -25,6 +26,8 @@ pub(in crate::actors) struct LogSite {
     pub(in crate::actors) name: TopicPartition,
     /// Which topic of that name.
     pub(in crate::actors) topic_id: TopicId,
+    /// What other brokers have of it.
+    pub(in crate::actors) elsewhere: Elsewhere,
     /// Its settings.
     pub(in crate::actors) config: Arc<LogConfig>,
     /// For segment jitter, and the name of a directory that is set aside.
@@ -100,6 +103,9 @@ impl LogSite {
             self.dir.logs.write_checkpoints(false)?;
         }
         tell(&self.name, &report);
+        if is_known {
+            self.refuse_if_short(&path, log.log_end_offset())?;
+        }
         Ok((log, is_known))
     }
 
@@ -114,7 +120,7 @@ impl LogSite {
     fn is_known(&self, path: &Path) -> Result<bool, StorageError> {
         let disk = self.dir.device.disk().as_ref();
         match disk.look(path)? {
-            None => return Ok(false),
+            None => return self.refuse_if_missing(path).map(|()| false),
             Some(found) if found.is_directory => {}
             Some(_) => {
                 // A link may lead anywhere, to what another broker writes to.

@@ -93,6 +93,8 @@ pub(in crate::actors) struct Location {
 pub(in crate::actors) enum Elsewhere {
     /// All that is committed: this broker is neither in sync nor an eligible leader.
     All,
+    /// All that is committed, but this broker counts as having that, too.
+    InSync,
     /// Replicas that may lack records.
     Some,
     /// Nothing: this broker has the only replica.
@@ -344,7 +346,7 @@ impl LogDirs {
         let works = |dir: &Arc<LogDir>| !dir.device.is_offline();
         match elsewhere {
             Elsewhere::All => is_gone || self.unusable.is_empty() && self.dirs.iter().all(works),
-            Elsewhere::Some => false,
+            Elsewhere::InSync | Elsewhere::Some => false,
             Elsewhere::Nothing => is_gone,
         }
     }
@@ -444,6 +446,13 @@ impl LogDirs {
         {
             locations.moves.remove(name);
         }
+    }
+
+    /// Where a partition is, unless it is just being moved.
+    pub(in crate::actors) fn resting_in(&self, name: &TopicPartition) -> Option<DirectoryId> {
+        let locations = self.locations();
+        let dir = self.dirs.get(locations.by_name.get(name)?.dir())?;
+        (!locations.moves.contains_key(name)).then(|| dir.device.id())
     }
 
     /// The partitions with a move under way.

@@ -3,11 +3,14 @@
 //! Asked by whoever opens logs. Most of it is forgotten when all logs that were to be opened at the
 //! start are.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::device::{Device, lock};
 use super::opening_progress::OpeningProgress;
+use crate::actors::partition::messages::PartitionKey;
 use crate::actors::runtime::disk_threads::DiskThreads;
 use crate::model::TopicPartition;
 use crate::storage::closed_logs::{ClosedLogs, write_closed_logs};
@@ -32,6 +35,9 @@ pub struct Startup {
     /// The logs as they were closed: by the last broker, until they are opened; by this one, at its
     /// end.
     closed: Mutex<ClosedLogs>,
+    /// What moves into this directory have left.
+    copies: Mutex<Vec<(TopicPartition, PathBuf)>>,
+    lost: Mutex<BTreeSet<PartitionKey>>,
     progress: OpeningProgress,
     /// Threads that open logs while the broker starts; afterwards the others do.
     recovery_threads: Mutex<Option<DiskThreads>>,
@@ -46,6 +52,8 @@ impl Startup {
             stopped_cleanly: last_run.stopped_cleanly,
             closed: Mutex::new(last_run.closed_logs),
             progress: OpeningProgress::new(last_run.stopped_cleanly),
+            copies: Mutex::default(),
+            lost: Mutex::default(),
             recovery_threads: Mutex::default(),
             has_ended: AtomicBool::new(false),
         }
@@ -65,6 +73,23 @@ impl Startup {
     /// `num.recovery.threads.per.data.dir`.
     pub fn set_recovery_threads(&self, threads: DiskThreads) {
         *lock(&self.recovery_threads) = Some(threads);
+    }
+
+    /// The last run was moving these partitions here, into these copies.
+    pub(crate) fn set_copies(&self, copies: Vec<(TopicPartition, PathBuf)>) {
+        *lock(&self.copies) = copies;
+    }
+
+    /// Where the last run has left copies of a partition.
+    pub(in crate::actors) fn copies_of(&self, partition: &TopicPartition) -> Vec<PathBuf> {
+        let copies = lock(&self.copies);
+        let copies = copies.iter().filter(|(name, _)| name == partition);
+        copies.map(|(_, path)| path.clone()).collect()
+    }
+
+    /// Replicas that are offline because they have less than the last run left (`log/losses`).
+    pub(in crate::actors) fn lost(&self) -> MutexGuard<'_, BTreeSet<PartitionKey>> {
+        lock(&self.lost)
     }
 
     /// Where to open logs.

@@ -3,7 +3,8 @@
 //! Piece by piece: read on the threads of the directory it leaves, written on those of the directory
 //! it goes to, so that a slow disk holds up no other; between the pieces the budget is kept. When
 //! the copy has caught up, the controller is told, and the log's actor takes the last step
-//! (`log/switch`). Invariant: the log that is copied is only read.
+//! (`log/switch`). Invariants: the log that is copied is only read; while the metadata may have the
+//! replica in the other directory, the copy stays there.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -44,6 +45,22 @@ pub(super) struct Common {
     pub(super) assign: Recipient<Assign>,
 }
 
+impl Common {
+    /// Waits until the controller has a replica in this directory; false when that was given up.
+    async fn tell(&self, key: PartitionKey, dir: &LogDir, is_over: impl Fn() -> bool) -> bool {
+        let directory = dir.device.id();
+        loop {
+            let told = self.assign.send(Assign { key, directory });
+            match tokio::time::timeout(TOLD_AGAIN, told).await {
+                Ok(told) => return told.is_ok(),
+                // There may be no controller for long.
+                Err(_) if is_over() => return false,
+                Err(_) => {}
+            }
+        }
+    }
+}
+
 /// A move.
 pub(super) struct Move {
     pub(super) common: Rc<Common>,
@@ -53,6 +70,8 @@ pub(super) struct Move {
     pub(super) to: Arc<LogDir>,
     pub(super) log: Addr<LogActor>,
     pub(super) unique: Uuid,
+    /// The copy that an earlier run had begun.
+    pub(super) left: Option<PathBuf>,
     /// Set when the partition shall stay where it is, or is gone.
     pub(super) stop: Arc<AtomicBool>,
     /// Set when the broker stops.
@@ -85,21 +104,25 @@ pub(super) async fn carry(moving: Move) -> Carried {
         moving.from.device.path().display(),
         moving.to.device.path().display()
     );
+    if let Some(left) = &moving.left {
+        if !moving.take_back().await {
+            return Carried::Stopped;
+        }
+        moving.remove(left.clone()).await;
+    }
     let mut assigned = false;
     let carried = moving.copy(path.clone(), &mut assigned).await;
     if matches!(carried, Carried::Whole) {
         return carried;
     }
     moving.to.logs.end_future(&moving.name);
-    if assigned && moving.common.dirs.open_log(&moving.name).is_some() {
-        // The broker may be about to end; then the next start says where it found the log.
-        let stays = Assign {
-            key: moving.key,
-            directory: moving.from.device.id(),
-        };
-        moving.common.assign.do_send(stays);
+    // The copy of a log whose directory has failed may be all that is left of it.
+    let is_kept = assigned && moving.from.device.is_offline();
+    let is_wanted = is_kept || moving.common.dirs.open_log(&moving.name).is_some();
+    if assigned && is_wanted && !moving.take_back().await {
+        return carried;
     }
-    if !moving.ended.load(Ordering::Acquire) {
+    if !is_kept && !moving.ended.load(Ordering::Acquire) {
         moving.remove(path).await;
     }
     carried
@@ -145,6 +168,7 @@ impl From<StorageError> for Halt {
 }
 
 const THREADS_ENDED: Halt = Halt::Ended("the threads of a log directory have ended");
+const CONTROLLER_GONE: Halt = Halt::Ended("the controller cannot be told of it");
 
 impl Move {
     async fn copy(&self, path: PathBuf, assigned: &mut bool) -> Carried {
@@ -173,17 +197,15 @@ impl Move {
                 continue;
             }
             if !*assigned {
+                copy = self.flush(copy).await?;
                 *assigned = true;
-                self.tell(self.to.device.id()).await?;
+                self.announce().await?;
                 continue;
             }
             if !flushed {
                 // So that the last step, in which the log is held, has little to flush.
                 flushed = true;
-                let job = self.on_target(move || (flush(&mut copy), copy));
-                let (done, next) = job.await?;
-                self.judge(done)?;
-                copy = next;
+                copy = self.flush(copy).await?;
                 continue;
             }
             match self.switch(copy).await? {
@@ -276,22 +298,30 @@ impl Move {
         }
     }
 
-    /// Waits until the controller knows where the replica is about to live.
-    async fn tell(&self, directory: crate::model::DirectoryId) -> Result<(), Halt> {
-        let assign = Assign {
-            key: self.key,
-            directory,
-        };
-        loop {
-            let told = tokio::time::timeout(TOLD_AGAIN, self.common.assign.send(assign)).await;
-            match told {
-                Ok(told) => {
-                    return told.map_err(|_| Halt::Ended("the controller cannot be told of it"));
-                }
-                // There may be no controller for long, and the move be stopped meanwhile.
-                Err(_) => self.may_go_on()?,
-            }
+    async fn flush(&self, mut copy: Box<Log>) -> Result<Box<Log>, Halt> {
+        let (done, copy) = self.on_target(move || (flush(&mut copy), copy)).await?;
+        self.judge(done).map(|()| copy)
+    }
+
+    /// Waits until the controller knows where the replica is about to live. Before that the names of log and copy
+    /// are made to last: a start that finds the copy alone knows that the log is missing (`log/losses`).
+    async fn announce(&self) -> Result<(), Halt> {
+        for dir in [&self.from, &self.to] {
+            let device = Arc::clone(&dir.device);
+            let sync = move || device.disk().sync_dir(device.path());
+            dir.device.run(sync).await?;
         }
+        let is_over = || self.may_go_on().is_err();
+        match self.common.tell(self.key, &self.to, is_over).await {
+            true => Ok(()),
+            false => self.may_go_on().and(Err(CONTROLLER_GONE)),
+        }
+    }
+
+    /// Waits until the controller has the replica where it comes from; false when the broker stops before.
+    async fn take_back(&self) -> bool {
+        let is_over = || self.ended.load(Ordering::Acquire);
+        self.common.tell(self.key, &self.from, is_over).await
     }
 
     fn may_go_on(&self) -> Result<(), Halt> {

@@ -3,7 +3,8 @@
 //!
 //! [`Mover`] takes the requests and keeps a list of what is under way; each move is carried out by
 //! [`carry`]. Asked by request handlers through `api::gateway`. Invariant: a partition has one move at
-//! most, and one that ends without having come to its end leaves nothing behind.
+//! most, and one that ends without having come to its end leaves nothing behind, unless the log's
+//! directory has failed.
 
 mod carry;
 mod pace;
@@ -181,7 +182,7 @@ impl Mover {
             // Also when it is there already: the last step may just be under way.
             self.next.insert(name, (key, Arc::clone(to)));
         } else if !Arc::ptr_eq(&from, to) {
-            self.begin(name, key, Arc::clone(to), ctx);
+            self.begin(name, key, Arc::clone(to), None, ctx);
         }
         Ok(())
     }
@@ -191,6 +192,7 @@ impl Mover {
         name: TopicPartition,
         key: PartitionKey,
         to: Arc<LogDir>,
+        left: Option<PathBuf>,
         ctx: &mut Context<Self>,
     ) {
         let Some((from, open_log)) = self.common.dirs.open_log(&name) else {
@@ -214,6 +216,7 @@ impl Mover {
             from,
             to,
             log: actor,
+            left,
             unique: Uuid::from_random((self.common.random)()),
             stop: Arc::clone(&stop),
             ended: Arc::clone(&self.ended),
@@ -234,7 +237,7 @@ impl Mover {
             }
         }
         if let Some((key, to)) = self.next.remove(&name) {
-            self.begin(name, key, to, ctx);
+            self.begin(name, key, to, None, ctx);
         }
         if self.moves.is_empty() {
             for told in self.awaiting_stop.drain(..) {
@@ -278,10 +281,9 @@ impl Handler<Resume> for Mover {
                 continue;
             };
             match dirs.open_log(&name) {
-                Some((from, _)) if !Arc::ptr_eq(&from, to) => {
+                Some((from, _)) if !Arc::ptr_eq(&from, to) && !self.moves.contains_key(&name) => {
                     log::info!("the move of {name} to {} begins anew", dir.display());
-                    carry::remove_unwatched(to, path);
-                    self.begin(name, key, Arc::clone(to), ctx);
+                    self.begin(name, key, Arc::clone(to), Some(path), ctx);
                 }
                 Some(_) => carry::remove_unwatched(to, path),
                 // It may be all there is of the partition.

@@ -139,6 +139,16 @@ impl HostedPartition {
         });
     }
 
+    /// Tells the controller where it is if the metadata has another directory: word of a move that was given up may
+    /// arrive behind what took it back.
+    pub(super) fn correct_directory(&self, key: PartitionKey, recorded: DirectoryId) {
+        let is_named = !recorded.is_zero() && recorded != LOST_DIRECTORY;
+        let found = self.dirs.resting_in(&self.name);
+        if let Some(found) = found.filter(|found| is_named && *found != recorded) {
+            self.dirs.report(vec![(key, found)]);
+        }
+    }
+
     /// The directory it is in.
     pub(super) fn dir(&self) -> Arc<LogDir> {
         let dir = self.dirs.directory_of(&self.name);
@@ -266,16 +276,15 @@ impl Opening {
             }
             let name = TopicPartition::new(Arc::clone(&topic.name), key.1);
             let recorded = partition.directory_of(self.broker);
+            let elsewhere = self.elsewhere(partition);
             let Location {
                 dir,
                 duplicates,
                 begins_anew,
-            } = match self.dirs.locate(
-                &name,
-                recorded,
-                offline.directories(),
-                self.elsewhere(partition),
-            ) {
+            } = match self
+                .dirs
+                .locate(&name, recorded, offline.directories(), elsewhere)
+            {
                 Ok(location) => location,
                 Err(NotLocated::Taken(free)) => {
                     openings.later.push((key, free));
@@ -301,6 +310,7 @@ impl Opening {
                     duplicates,
                     name,
                     topic_id: key.0,
+                    elsewhere,
                     config: Arc::clone(&rules.log),
                     random: (self.random)(),
                     clock: self.clock,
@@ -320,6 +330,7 @@ impl Opening {
         let eligible = &partition.special().eligible;
         match partition.isr.contains(&self.broker) || eligible.contains(&self.broker) {
             false => Elsewhere::All,
+            true if partition.isr.len() + eligible.len() > 1 => Elsewhere::InSync,
             true if partition.replicas.len() > 1 => Elsewhere::Some,
             true => Elsewhere::Nothing,
         }
@@ -360,7 +371,9 @@ impl Opening {
             match log {
                 Ok((log, high_watermark)) => {
                     let directory = site.log.dir.device.id();
-                    if site.recorded != directory {
+                    // The metadata may not have yet that it was lost.
+                    let was_lost = dir.startup.lost().remove(&site.key);
+                    if was_lost || site.recorded != directory {
                         placed.push((site.key, directory));
                     }
                     opened.insert(site.key, self.move_in(site, log, high_watermark));

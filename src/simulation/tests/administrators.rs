@@ -17,9 +17,13 @@ use crate::protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
 use crate::protocol::messages::elect_leaders_request::TopicPartitions;
+use crate::protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use crate::protocol::messages::{
     AddRaftVoterRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
-    ElectLeadersRequest, RemoveRaftVoterRequest, UnregisterBrokerRequest,
+    ElectLeadersRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
+    UnregisterBrokerRequest,
 };
 use crate::simulation::Simulation;
 
@@ -92,7 +96,8 @@ pub(super) async fn move_replicas(trial: &Trial) {
         log::info!("{topic}-{partition}: {chosen} {replicas:?}");
         match chosen {
             0 => elect(&client, (topic, partition)).await,
-            6 | 7 => change_directory(simulation, (topic, partition), replicas[0]).await,
+            6 => change_directory(simulation, (topic, partition), replicas[0], "/one").await,
+            7 => change_directory(simulation, (topic, partition), replicas[0], "/two").await,
             kind => {
                 let replicas = (kind > 1).then_some(replicas);
                 if let Ok(error) = reassign(&client, (topic, partition), replicas).await {
@@ -106,9 +111,14 @@ pub(super) async fn move_replicas(trial: &Trial) {
     }
 }
 
-async fn change_directory(simulation: &Simulation, (topic, partition): (&str, i32), broker: i32) {
+pub(super) async fn change_directory(
+    simulation: &Simulation,
+    (topic, partition): (&str, i32),
+    broker: i32,
+    path: &str,
+) {
     let directory = message!(AlterReplicaLogDir {
-        path: ["/one", "/two"][simulation.below(2) as usize].into(),
+        path: path.into(),
         topics: vec![message!(AlterReplicaLogDirTopic {
             name: topic.into(),
             partitions: vec![partition],
@@ -120,6 +130,22 @@ async fn change_directory(simulation: &Simulation, (topic, partition): (&str, i3
     let client = Client::of(simulation, "mover", &format!("broker-{broker}"), 9092);
     // Whatever becomes of it.
     let _ = client.send(ask).await;
+}
+
+/// Has moves between directories take long enough for something to happen meanwhile.
+pub(super) async fn throttle_moves(simulation: &Simulation, bytes_per_second: u64) {
+    const OF_BROKERS: i8 = 4;
+    let ask = message!(IncrementalAlterConfigsRequest {
+        resources: vec![message!(AlterConfigsResource {
+            resource_type: OF_BROKERS,
+            configs: vec![message!(AlterableConfig {
+                name: "replica.alter.log.dirs.io.max.bytes.per.second".into(),
+                value: Some(bytes_per_second.to_string().into()),
+            })],
+        })],
+    });
+    let told = Client::new(simulation, "mover", 1).send(ask).await;
+    assert_eq!(told.unwrap().responses[0].error_code, 0);
 }
 
 async fn elect(client: &Client, (topic, partition): (&str, i32)) {

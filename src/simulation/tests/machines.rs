@@ -40,6 +40,9 @@ enum Trouble {
     FullDisk,
     FailedDirectory,
     WrongClock,
+    /// Amid all that is wrong; one that is not let in soon is killed while it starts.
+    Restarted,
+    AllKilled,
 }
 
 /// What happens to a single machine.
@@ -68,6 +71,10 @@ const TOGETHER: &[Trouble] = &[
     Trouble::FullDisk,
     Trouble::FailedDirectory,
     Trouble::WrongClock,
+    Trouble::Restarted,
+    Trouble::Restarted,
+    Trouble::Restarted,
+    Trouble::AllKilled,
 ];
 
 /// What those who administer a cluster must know of its machines.
@@ -118,8 +125,6 @@ impl Shape {
             ("log.dirs", "/one,/two"),
             ("milena.data.threads", "2"),
             ("log.flush.interval.messages", flush),
-            // A move takes long enough for something to happen meanwhile.
-            ("replica.alter.log.dirs.io.max.bytes.per.second", "2000"),
             ("log.roll.ms", roll_ms),
             (
                 "metadata.log.max.record.bytes.between.snapshots",
@@ -176,6 +181,24 @@ impl Machine {
             node: simulation.node(&format!("broker-{id}")),
             broker: None,
             has_failed: false,
+        }
+    }
+
+    /// Kills the broker. After a failed flush the machine is restarted; one that loses nothing by it.
+    async fn end(&mut self, shape: Shape) {
+        self.broker = None;
+        match self.has_failed && shape.flushes {
+            true => self.node.lose_power().await,
+            false => self.node.kill().await,
+        }
+    }
+
+    async fn restart(&mut self, shape: Shape, timeout: Duration) {
+        self.end(shape).await;
+        let started = self.node.start(shape.config(self.id));
+        match tokio::time::timeout(timeout, started).await {
+            Ok(Ok(broker)) => self.broker = Some(broker),
+            _ => self.node.kill().await,
         }
     }
 
@@ -301,13 +324,9 @@ impl Machines {
         self.simulation.network().heal();
         for machine in &mut self.machines {
             machine.node.repair_disk();
-            if std::mem::take(&mut machine.has_failed) {
-                machine.broker = None;
-                // After a failed flush the machine is restarted; one that loses nothing by it.
-                match self.shape.flushes {
-                    true => machine.node.lose_power().await,
-                    false => machine.node.kill().await,
-                }
+            if machine.has_failed {
+                machine.end(self.shape).await;
+                machine.has_failed = false;
             }
             if machine.node.set_clock(0) != 0 {
                 let now = self.simulation.now();
@@ -352,6 +371,20 @@ impl Machines {
                 let directory = ["/one", "/two", "/two"][amount as usize % 3];
                 machine.node.fail_directory(directory);
                 machine.has_failed = true;
+                if calls % 3 == 0 {
+                    machine.restart(self.shape, ms(MINUTE / 4)).await;
+                }
+            }
+            Trouble::Restarted => {
+                machine
+                    .restart(self.shape, ms(amount >> (5 + calls % 8)))
+                    .await
+            }
+            Trouble::AllKilled => {
+                for machine in &mut self.machines {
+                    machine.end(self.shape).await;
+                }
+                return;
             }
             // Up to nine hours ahead or behind.
             Trouble::WrongClock => {

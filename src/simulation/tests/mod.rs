@@ -9,6 +9,7 @@ mod history;
 mod joining;
 mod lists;
 mod liveness;
+mod losses;
 mod machines;
 mod making;
 mod members;

@@ -28,14 +28,14 @@ fn config_of(id: usize) -> ServerConfig {
     config_with(&format!("broker-{id}"), id, &settings)
 }
 
-fn admin(simulation: &Simulation) -> Connector {
+pub(super) fn admin(simulation: &Simulation) -> Connector {
     let network = Arc::new(simulation.network().host("admin"));
     let options = ConnectorOptions::default();
     Connector::start(network, "broker-3", 9092, options, Arc::new(|| [7; 16]))
 }
 
 /// Creates `letters` with one partition on these brokers.
-async fn create(admin: &Connector, replicas: &[i32]) {
+pub(super) async fn create(admin: &Connector, replicas: &[i32]) {
     let partition = message!(CreatableReplicaAssignment {
         partition_index: 0,
         broker_ids: replicas.to_vec(),

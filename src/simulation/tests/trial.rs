@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use super::administrators::{change_voters, move_replicas};
+use super::administrators::{change_voters, move_replicas, throttle_moves};
 use super::client::{Client, Topic, Written, read};
 use super::history::{Deed, Offsets, Operation, Outcome, Part, Process, broken_promises};
 use super::lists::{List, append_through};
@@ -271,6 +271,7 @@ pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
         let mut machines = Machines::new(&simulation, shape);
         machines.start().await;
         let topics = create_topics(machines.first()).await;
+        throttle_moves(&simulation, 1000 << simulation.below(10)).await;
         let trial = Rc::new(Trial {
             simulation: simulation.clone(),
             topics,

@@ -141,6 +141,7 @@ impl PartitionHost {
                 if let Some((topic, partition)) = find(image, key) {
                     let rules = rules.of(topic);
                     hosted.tell(rules, partition);
+                    hosted.correct_directory(*key, partition.directory_of(self.opening.broker));
                     let counted = Counted::of(self.opening.broker, partition, rules.partition);
                     self.replicas.change(&mut hosted.counted, counted);
                 }
