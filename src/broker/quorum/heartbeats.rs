@@ -26,8 +26,11 @@ const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_millis(10);
 /// How long a broker that stops waits for others to lead what it led.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it then tells its clients who leads (KIP-951). From a closed connection librdkafka learns that only a second
+/// or two later.
+const REDIRECT_TIME: Duration = Duration::from_millis(250);
 /// How often it looks whether there are others at all.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// The times of a session, as the configuration has them.
 #[derive(Debug, Clone, Copy)]
@@ -128,9 +131,6 @@ impl Heartbeats {
             biased;
             () = speaker.be_alone() => {}
             () = speaker.hand_over() => {}
-            () = sleep(LEAVE_TIMEOUT) => {
-                log::warn!("this broker stops before others lead what it led: no controller answers");
-            }
         }
     }
 }
@@ -192,8 +192,18 @@ impl Speaker {
     }
 
     async fn hand_over(&self) {
-        while self.say(true).await.is_err() {
-            sleep(RETRY).await;
+        let image = self.image.load_full();
+        let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+        let has_led = partitions.any(|partition| partition.leader == self.broker);
+        let fenced = async {
+            while self.say(true).await.is_err() {
+                sleep(RETRY).await;
+            }
+        };
+        if timeout(LEAVE_TIMEOUT, fenced).await.is_err() {
+            log::warn!("this broker stops before others lead what it led: no controller answers");
+        } else if has_led {
+            sleep(REDIRECT_TIME).await;
         }
     }
 }

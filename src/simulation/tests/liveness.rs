@@ -9,7 +9,7 @@ use super::*;
 use crate::broker::BrokerHandle;
 use crate::message;
 use crate::metadata::Image;
-use crate::model::BrokerId;
+use crate::model::{BrokerId, ErrorCode};
 use crate::protocol::messages::DescribeClusterRequest;
 use crate::simulation::Node;
 
@@ -302,6 +302,25 @@ fn a_rolling_restart_loses_nothing_and_clients_see_no_error_that_is_final() {
         }
         let lost = acknowledged.iter().find(|written| !found.contains(written));
         assert_eq!(lost, None, "seed {seed}");
+    });
+}
+
+#[test]
+fn a_broker_that_stops_sends_its_producers_on_before_it_closes_their_connections() {
+    for_each_seed(async |seed, simulation| {
+        let trio = Trio::form(&simulation).await;
+        let (stopping, name) = (trio.broker(1), "letters");
+        let id = stopping.image().topic(name).unwrap().id;
+        let client = Client::of(&simulation, "producer", "broker-1", 9092);
+        let late = async {
+            trio.wait_until("others lead", is_led_without(1)).await;
+            simulation.pass(Duration::from_millis(50)).await;
+            let (topic, now) = (Topic { name, id }, simulation.now());
+            client.produce(topic, 0, &[(None, 1)], now, None).await
+        };
+        let (_, told) = tokio::join!(stopping.shutdown(), late);
+        let moved = ErrorCode::NotLeaderOrFollower.code();
+        assert_eq!(told.map(|(error, _)| error), Ok(moved), "seed {seed}");
     });
 }
 
