@@ -144,12 +144,19 @@ async fn explain_partition(
     let settings = TopicSettings::from_layers(&layers, &facts.tables);
     let min_isr = usize::try_from(settings.min_insync_replicas).unwrap_or(1);
     let present = partition_present::present(&image, topic, index, min_isr);
-    let (present, advice) = present.ok_or_else(|| {
+    let (mut present, mut advice) = present.ok_or_else(|| {
         let count = topic.partitions.len();
         unknown(format!(
             "the topic {name} has {count} partitions, numbered from 0"
         ))
     })?;
+    if gateway.quorum.status().await.leader.is_none() {
+        present = format!(
+            "not known, as this broker reaches no active controller; last it was {present}"
+        );
+        advice =
+            Some("start a majority of the voters, or mend the network between them".to_owned());
+    }
     let tell = TellChanges {
         topic: topic.id,
         partition: index,

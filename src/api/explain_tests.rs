@@ -6,7 +6,7 @@ use super::super::testing_tests::Fixture;
 use super::*;
 use crate::coordination::transaction::messages::{AddPartitions, ClientVersion, InitProducerId};
 use crate::metadata::controller::Request as ControllerRequest;
-use crate::model::{ProducerEpoch, ProducerId};
+use crate::model::{BrokerId, ProducerEpoch, ProducerId};
 use crate::protocol::encode_request_head;
 use crate::protocol::explanation::{Refused, read_answer, write_question};
 use crate::security::{Acl, AclOperation, AclPattern, Permission, Principal, ResourceType};
@@ -70,6 +70,9 @@ fn who_may_not_describe_something_is_not_told_why_it_is_so() {
     let root = fixture.with_acls("root");
     // It is coordinated elsewhere, as far as these groups know.
     assert_eq!(ask(&root, &group).unwrap_err().0, ErrorCode::NotCoordinator);
+    let told = ask(&root, &partition).unwrap().present;
+    assert!(told.contains("reaches no active controller"), "{told}");
+    root.node.quorum.borrow_mut().leader = Some(BrokerId(1));
     let told = ask(&root, &partition).unwrap();
     assert_eq!(told.present, "led by 1, all replicas are in sync: 1");
     let told = ask(&root, &transaction).unwrap().present;

@@ -188,7 +188,7 @@ impl Members {
         let attends = self.state.attendance(id);
         if attends == Some(true) {
             return Err(MemberError::NotDone(format!(
-                "node {node} runs, and its configuration would have it vote again; stop it first"
+                "node {node} runs, and its configuration would have it vote again; stop it first, and ask again five seconds later"
             )));
         }
         self.state.is_not_to_vote(id);

@@ -31,6 +31,8 @@ const SMALL_BYTES_MAX: usize = 64 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// A voter that has not answered its leader for so long counts for no majority: Kafka's check of the quorum.
+const SILENT_MS_MAX: u64 = 3000;
 /// How many nodes are asked one after the other for the one that leads.
 const LEADERS_ASKED_MAX: usize = 4;
 
@@ -173,17 +175,26 @@ impl QuorumNode {
         }
     }
 
-    /// How the quorum is, seen from its leader, who alone knows how far the others are; from here if it
-    /// does not say.
+    /// How the quorum is, seen from its leader, who alone knows how far the others are. One that does not say, or that
+    /// no majority answers, is no leader.
     pub(super) async fn status_of_leader(&self) -> QuorumDescription {
-        let own = self.quorum_status().await;
-        let Some(leader) = own.leader.filter(|leader| *leader != self.id) else {
-            return own;
-        };
-        match self.ask(leader, Question::Describe, Bytes::new()).await {
-            Ok(answer) => decode(&answer).unwrap_or(own),
-            Err(_) => own,
+        let mut status = self.quorum_status().await;
+        if let Some(leader) = status.leader.filter(|leader| *leader != self.id) {
+            let answer = self.ask(leader, Question::Describe, Bytes::new()).await;
+            match answer.ok().and_then(|answer| decode(&answer).ok()) {
+                Some(told) => status = told,
+                None => status.leader = None,
+            }
         }
+        let answers = |id: &BrokerId| {
+            let silent_ms = status.silent_ms.get(id);
+            status.leader == Some(*id) || silent_ms.is_some_and(|ms| *ms < SILENT_MS_MAX)
+        };
+        let answering = status.voters.iter().filter(|voter| answers(&voter.id));
+        if 2 * answering.count() <= status.voters.len() {
+            status.leader = None;
+        }
+        status
     }
 
     /// Who leads the quorum, as the first says that knows.

@@ -23,6 +23,9 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// How long after a request it is looked whether the one that was asked still leads.
 const LEADER_INTERVAL: Duration = Duration::from_millis(100);
+/// How long one that leads no more is waited for. Within that a connection to a process that has ended is tried
+/// again and refused, and what was never sent goes to the next leader.
+const LAST_ANSWER_TIMEOUT: Duration = Duration::from_millis(400);
 /// How long an answer waits for this node's readers.
 const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -61,11 +64,18 @@ impl ControllerChannel {
     }
 
     async fn ask_there(&self, leader: BrokerId, request: &Request) -> Outcome {
+        let given_up = async {
+            self.wait_for_another(leader).await;
+            // The next heartbeat is wanted elsewhere at once, and does no harm twice.
+            if !matches!(request, Request::Heartbeat(_)) {
+                tokio::time::sleep(LAST_ANSWER_TIMEOUT).await;
+            }
+        };
         let (index, reply) = tokio::select! {
             biased;
             outcome = self.node.change(leader, request) => outcome?,
             // One that is cut off says nothing, and what it was asked may happen or not.
-            () = self.wait_for_another(leader) => return Err(ControllerUnavailable::Undecided),
+            () = given_up => return Err(ControllerUnavailable::Undecided),
         };
         if reply.is_to_stranger() {
             return Ok(reply);

@@ -23,6 +23,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const TELL_INTERVAL: Duration = Duration::from_secs(10);
 const SILENCE: Duration = Duration::from_secs(3);
 
+const ALL_ANSWER: &str = "the voters, which all answer; those that have lost their metadata log cannot vote, so a majority must have its disks back";
+
 /// Who is waited for, and when that was said last.
 pub(super) struct Missing {
     /// How the sentence begins.
@@ -190,9 +192,7 @@ pub(super) async fn look_for_voters(node: &QuorumNode, missing: &mut Missing) {
         }
     }
     if missing.nodes.is_empty() {
-        missing
-            .nodes
-            .push("the voters, which all answer".to_owned());
+        missing.nodes.push(ALL_ANSWER.to_owned());
     }
 }
 

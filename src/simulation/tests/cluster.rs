@@ -39,7 +39,10 @@ pub(super) fn config_with(host: &str, id: usize, more: &[(&str, &str)]) -> Serve
         ("controller.quorum.voters", VOTERS),
         ("listeners", &listeners),
     ];
-    ServerConfig::of(&[&settings[..], more].concat()).unwrap()
+    let config = ServerConfig::of(&[&settings[..], more].concat()).unwrap();
+    let notices = format!("{:?}", config.notices);
+    assert!(!notices.contains("does nothing"), "{notices}");
+    config
 }
 
 struct Cluster {
@@ -276,6 +279,36 @@ fn when_the_leader_is_killed_another_one_leads_and_it_comes_back_as_a_follower()
             assert!(cluster.sees(killed, "before") && cluster.sees(killed, "meanwhile"));
             assert_eq!(cluster.leader().await, leader, "seed {seed}");
             cluster.create_topic(killed, "after").await;
+        });
+    }
+}
+
+#[test]
+fn what_is_asked_just_after_the_controller_has_died_goes_to_the_next_one() {
+    for seed in 0..5 {
+        Simulation::run(seed, async |simulation| {
+            let mut cluster = Cluster::form(simulation.clone()).await;
+            let killed = cluster.leader().await;
+            cluster.kill(killed).await;
+            simulation.pass(RETRY).await;
+            let other = cluster.broker(Cluster::other_than(killed));
+            other.create_topic("letters", 1, &[]).await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_node_without_a_majority_names_no_leader() {
+    // One of the three is the leader.
+    for left in 1..=3 {
+        Simulation::run(1, async |simulation| {
+            let mut cluster = Cluster::form(simulation.clone()).await;
+            for id in (1..=3).filter(|id| *id != left) {
+                cluster.kill(id).await;
+            }
+            simulation.pass(Duration::from_secs(4)).await;
+            let told = cluster.describe_quorum(left, 9092).await;
+            assert_eq!(told.error_code, ErrorCode::LeaderNotAvailable.code());
         });
     }
 }
