@@ -3,6 +3,7 @@
 Every broker is a process of its own on this machine, with its defaults but for three replicas, of which two must have a record
 before acks=all is answered. CPU and memory are those of all three together.
 """
+import os
 import pathlib
 import signal
 import subprocess
@@ -10,6 +11,7 @@ import threading
 import time
 
 import brokers
+import driving
 import loads
 from logs import turns
 
@@ -99,6 +101,7 @@ def cluster(kinds, driver, directory, asked, note):
             for name, measure in measures.items():
                 for kind, server in turns(found, number):
                     note(name, kind, lambda: measure(driver, server, size))
+            note("cluster-floor", "milena", lambda: floor(driver, directory, size))
         for kind, server in found.items():
             note("cluster-idle", kind, lambda: idle(server, 2 if asked.quick else 10))
             note("cluster-metadata", kind, lambda: driver.load("propagation", None, topic="news", topics=100, brokers=server.addresses()))
@@ -112,6 +115,15 @@ def cluster(kinds, driver, directory, asked, note):
     finally:
         for server in found.values():
             server.discard()
+
+
+def floor(driver, directory, size):
+    """Three times what a bare loop needs to receive a record and write it; sending it on is not counted."""
+    bare = brokers.Bare("floor", driver.program, pathlib.Path(directory) / "floor")
+    try:
+        return {"cpu_us_per_record": 3 * loads.produce(128, 1024, 16_384)(driver, bare, size)["cpu_us_per_record"]}
+    finally:
+        bare.discard()
 
 
 def idle(server, seconds):
@@ -129,14 +141,17 @@ def catching_up(driver, server, size):
         time.sleep(1)
         driver.load("produce", server, topic=topic, records=int(size * (1 << 20)), record_bytes=1024, batch_bytes=1_000_000)
 
-        def p99():
-            return driver.load("ack", server, topic=topic, rate=1000, seconds=3, record_bytes=1024)["answered"]["p99_us"]
+        def p99(begin):
+            at = {"begin": begin, "end": lambda: None}
+            return driver.load("ack", server, at=at, topic=topic, rate=1000, seconds=3, record_bytes=1024)["answered"]["p99_us"]
 
-        before = p99()
+        def bring_back():
+            driving.touch_memory(loads.touched(1024, size))
+            back.start()
+
         # The first second of a load does not count.
         back = threading.Timer(1, follower.spawn)
-        back.start()
-        meanwhile = p99()
+        before, meanwhile = p99(os.sync), p99(bring_back)
         back.join()
         follower.wait(time.perf_counter())
         time.sleep(2)
@@ -193,6 +208,7 @@ MEASURES = {"cluster": cluster, "cluster-many": many}
 # Figure, number, title, goal.
 ROWS = [
     ("cluster-produce", "cpu_us_per_record", "produce 1 KiB, 16 KiB batches: CPU of all brokers, µs per record", 5),
+    ("cluster-floor", "cpu_us_per_record", "three times the floor, µs per record", ""),
     ("cluster-produce", "records_per_second", "records per second", ""),
     ("cluster-latency", "p50", "1,000 records/s, send to receipt, p50 µs", 1000),
     ("cluster-latency", "p99", "1,000 records/s, send to receipt, p99 µs", 5000),
