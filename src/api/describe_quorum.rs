@@ -105,7 +105,11 @@ fn failed(code: ErrorCode, partition: i32, version: i16) -> PartitionData {
         error_code: code.code(),
     });
     if version >= FIRST_WITH_MESSAGES {
-        answer.error_message = Some(code.message().into());
+        let message = match code {
+            ErrorCode::LeaderNotAvailable => "This node reaches no active controller.",
+            _ => code.message(),
+        };
+        answer.error_message = Some(message.into());
     }
     answer
 }

@@ -119,7 +119,7 @@ impl Disks {
             locks.push(Arc::clone(&taken.lock));
             let open_files = Arc::clone(&open_files);
             let dir = start_directory(config, environment, world, taken, open_files)?;
-            dir.startup.set_copies(left);
+            dir.startup.note_left(left, unclean);
             dirs.push(dir);
         }
         let rounds = dirs.iter().enumerate();
@@ -184,10 +184,13 @@ impl Disks {
     /// loses records.
     pub(super) fn note_boot(&self, broker_epoch: i64) {
         for dir in self.log_dirs.all() {
-            let device = Arc::clone(&dir.device);
-            dir.device
-                .threads()
-                .run_unwatched(move || device.note_boot(broker_epoch));
+            let (logs, unclean) = (Arc::clone(&dir.logs), self.unclean);
+            dir.device.threads().run_unwatched(move || {
+                // Else the next start would miss the records that went with the power.
+                if !unclean || logs.write_checkpoints(false).is_ok() {
+                    logs.device().note_boot(broker_epoch);
+                }
+            });
         }
     }
 

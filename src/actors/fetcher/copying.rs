@@ -39,9 +39,19 @@ impl FollowedLog {
                 self.look(task).await.map(|view| position(&view))
             }
             Step::Truncate(diverging) => {
-                let log = self.look(task).await?.log;
+                let View {
+                    log,
+                    high_watermark,
+                    ..
+                } = self.look(task).await?;
                 let own = log.end_offset_for_epoch(diverging.0);
                 let to = truncation_offset(diverging, own, log.log_end_offset());
+                if to < high_watermark {
+                    let (topic, (_, index)) = (&self.topic, task.key);
+                    log::error!(
+                        "{topic}-{index} gives up the committed records from offset {to} to {high_watermark}: its leader was elected uncleanly, or has lost them"
+                    );
+                }
                 self.truncate(task, Truncation::To(to)).await
             }
             Step::Realign => {

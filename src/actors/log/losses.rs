@@ -1,9 +1,10 @@
 //! A replica that has less than the last run left of it: its directory was removed, its end was cut, or it was on
 //! its way from a log directory that is not here.
 //!
-//! Asked by `opening`, on a disk thread. Invariant: while the metadata counts on such a replica it stays offline,
-//! unless nobody has more. As a leader it would have all others cut their logs back to its own.
+//! Asked by `opening`, on a disk thread. Invariant: such a replica stays offline until another one leads, unless it is
+//! the last in sync and has some records left, or the only one. As a leader it would have all others cut their logs back.
 
+use std::ops::Range;
 use std::path::Path;
 
 use super::opening::LogSite;
@@ -13,44 +14,60 @@ use crate::model::Offset;
 use crate::storage::StorageError;
 use crate::storage::partition_metadata::read_partition_metadata;
 
-const COPIED_AGAIN: &str = "it is copied again as soon as another replica leads";
-
 impl LogSite {
     /// There is no directory at `path`: refuses to begin an empty log in the place of one that had records.
     pub(super) fn refuse_if_missing(&self, path: &Path) -> Result<(), StorageError> {
-        if self.elsewhere == Elsewhere::All {
-            return Ok(());
-        }
         for copy in self.dir.startup.copies_of(&self.name) {
-            if self.has_records(&copy)? {
+            if self.elsewhere != Elsewhere::All && self.has_records(&copy)? {
                 let copy = copy.display();
                 return Err(self.refusal(path, &format!(
                     "it was being moved here from a log directory that is missing; where no other replica leads, bring that back, or give {copy} this name and lose what it lacks"
                 )));
             }
         }
-        let (flushed, committed) = self.checkpointed();
-        match self.elsewhere {
-            Elsewhere::InSync if committed > Offset::ZERO => {
-                let what = format!("it had records up to {committed}, and is gone; {COPIED_AGAIN}");
-                Err(self.refusal(path, &what))
-            }
-            // What was never flushed may have gone with the power, and nobody is to wait for that.
-            Elsewhere::Some if flushed > Offset::ZERO => Err(self.refusal(path, &format!(
-                "it had records up to {flushed}, and is gone, and no other replica was in sync; bring it back, or use milena elect-leaders --election-type unclean"
-            ))),
-            _ => Ok(()),
-        }
+        self.refuse_if_short(path, Offset::ZERO..Offset::ZERO)
     }
 
-    /// The log at `path` ends there: refuses it if it lacks committed records that another replica has.
-    pub(super) fn refuse_if_short(&self, path: &Path, end: Offset) -> Result<(), StorageError> {
-        let (_, committed) = self.checkpointed();
-        if self.elsewhere != Elsewhere::InSync || end >= committed {
+    /// The log at `path` has these offsets: refuses it if it lacks committed records that other replicas may have.
+    pub(super) fn refuse_if_short(
+        &self,
+        path: &Path,
+        found: Range<Offset>,
+    ) -> Result<(), StorageError> {
+        let startup = &self.dir.startup;
+        let was_refused = startup.lost().contains(&self.key());
+        if was_refused && self.elsewhere == Elsewhere::All && !self.is_led {
+            // Else an unclean election could choose it.
+            return Err(self.refusal(
+                path,
+                "it has lost records, and waits for another replica to lead",
+            ));
+        }
+        let (flushed, committed) = self.checkpointed();
+        // What was never flushed may have gone with the power, and nobody is to wait for that.
+        let expected = match startup.may_lack_records() {
+            true => flushed.min(committed),
+            false => committed,
+        };
+        if found.end >= expected {
             return Ok(());
         }
-        let what = format!("it had records up to {committed}, and ends at {end}; {COPIED_AGAIN}");
-        Err(self.refusal(path, &what))
+        let loss = format!(
+            "it had records up to offset {expected}, and ends at {}",
+            found.end
+        );
+        let way_out = match self.elsewhere {
+            Elsewhere::InSync => "it is copied again as soon as another replica leads",
+            Elsewhere::Some if found.is_empty() => {
+                "no other replica was in sync, so bring its files back, or use milena elect-leaders --election-type unclean"
+            }
+            Elsewhere::Some | Elsewhere::Nothing => {
+                log::error!("{} goes on with what it has: {loss}", self.name);
+                return Ok(());
+            }
+            Elsewhere::All => return Ok(()),
+        };
+        Err(self.refusal(path, &format!("{loss}; {way_out}")))
     }
 
     /// Recovery point and high watermark of the last run. For a partition that came later they are another topic's.

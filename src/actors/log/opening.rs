@@ -28,6 +28,8 @@ pub(in crate::actors) struct LogSite {
     pub(in crate::actors) topic_id: TopicId,
     /// What other brokers have of it.
     pub(in crate::actors) elsewhere: Elsewhere,
+    /// Whether the partition has a leader.
+    pub(in crate::actors) is_led: bool,
     /// Its settings.
     pub(in crate::actors) config: Arc<LogConfig>,
     /// For segment jitter, and the name of a directory that is set aside.
@@ -94,17 +96,15 @@ impl LogSite {
         let (input, now) = (self.input(is_known), self.clock.wall());
         let (log, report) =
             Log::open_telling(disk, path.clone(), config, &input, now, &told, closed)?;
+        tell(&self.name, &report);
         if is_known {
             self.dir.startup.progress().note_recovered(&path, &report);
+            self.refuse_if_short(&path, log.log_start_offset()..log.log_end_offset())?;
         }
         if log.log_end_offset() < input.recovery_point {
             // Else the next recovery would believe what is appended now without looking at it.
             self.dir.logs.forget_recovery_point(&self.name);
             self.dir.logs.write_checkpoints(false)?;
-        }
-        tell(&self.name, &report);
-        if is_known {
-            self.refuse_if_short(&path, log.log_end_offset())?;
         }
         Ok((log, is_known))
     }

@@ -38,6 +38,7 @@ pub struct Startup {
     /// What moves into this directory have left.
     copies: Mutex<Vec<(TopicPartition, PathBuf)>>,
     lost: Mutex<BTreeSet<PartitionKey>>,
+    may_lack_records: AtomicBool,
     progress: OpeningProgress,
     /// Threads that open logs while the broker starts; afterwards the others do.
     recovery_threads: Mutex<Option<DiskThreads>>,
@@ -54,6 +55,7 @@ impl Startup {
             progress: OpeningProgress::new(last_run.stopped_cleanly),
             copies: Mutex::default(),
             lost: Mutex::default(),
+            may_lack_records: AtomicBool::new(true),
             recovery_threads: Mutex::default(),
             has_ended: AtomicBool::new(false),
         }
@@ -75,9 +77,16 @@ impl Startup {
         *lock(&self.recovery_threads) = Some(threads);
     }
 
-    /// The last run was moving these partitions here, into these copies.
-    pub(crate) fn set_copies(&self, copies: Vec<(TopicPartition, PathBuf)>) {
+    /// What else the last run has left: these copies of partitions that it was moving here, and all it wrote or not.
+    pub(crate) fn note_left(&self, copies: Vec<(TopicPartition, PathBuf)>, may_lack_records: bool) {
         *lock(&self.copies) = copies;
+        self.may_lack_records
+            .store(may_lack_records, Ordering::Release);
+    }
+
+    /// Whether what was not flushed may be gone, as after a loss of power.
+    pub(crate) fn may_lack_records(&self) -> bool {
+        self.may_lack_records.load(Ordering::Acquire)
     }
 
     /// Where the last run has left copies of a partition.

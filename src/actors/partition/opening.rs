@@ -311,6 +311,7 @@ impl Opening {
                     name,
                     topic_id: key.0,
                     elsewhere,
+                    is_led: partition.leader != BrokerId::NONE,
                     config: Arc::clone(&rules.log),
                     random: (self.random)(),
                     clock: self.clock,

@@ -15,7 +15,6 @@ const WHILE: Duration = Duration::from_secs(15);
 fn config_of(id: usize) -> ServerConfig {
     let settings = [
         ("min.insync.replicas", "2"),
-        ("log.flush.interval.messages", "1"),
         ("log.dirs", "/one,/two"),
         ("metadata.log.dir", "/metadata"),
     ];
@@ -73,6 +72,15 @@ impl Cluster {
         self.simulation.pass(WHILE).await;
     }
 
+    async fn set(&self, key: &str, value: &str) {
+        let changes = [(key, Some(value))];
+        self.brokers[1]
+            .alter_topic("letters", &changes)
+            .await
+            .unwrap();
+        self.simulation.pass(WHILE).await;
+    }
+
     fn partition(&self) -> crate::metadata::PartitionImage {
         self.brokers[1].image().topic("letters").unwrap().partitions[0].clone()
     }
@@ -118,21 +126,34 @@ fn a_replica_that_has_lost_committed_records_does_not_lead_and_is_copied_again()
 }
 
 #[test]
-fn the_last_replica_in_sync_that_is_gone_takes_nothing_from_those_that_lag() {
+fn the_last_replica_in_sync_that_is_empty_takes_nothing_from_those_that_lag() {
+    for mishap in [remove_partition, empty_segment] {
+        Simulation::run(1, async |simulation| {
+            let mut cluster = Cluster::with_replicas(simulation, &[1, 3]).await;
+            cluster.set("min.insync.replicas", "1").await;
+            cluster.restart_after(mishap).await;
+            assert_eq!(cluster.served().await, None);
+            cluster.set("unclean.leader.election.enable", "true").await;
+            assert_eq!(cluster.served().await, Some(RECORDS));
+        });
+    }
+}
+
+#[test]
+fn an_unclean_election_passes_over_a_replica_that_has_lost_its_records() {
     Simulation::run(1, async |simulation| {
-        let mut cluster = Cluster::with_replicas(simulation.clone(), &[1, 2]).await;
-        let written = logs(&cluster.nodes[1]);
-        cluster.nodes[1].kill().await;
-        simulation.pass(5 * WHILE).await;
-        cluster.nodes[0].kill().await;
+        let mut cluster = Cluster::with_replicas(simulation.clone(), &[1, 3, 2]).await;
+        for index in [1, 2, 0] {
+            cluster.nodes[index].kill().await;
+            simulation.pass(WHILE).await;
+        }
         remove_partition(&cluster.nodes[0]);
-        // It is no eligible leader after that.
-        cluster.nodes[1].lose_power().await;
-        let [_, two, three] = &mut cluster.nodes;
-        let _others = tokio::join!(two.start(config_of(2)), three.start(config_of(3)));
-        cluster.restart_after(|_| {}).await;
-        assert_eq!(cluster.served().await, None);
-        assert!(logs(&cluster.nodes[1]) == written);
+        let [one, two, _] = &mut cluster.nodes;
+        let started = tokio::join!(one.start(config_of(1)), two.start(config_of(2)));
+        (cluster.brokers[0], cluster.brokers[1]) = (started.0.unwrap(), started.1.unwrap());
+        simulation.pass(WHILE).await;
+        cluster.set("unclean.leader.election.enable", "true").await;
+        assert_eq!(cluster.served().await, Some(RECORDS));
     });
 }
 
@@ -158,9 +179,11 @@ fn another_leads_when_the_directory_fails_that_a_log_is_leaving() {
         let cluster = Cluster::with_replicas(simulation.clone(), &[1, 2, 3]).await;
         cluster.begin_move().await;
         cluster.nodes[0].fail_directory("/one");
-        let letters = cluster.brokers[0].partition("letters", 0);
-        letters.send("in vain").await.unwrap_err();
+        // Others notice it: a log that fails itself says so by itself.
+        let made = cluster.brokers[1].create_topic("others", 9, &[]);
+        made.await.unwrap();
         simulation.pass(WHILE).await;
+        assert_ne!(cluster.partition().leader, BrokerId(1));
         assert_eq!(cluster.served().await, Some(RECORDS));
     });
 }
