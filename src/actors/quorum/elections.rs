@@ -24,6 +24,9 @@ const SPREAD_MS: u64 = 120;
 const ELECTION: Duration = Duration::from_millis(100);
 /// How much longer it takes than one vote is written here: others are slower, and follow.
 const VOTES_PER_ELECTION: u32 = 4;
+/// How long a leader that has handed over still refuses what is on its way to it. After a closed connection nobody would know
+/// what became of that.
+const REDIRECT_TIME: Duration = Duration::from_millis(50);
 
 /// What a node does for its quorum to have a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,6 +131,7 @@ pub(super) async fn hand_over(raft: &Raft, deadline: Duration) {
                 return;
             }
         }
+        tokio::time::sleep(REDIRECT_TIME).await;
     };
     if timeout(deadline, handed_over).await.is_err() {
         log::info!("no other voter took over the metadata quorum: too few of them run");

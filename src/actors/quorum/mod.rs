@@ -55,6 +55,7 @@ use types::{Raft, broker_id};
 use self::messages::{LookForSpace, Propose, ProposeError, Subscriber};
 use crate::actors::runtime::disk_threads::DiskThreads;
 use crate::actors::runtime::panic_watch::PanicWatch;
+use crate::actors::runtime::unfinished::{Finished, unfinished};
 use crate::model::BrokerId;
 use crate::storage::StorageError;
 use crate::storage::quorum_log::QuorumLog;
@@ -191,6 +192,8 @@ pub struct QuorumActor {
     raft: Option<Raft>,
     answers: Option<Answers>,
     proposals: Proposals,
+    /// The end of the last entry's way.
+    written: Option<Finished>,
     stopping: bool,
     /// When another voter led last because there was no space here.
     gave_way: Option<Instant>,
@@ -229,6 +232,7 @@ impl QuorumActor {
             raft: None,
             answers: None,
             proposals: Proposals::default(),
+            written: None,
             stopping: false,
             gave_way: None,
             _panic_watch: parts.panic_watch,
@@ -266,6 +270,8 @@ impl QuorumActor {
         let Some((records, waiting)) = self.proposals.take_next(self.state.records_level()) else {
             return;
         };
+        let (on_its_way, written) = unfinished();
+        self.written = Some(written);
         let written = async move { raft.client_write(Records(records)).await }.into_actor(self);
         ctx.spawn(written.map(move |result, actor, ctx| {
             let answer = match result {
@@ -280,6 +286,7 @@ impl QuorumActor {
                 Err(_) => Err(ProposeError::Undecided),
             };
             actor.proposals.answer(waiting, &answer);
+            drop(on_its_way);
             actor.write_next(ctx);
         }));
     }
@@ -312,7 +319,8 @@ impl Handler<Propose> for QuorumActor {
     fn handle(&mut self, Propose(records): Propose, ctx: &mut Context<Self>) -> Self::Result {
         let (reply, answer) = oneshot::channel();
         if self.stopping {
-            drop(reply);
+            // The receiver is here.
+            let _ = reply.send(Err(ProposeError::NotLeader { leader: None }));
         } else {
             self.proposals.push(Proposal { records, reply });
             self.write_next(ctx);
@@ -426,7 +434,12 @@ impl Handler<Shutdown> for QuorumActor {
     fn handle(&mut self, _: Shutdown, _: &mut Context<Self>) -> Self::Result {
         self.stopping = true;
         let (raft, deadline) = (self.raft.take(), self.config.leader_timeout);
+        let (written, heartbeat) = (self.written.take(), self.config.heartbeat);
         let stopped = async move {
+            if let Some(written) = written {
+                // Without a majority its fate stays unknown.
+                let _ = tokio::time::timeout(heartbeat, written.wait()).await;
+            }
             if let Some(raft) = raft {
                 elections::hand_over(&raft, deadline).await;
                 // The engine's task panicked before; that was told by its metrics.

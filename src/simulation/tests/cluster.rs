@@ -298,6 +298,29 @@ fn what_is_asked_just_after_the_controller_has_died_goes_to_the_next_one() {
 }
 
 #[test]
+fn no_change_fails_because_the_controller_is_stopped() {
+    for seed in 0..number("MILENA_SEEDS", 5) {
+        Simulation::run(seed, async |simulation| {
+            let cluster = Cluster::form(simulation).await;
+            cluster.create_topic(1, "letters").await;
+            let leader = cluster.leader().await;
+            let other = cluster.broker(Cluster::other_than(leader));
+            let change = async |key| {
+                for value in 1000..1060 {
+                    let changed = other
+                        .alter_topic("letters", &[(key, Some(&value.to_string()))])
+                        .await;
+                    assert!(changed.is_ok(), "seed {seed}: {changed:?}");
+                }
+            };
+            let stopped = cluster.broker(leader).shutdown();
+            let (stopped, ..) = tokio::join!(stopped, change("retention.ms"), change("segment.ms"));
+            stopped.unwrap();
+        });
+    }
+}
+
+#[test]
 fn a_node_without_a_majority_names_no_leader() {
     // One of the three is the leader.
     for left in 1..=3 {
