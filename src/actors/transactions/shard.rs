@@ -382,7 +382,11 @@ impl TransactionShardActor {
     /// The log did not take a record: nothing of it has happened.
     fn refuse(&mut self, step: Step, error: TransactionError, ctx: &mut Context<Self>) {
         let Step { record, then } = step;
-        let id = record.id;
+        let (id, state) = (record.id, record.value.map(|value| value.state));
+        let completes = matches!(
+            state,
+            Some(TransactionState::CompleteCommit | TransactionState::CompleteAbort)
+        );
         if let Some(hosted) = self.ids.get_mut(&id) {
             hosted.is_storing = false;
         }
@@ -390,10 +394,12 @@ impl TransactionShardActor {
             Then::Answer(slot, _) => slot.answer(Reply::Failed(error)),
             Then::AskAgain(question) => question.slot.answer(Reply::Failed(error)),
             // Nobody else asks for the end of a transaction.
-            Then::Nothing => {
+            Then::Nothing if completes => {
                 let id = Arc::clone(&id);
                 ctx.run_later(STORE_AGAIN, move |shard, ctx| shard.complete(&id, ctx));
             }
+            // A time-out or an expiry: the next sweep finds it again.
+            Then::Nothing => {}
         }
         self.go_on(&id, ctx);
     }

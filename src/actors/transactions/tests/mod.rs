@@ -132,6 +132,26 @@ async fn what_the_log_does_not_take_has_not_happened() {
 }
 
 #[actix::test]
+async fn a_time_out_that_the_log_did_not_take_completes_nothing_later() {
+    tokio::time::pause();
+    let disk = FaultyDisk::new(memory());
+    let fixture = TransactionFixture::start(Arc::new(disk.clone()), &[]).await;
+    let producer = fixture.begin("id").await;
+    let nowhere = add_to(producer, "without-leader");
+    assert_eq!(
+        fixture.ask("id", nowhere).await,
+        Some(Reply::AddPartitions(vec![Ok(())]))
+    );
+    disk.limit_space(Some(20));
+    tokio::time::sleep(TIMEOUT + TIME_OUT_INTERVAL + Duration::from_millis(500)).await;
+    disk.limit_space(None);
+    let ended = fixture.end("id", producer, true).await;
+    assert!(matches!(ended, Some(Reply::End(..))), "{ended:?}");
+    tokio::time::sleep(TIME_OUT_INTERVAL).await;
+    assert_eq!(fixture.state("id").await, TransactionState::PrepareCommit);
+}
+
+#[actix::test]
 async fn who_asks_while_a_transaction_is_ending_waits_no_longer_than_he_said() {
     tokio::time::pause();
     let fixture = TransactionFixture::start(memory(), &[]).await;
