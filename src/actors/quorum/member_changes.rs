@@ -24,7 +24,7 @@ use crate::model::BrokerId;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often it is looked whether it has.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// How long the other one of two voters may take to answer, and to lead.
+/// How long the voters that stay may take to answer, and to lead.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A change of the members.
@@ -105,6 +105,11 @@ impl Members {
             }
         }
         match change {
+            ChangeMember::AddVoter { node, .. } | ChangeMember::RemoveVoter { node }
+                if node.0 < 0 =>
+            {
+                Err(MemberError::NotDone(format!("{node} is no node.id")))
+            }
             ChangeMember::Attend {
                 node,
                 address,
@@ -138,7 +143,7 @@ impl Members {
                 log::info!("node {node} follows the metadata quorum");
                 self.commit(ChangeMembers::AddNodes(itself)).await
             }
-            Some(known) if known != address && !address.is_empty() => {
+            Some(known) if known != address && !(address.is_empty() && self.is_voter(id)) => {
                 self.commit(ChangeMembers::SetNodes(itself)).await
             }
             Some(_) => Ok(()),
@@ -150,15 +155,16 @@ impl Members {
         if self.is_voter(id) {
             return Err(MemberError::VotesAlready(node));
         }
-        if self.membership().get_node(&id).is_none() {
-            let itself = BTreeMap::from([(id, BasicNode::new(address))]);
-            self.commit(ChangeMembers::AddNodes(itself)).await?;
-        }
         let members = self.membership();
-        if members.get_node(&id).is_some_and(|at| at.addr.is_empty()) {
+        let known = members.get_node(&id);
+        if known.map_or(address, |known| &known.addr).is_empty() {
             return Err(MemberError::NotDone(format!(
                 "node {node} has no controller listener, on which others would ask for its vote; add one, and restart it"
             )));
+        }
+        if known.is_none() {
+            let itself = BTreeMap::from([(id, BasicNode::new(address))]);
+            self.commit(ChangeMembers::AddNodes(itself)).await?;
         }
         self.state.is_to_vote(id);
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
@@ -189,6 +195,20 @@ impl Members {
         if attends == Some(true) {
             return Err(MemberError::NotDone(format!(
                 "node {node} runs, and its configuration would have it vote again; stop it first, and ask again five seconds later"
+            )));
+        }
+        // The change counts from when it is written, and cannot be taken back without that majority.
+        let enough_run = |now: &Metrics| {
+            let voters = now.membership_config.membership().voter_ids();
+            let stay = voters.filter(|voter| *voter != id);
+            let (run, silent): (Vec<_>, Vec<_>) =
+                stay.partition(|id| *id == now.id || members::answers(now, *id));
+            run.len() > silent.len()
+        };
+        let waiting = self.raft.wait(Some(VOTER_TIMEOUT));
+        if waiting.metrics(enough_run, "enough run").await.is_err() {
+            return Err(MemberError::NotDone(format!(
+                "without node {node} too few voters would answer; start the others, or remove first who is gone"
             )));
         }
         self.state.is_not_to_vote(id);
@@ -250,8 +270,10 @@ impl Members {
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_),
             ))) => Err(MemberError::Busy),
+            Err(
+                RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) | RaftError::Fatal(_),
+            ) => Err(MemberError::Undecided),
             Err(RaftError::APIError(error)) => Err(MemberError::NotDone(error.to_string())),
-            Err(RaftError::Fatal(_)) => Err(MemberError::Undecided),
         }
     }
 }

@@ -62,7 +62,11 @@ pub(super) fn look_after(raft: Raft, network: Network, state: Rc<State>) {
                     Err(_) => return,
                 }
             }
-            let leads_since = *leads_since.get_or_insert_with(tokio::time::Instant::now);
+            let leads_since = *leads_since.get_or_insert_with(|| {
+                // Another leader may have admitted them since. Who is empty says so at the next sign of life.
+                network.emptied.borrow_mut().clear();
+                tokio::time::Instant::now()
+            });
             tokio::time::sleep(ROUND).await;
             let due = {
                 let metrics = raft.metrics();
@@ -112,9 +116,10 @@ fn due(now: &Metrics, network: &Network, state: &State, led_for: Duration) -> Op
         reached.is_some() && reached >= now.last_log_index
     };
     // One that is gone would have everything, too, where nothing is written.
+    let listens = |id: &u64| members.get_node(id).is_some_and(|at| !at.addr.is_empty());
     let mut learners = members
         .learner_ids()
-        .filter(|id| state.should_vote(*id) && answers(now, *id));
+        .filter(|id| state.should_vote(*id) && answers(now, *id) && listens(id));
     if let Some(learner) = learners.find(has_caught_up) {
         return Some(Due::GiveVote(learner));
     }
@@ -135,11 +140,12 @@ async fn carry_out(raft: &Raft, network: &Network, state: &State, due: Due) {
         }
         Due::TakeVote(peer) => {
             log::warn!("voter {peer} of the metadata quorum has lost its log: it starts over");
-            state.is_to_vote(peer);
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([peer]));
             if let Err(error) = raft.change_membership(change, true).await {
                 log::warn!("voter {peer} cannot be made a learner: {error}");
             }
+            // Only now: who loses his vote is to have none.
+            state.is_to_vote(peer);
         }
         Due::Admit(peer, incarnation, node) => {
             // What it had is sent again from the beginning.
@@ -151,9 +157,7 @@ async fn carry_out(raft: &Raft, network: &Network, state: &State, due: Due) {
             }
             let connection = network.connect(peer, &node);
             let admit = PeerRequest::Admit(incarnation);
-            if connection.ask(&admit, ADMIT_TIMEOUT).await.is_ok() {
-                network.emptied.borrow_mut().remove(&peer);
-            }
+            let _ = connection.ask(&admit, ADMIT_TIMEOUT).await;
         }
         Due::Forget(peer) => {
             let change = ChangeMembers::RemoveNodes(BTreeSet::from([peer]));

@@ -75,7 +75,7 @@ impl Peers for NoPeers {
     }
 }
 
-/// The peers that lost what they had, as they said themselves.
+/// The peers whose last answer was that they have lost what they had.
 pub(super) type Emptied = Rc<RefCell<BTreeMap<u64, Incarnation>>>;
 
 /// Makes connections for openraft.
@@ -140,7 +140,10 @@ impl Connection {
                 Err(self.unreachable("it has lost its log"))
             }
             Ok(PeerResponse::Refused(reason)) => Err(self.unreachable(&reason)),
-            Ok(answer) => Ok(answer),
+            Ok(answer) => {
+                self.network.emptied.borrow_mut().remove(&self.peer);
+                Ok(answer)
+            }
             Err(error) => Err(self.unreachable(&error.to_string())),
         }
     }

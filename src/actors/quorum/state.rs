@@ -79,6 +79,14 @@ impl State {
         self.to_vote.borrow().contains(&id)
     }
 
+    /// Who has lost his vote, under whichever leader, does not get it back because this node once wanted him to have it.
+    fn set_members(&self, members: StoredMembership) {
+        let voters: BTreeSet<u64> = members.voter_ids().collect();
+        let before = self.members.replace(members);
+        let removed = before.voter_ids().filter(|id| !voters.contains(id));
+        removed.for_each(|id| self.is_not_to_vote(id));
+    }
+
     /// A node that runs is to vote no more, whatever its configuration says, until it starts again.
     pub(super) fn removes_running(&self, id: u64) {
         self.is_not_to_vote(id);
@@ -206,7 +214,7 @@ impl State {
         image.version = meta.last_log_id.map_or(0, |last| last.index);
         self.image.replace(image);
         self.applied.set(meta.last_log_id);
-        self.members.replace(meta.last_membership);
+        self.set_members(meta.last_membership);
         self.snapshot_taken();
         for subscriber in self.subscribers.borrow().iter() {
             self.tell_image(subscriber);
@@ -220,8 +228,7 @@ impl State {
             EntryPayload::Blank => Arc::default(),
             EntryPayload::Normal(Records(records)) => records,
             EntryPayload::Membership(members) => {
-                let members = StoredMembership::new(Some(entry.log_id), members);
-                self.members.replace(members);
+                self.set_members(StoredMembership::new(Some(entry.log_id), members));
                 Arc::default()
             }
         };

@@ -1,6 +1,7 @@
 mod cluster;
 mod elections;
 mod lost_disks;
+mod members;
 mod network;
 
 use std::cell::RefCell;

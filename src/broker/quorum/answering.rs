@@ -97,6 +97,23 @@ impl QuorumNode {
         Ok(())
     }
 
+    /// Refuses a voter that nobody could ask for its vote.
+    async fn judge_role(&self, Sender { node, address, .. }: &Sender) -> Result<(), Refused> {
+        if !address.is_empty() {
+            return Ok(());
+        }
+        let voters = self.quorum_status().await.voters;
+        match voters.iter().any(|voter| voter.id == *node) {
+            false => Ok(()),
+            true => Err(Refused {
+                code: ErrorCode::InconsistentVoterSet,
+                reason: format!(
+                    "node {node} is a voter, and has no controller listener; give it one, or take its vote with: milena quorum remove-controller --controller-id {node}"
+                ),
+            }),
+        }
+    }
+
     async fn introduce(&self, sender: &Sender) -> Introduction {
         let status = self.quorum_status().await;
         let has_begun = match &self.state().log {
@@ -171,6 +188,7 @@ impl QuorumNode {
         let change: ChangeMember = decode(bytes).map_err(invalid)?;
         if matches!(change, ChangeMember::Attend { .. }) {
             self.judge_address(sender).await?;
+            self.judge_role(sender).await?;
         }
         let asked = answering.quorum.send(change).await;
         let outcome = asked.unwrap_or(Err(MemberError::NotLeader { leader: None }));

@@ -270,7 +270,8 @@ impl QuorumNode {
         question: Question,
         bytes: Bytes,
     ) -> Result<Bytes, NoAnswer> {
-        if let Some(address) = self.address_of(node) {
+        let fetches = question == Question::Vote && self.state().without_listener.contains(&node);
+        if !fetches && let Some(address) = self.address_of(node) {
             return self.ask_at(&address, Some(node), question, bytes).await;
         }
         if question != Question::Vote {

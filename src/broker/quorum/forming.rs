@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::asking::NoAnswer;
 use super::node::{Contact, QuorumNode};
 use super::node_messages::Introduction;
+use crate::config::Address;
 use crate::model::{BrokerId, ClusterId, Uuid};
 
 /// How long until those who have not answered are asked once more.
@@ -94,7 +95,7 @@ async fn ask_all(node: &QuorumNode, missing: &mut Missing) -> Result<Round, Stri
         }
     }
     // Its own address is left out where the letters say that it is its own.
-    let own = |server: &crate::config::Address| server.to_string() == node.address;
+    let own = |server: &Address| server.to_string() == node.address;
     round.is_founder |= node.servers.iter().any(own);
     round.is_founder &= !node.address.is_empty();
     Ok(round)
@@ -187,12 +188,32 @@ pub(super) async fn look_for_voters(node: &QuorumNode, missing: &mut Missing) {
         return;
     }
     for contact in node.contacts() {
-        if let Err(error) = node.meet(&contact).await {
-            missing.add(&contact, &error.to_string());
+        match node.meet(&contact).await {
+            Ok(met) => note_move(node, met.node, &contact.address).await,
+            Err(error) => missing.add(&contact, &error.to_string()),
         }
     }
     if missing.nodes.is_empty() {
         missing.nodes.push(ALL_ANSWER.to_owned());
+    }
+}
+
+/// A node has answered at this address, and has moved if it does not where it was known to be. Without a leader nobody
+/// writes that down.
+async fn note_move(node: &QuorumNode, met: BrokerId, at: &Address) {
+    let Some(address) = node.address_of(met).filter(|known| known != at) else {
+        return;
+    };
+    let before = Contact {
+        node: None,
+        address,
+    };
+    if !node
+        .meet(&before)
+        .await
+        .is_ok_and(|there| there.node == met)
+    {
+        node.learn(met, &at.to_string());
     }
 }
 

@@ -53,6 +53,8 @@ pub(super) struct State {
     pub(super) addresses: BTreeMap<BrokerId, Address>,
     /// Where the metadata log has them.
     in_log: BTreeMap<BrokerId, String>,
+    /// Those that it has listen nowhere, wherever they were as controllers.
+    pub(super) without_listener: BTreeSet<BrokerId>,
     /// At which addresses somebody says that this node does not belong there, and why. Who is not refused
     /// for one purpose may be for another.
     pub(super) refusals: BTreeMap<(String, Purpose), Refusal>,
@@ -228,6 +230,9 @@ impl QuorumNode {
         for (node, address) in &status.addresses {
             self.learn_from_log(*node, address);
         }
+        let observers = status.observers.iter().map(|observer| observer.id);
+        let nowhere = |id: &BrokerId| status.addresses.get(id).is_some_and(String::is_empty);
+        self.state().without_listener = observers.filter(nowhere).collect();
         status
     }
 

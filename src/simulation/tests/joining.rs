@@ -318,3 +318,62 @@ fn a_node_that_lost_its_disk_and_names_nobody_does_not_go_on_as_another_cluster(
         assert!(reason.contains(&expected), "{reason}");
     });
 }
+
+#[test]
+fn a_controller_goes_on_as_a_broker_alone_once_it_is_no_voter() {
+    Simulation::run(50, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let [one, two, three] = &mut nodes;
+        let voters = [("controller.quorum.voters", THREE)];
+        let started = tokio::join!(
+            one.start(config(1, &voters)),
+            two.start(config(2, &voters)),
+            three.start(config(3, &voters)),
+        );
+        let _brokers = [started.0, started.1, started.2].map(Result::unwrap);
+        let tool = tool(&simulation, 1);
+        let as_broker = three.start(without_vote(3, "broker-1:9093,broker-2:9093"));
+        let as_broker = tokio::time::timeout(Duration::from_secs(60), as_broker);
+        let (broker, removed) = tokio::join!(as_broker, async {
+            simulation.pass(Duration::from_secs(10)).await;
+            remove_voter(&tool, 3).await
+        });
+        assert_eq!(removed, (0, None));
+        let broker = broker.expect("it is let in").unwrap();
+        broker.create_topic("letters", 1, &[]).await.unwrap();
+        simulation.pass(Duration::from_secs(10)).await;
+        assert_eq!(members(&tool).await, (vec![1, 2], vec![3]));
+    });
+}
+
+#[test]
+fn voters_that_have_all_moved_find_each_other_at_their_bootstrap_servers() {
+    Simulation::run(51, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        for port in [9093, 9094] {
+            let servers = format!("broker-1:{port},broker-2:{port},broker-3:{port}");
+            let config = |id: i32| {
+                let listeners =
+                    format!("PLAINTEXT://broker-{id}:9092,CONTROLLER://broker-{id}:{port}");
+                let servers = ("controller.quorum.bootstrap.servers", servers.as_str());
+                config(id, &[("listeners", &listeners), servers])
+            };
+            let [one, two, three] = &mut nodes;
+            let started = async {
+                tokio::join!(
+                    one.start(config(1)),
+                    two.start(config(2)),
+                    three.start(config(3))
+                )
+            };
+            let started = tokio::time::timeout(Duration::from_secs(60), started).await;
+            let started = started.expect("they find each other");
+            let brokers = [started.0, started.1, started.2].map(Result::unwrap);
+            let topic = format!("at-{port}");
+            brokers[0].create_topic(&topic, 1, &[]).await.unwrap();
+            for node in &mut nodes {
+                node.kill().await;
+            }
+        }
+    });
+}

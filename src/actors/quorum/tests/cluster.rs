@@ -20,8 +20,8 @@ use crate::actors::quorum::messages::{
     Committed, LeadershipChanged, Propose, ProposeError, SnapshotInstalled, Subscriber,
 };
 use crate::actors::quorum::{
-    QuorumActor, QuorumConfig, QuorumDescription, QuorumFailed, QuorumParts, QuorumStatus,
-    Shutdown, voter_id,
+    ChangeMember, MemberError, QuorumActor, QuorumConfig, QuorumDescription, QuorumFailed,
+    QuorumParts, QuorumStatus, Shutdown, voter_id,
 };
 use crate::actors::runtime::disk_threads::ThreadSource;
 use crate::metadata::MetadataRecord;
@@ -274,6 +274,10 @@ impl Cluster {
                 Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             }
         }
+    }
+
+    pub(super) async fn change(&self, id: i32, change: ChangeMember) -> Result<(), MemberError> {
+        self.lives[&id].quorum.send(change).await.unwrap()
     }
 
     pub(super) async fn describe(&self, id: i32) -> QuorumDescription {

@@ -1,5 +1,7 @@
 //! Voters that come back without their log.
 
+use std::time::Duration;
+
 use super::cluster::{seeds, simulate, wait};
 use crate::metadata::MetadataRecord;
 
@@ -54,6 +56,32 @@ fn an_emptied_voter_elects_nobody_who_lacks_committed_entries() {
             wait(5_000).await;
             let described = cluster.describe(emptied).await;
             assert_eq!(described.voters.len(), 3, "seed {seed}: {described:?}");
+        });
+    }
+}
+
+#[test]
+fn a_voter_that_was_empty_at_an_election_keeps_its_vote_under_the_next_leader() {
+    for seed in seeds(10) {
+        simulate(seed, async |mut cluster| {
+            let first = cluster.form(3).await;
+            let (behind, emptied) = (first % 3 + 1, (first + 1) % 3 + 1);
+            cluster.network.cut_off(behind);
+            cluster.commit(0).await;
+            cluster.crash(first).await;
+            cluster.crash(emptied).await;
+            cluster.network.heal();
+            cluster.replace_disk(emptied);
+            cluster.config.is_new_cluster = false;
+            cluster.start(emptied);
+            // Who is behind asks it for its vote meanwhile, and cannot win.
+            wait(3_000).await;
+            cluster.start(first);
+            wait(5_000).await;
+            cluster.crash(cluster.leader(Duration::ZERO).await).await;
+            wait(3_000).await;
+            let committed = tokio::time::timeout(Duration::from_secs(5), cluster.commit(1));
+            assert!(committed.await.is_ok(), "seed {seed}");
         });
     }
 }

@@ -1,0 +1,82 @@
+//! Voters that are added and removed by hand.
+
+use std::time::Duration;
+
+use super::cluster::{Cluster, simulate, wait};
+use crate::actors::quorum::{ChangeMember, MemberError};
+use crate::model::BrokerId;
+
+fn remove(node: i32) -> ChangeMember {
+    let node = BrokerId(node);
+    ChangeMember::RemoveVoter { node }
+}
+
+/// Three voters that have heard of each other; the first leads.
+async fn three(cluster: &mut Cluster) -> [i32; 3] {
+    let leader = cluster.form(3).await;
+    wait(1_000).await;
+    [leader, leader % 3 + 1, (leader + 1) % 3 + 1]
+}
+
+#[test]
+fn a_voter_that_was_removed_gets_no_vote_from_the_next_leader() {
+    simulate(1, async |mut cluster| {
+        let [leader, next, removed] = three(&mut cluster).await;
+        let attend = ChangeMember::Attend {
+            node: BrokerId(removed),
+            address: format!("node:{removed}"),
+            votes: false,
+        };
+        cluster.change(leader, attend).await.unwrap();
+        cluster.change(leader, remove(removed)).await.unwrap();
+        cluster.stop(leader).await;
+        cluster.start(leader);
+        wait(5_000).await;
+        assert_eq!(cluster.leader(Duration::ZERO).await, next);
+        let described = cluster.describe(next).await;
+        assert_eq!((described.voters.len(), described.observers.len()), (2, 1));
+    });
+}
+
+#[test]
+fn a_removal_that_its_leader_could_not_finish_is_not_called_failed() {
+    simulate(1, async |mut cluster| {
+        let [leader, _, removed] = three(&mut cluster).await;
+        cluster.network.cut_off(leader);
+        let heal = async {
+            wait(3_000).await;
+            cluster.network.heal();
+        };
+        let (told, ()) = tokio::join!(cluster.change(leader, remove(removed)), heal);
+        assert_eq!(told, Err(MemberError::Undecided));
+    });
+}
+
+#[test]
+fn a_voter_stays_without_whom_too_few_would_answer() {
+    simulate(1, async |mut cluster| {
+        let [leader, dead, alive] = three(&mut cluster).await;
+        cluster.crash(dead).await;
+        wait(3_000).await;
+        let told = cluster.change(leader, remove(alive));
+        let told = tokio::time::timeout(Duration::from_secs(5), told).await;
+        assert!(matches!(told, Ok(Err(MemberError::NotDone(_)))), "{told:?}");
+        assert_eq!(cluster.change(leader, remove(dead)).await, Ok(()));
+    });
+}
+
+#[test]
+fn a_voter_without_an_id_or_an_address_is_refused_and_nothing_changes() {
+    simulate(1, async |mut cluster| {
+        let [leader, ..] = three(&mut cluster).await;
+        let add = |node, address: &str| ChangeMember::AddVoter {
+            node: BrokerId(node),
+            address: address.to_owned(),
+        };
+        for change in [add(-1, "node:0"), add(4, ""), remove(-1)] {
+            let told = cluster.change(leader, change).await;
+            assert!(matches!(told, Err(MemberError::NotDone(_))), "{told:?}");
+            assert_eq!(cluster.describe(leader).await.addresses.len(), 3);
+        }
+    });
+}
