@@ -26,7 +26,7 @@ use crate::actors::log_dir::assignment::LogDirs;
 use crate::actors::quorum::metadata::MetadataChanged;
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::disk_threads::ThreadSource;
-use crate::metadata::ResourceKind;
+use crate::metadata::{Image, ResourceKind};
 use crate::model::TopicPartition;
 use crate::storage::CleaningStats;
 use crate::telemetry::cleaner_metrics::CleanerMetrics;
@@ -57,6 +57,8 @@ pub struct CleanerParts {
 pub struct CleanerActor {
     parts: CleanerParts,
     crew: Option<Arc<Crew>>,
+    /// The newest metadata.
+    image: Arc<Image>,
     schedule: Schedule,
     looking: bool,
     timer: Option<SpawnHandle>,
@@ -75,6 +77,7 @@ impl CleanerActor {
         CleanerActor {
             parts,
             crew: None,
+            image: Arc::default(),
             schedule: Schedule::default(),
             looking: false,
             timer: None,
@@ -157,6 +160,7 @@ impl CleanerActor {
         let logs = dirs.flat_map(|dir| {
             let logs = dir.logs.compacted().into_iter();
             logs.map(|(name, log)| Candidate {
+                is_under_replicated: self.is_under_replicated(&name),
                 name,
                 dir: Arc::clone(dir),
                 log,
@@ -172,6 +176,12 @@ impl CleanerActor {
         let moving = self.parts.dirs.moving();
         logs.retain(|log| !moving.contains(&log.name) && self.schedule.may_look(&log.name, now));
         logs
+    }
+
+    fn is_under_replicated(&self, name: &TopicPartition) -> bool {
+        let topic = self.image.topic(&name.topic);
+        let partition = topic.and_then(|topic| topic.partition(name.partition));
+        partition.is_some_and(|partition| partition.isr.len() < partition.replicas.len())
     }
 
     fn looked(&mut self, seen: Vec<Seen>, ctx: &mut Context<Self>) {
@@ -275,7 +285,12 @@ impl CleanerActor {
             upto,
             stats,
             took,
+            was_under_replicated,
         } = cleaned;
+        let kept = match was_under_replicated {
+            true => "; tombstones and markers stay until all replicas are in sync",
+            false => "",
+        };
         let CleaningStats {
             bytes_read,
             bytes_written,
@@ -284,7 +299,7 @@ impl CleanerActor {
             ..
         } = stats;
         log::info!(
-            "{name}: compacted {from} to {upto} in {took:?}: {bytes_read} bytes in {records_read} records became {bytes_written} bytes in {records_kept}"
+            "{name}: compacted {from} to {upto} in {took:?}: {bytes_read} bytes in {records_read} records became {bytes_written} bytes in {records_kept}{kept}"
         );
         let metrics = &self.parts.metrics;
         metrics.cleanings.inc();
@@ -373,6 +388,7 @@ impl Handler<MetadataChanged> for CleanerActor {
     type Result = ();
 
     fn handle(&mut self, changed: MetadataChanged, ctx: &mut Context<Self>) {
+        self.image = Arc::clone(&changed.image);
         let mut altered = changed.delta.configs_changed.iter();
         if !altered.any(|resource| resource.kind == ResourceKind::Broker) {
             return;

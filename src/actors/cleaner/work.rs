@@ -32,6 +32,8 @@ pub(super) struct Candidate {
     pub(super) name: TopicPartition,
     pub(super) dir: Arc<LogDir>,
     pub(super) log: OpenLog,
+    /// One of the partition's replicas is not in sync.
+    pub(super) is_under_replicated: bool,
 }
 
 /// A log that was looked at.
@@ -57,6 +59,8 @@ pub(super) struct Cleaned {
     pub(super) upto: Offset,
     pub(super) stats: CleaningStats,
     pub(super) took: Duration,
+    /// Tombstones and markers stayed whatever their age.
+    pub(super) was_under_replicated: bool,
 }
 
 /// Why a cleaning failed whose job panicked.
@@ -116,13 +120,16 @@ pub(super) async fn clean(
     let dir = Arc::clone(&candidate.dir);
     let from = cleanable.first_dirty_offset;
     let begun = actor.send(BeginCleaning(cleanable)).await;
-    let cleaning = match begun {
+    let mut cleaning = match begun {
         Ok(Ok(Some(cleaning))) => cleaning,
         Ok(Ok(None)) => return Outcome::Nothing,
         Ok(Err(error)) => return failed(&dir, &error),
         // Its actor is gone; it may be listed for long.
         Err(_) => return Outcome::Nothing,
     };
+    if candidate.is_under_replicated {
+        cleaning.keep_for_replicas();
+    }
     let mut under_way = Box::new(UnderWay {
         cleaning,
         candidate,
@@ -200,7 +207,7 @@ impl UnderWay {
 
     /// Everything is in place: notes up to where.
     fn finish(self, clock: Clock) -> Cleaned {
-        let Candidate { name, dir, log } = &self.candidate;
+        let Candidate { name, dir, log, .. } = &self.candidate;
         let upto = self.cleaning.clean_until();
         if dir.logs.note_cleaned(name, &log.actor, upto)
             && let Err(error) = dir.logs.write_cleaner_checkpoint()
@@ -212,6 +219,7 @@ impl UnderWay {
             upto,
             stats: *self.cleaning.stats(),
             took: clock.now().since(self.begun),
+            was_under_replicated: self.candidate.is_under_replicated,
         }
     }
 }

@@ -146,6 +146,8 @@ impl OpenLogs {
     /// A log is open here from now on.
     pub fn move_in(&self, partition: TopicPartition, log: OpenLog) {
         let cleaned = lock(&self.carried).cleaned.get(&partition).copied();
+        // Of a log that has lost records, and would soon be that long again.
+        let cleaned = cleaned.filter(|upto| *upto <= log.reader.log_end_offset());
         self.set_cleaned(&partition, cleaned);
         let expected = lock(&self.expected_damages).remove(&partition);
         if let Some(ranges) = expected {
@@ -214,6 +216,13 @@ impl OpenLogs {
         };
     }
 
+    /// A log ends here now: what it gets from here on was not cleaned, whatever was there before.
+    pub fn note_cut(&self, partition: &TopicPartition, end: Offset) {
+        if let Some(upto) = lock(&self.cleaned).get_mut(partition) {
+            *upto = end.min(*upto);
+        }
+    }
+
     /// Notes up to where a log was cleaned, if that very log is still open here; says whether it
     /// is.
     pub fn note_cleaned(
@@ -223,13 +232,12 @@ impl OpenLogs {
         upto: Offset,
     ) -> bool {
         let open_logs = self.by_name();
-        let is_open = open_logs
-            .get(partition)
-            .is_some_and(|log| log.actor == *actor);
-        if is_open {
-            self.set_cleaned(partition, Some(upto));
-        }
-        is_open
+        let Some(log) = open_logs.get(partition).filter(|log| log.actor == *actor) else {
+            return false;
+        };
+        // It may have been cut back since.
+        self.set_cleaned(partition, Some(upto.min(log.reader.log_end_offset())));
+        true
     }
 
     /// How many logs have something that is not known to be on the disk.

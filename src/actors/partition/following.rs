@@ -99,6 +99,9 @@ impl PartitionActor {
         self.partition.handle_truncated(end);
         self.show_committed();
         self.unanswered.clear();
+        if let Some(dir) = self.dirs.directory_of(&self.name) {
+            dir.logs.note_cut(&self.name, end);
+        }
         // Else a recovery would believe what the leader sends now without looking at it.
         self.answer_checkpointed(self.position(end), slot);
         self.carry_out(ctx);

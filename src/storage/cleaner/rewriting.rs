@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
+use crate::model::{LeaderEpoch, Offset, Timestamp};
 use crate::record::{BuildError, KeptRecords, empty_batch, plain_records, rewrite_batch};
 use crate::storage::LogConfig;
 use crate::storage::StorageError;
@@ -53,6 +53,8 @@ pub(crate) struct Rewriting<'a> {
     target: Option<Target>,
     /// Aborted transactions whose markers stay.
     aborted: Vec<AbortedTransaction>,
+    /// That of the batch before.
+    leader_epoch: Option<LeaderEpoch>,
 }
 
 /// What is written of a batch.
@@ -62,9 +64,9 @@ enum Stays {
     AsItIs,
     /// Its header.
     Header,
-    /// Its header, only to say where the group ends: without a time, so that no time is found here
-    /// and a producer that was forgotten stays so.
-    End,
+    /// Its header, only to say where the group ends or a leader epoch begins: without a time, so that no time is
+    /// found here and a producer that was forgotten stays so.
+    Bound,
     /// Some records, or all of them with this delete horizon from now on.
     Records(Option<Timestamp>),
     Nothing,
@@ -98,6 +100,7 @@ impl<'a> Rewriting<'a> {
             base_offset,
             target: None,
             aborted: Vec::new(),
+            leader_epoch: None,
         };
         if segments > 1 {
             rewriting.target = Some(rewriting.new_target()?);
@@ -153,10 +156,13 @@ impl<'a> Rewriting<'a> {
             let (verdict, index_changed) = self.judge(&located, bytes, &reading.path)?;
             let mut stays = self.pick(&located, bytes, verdict, &reading.path)?;
             let ends_group = reading.is_last && located.end() == reading.info.size;
-            if stays == Stays::Nothing && ends_group {
+            let epoch = header.partition_leader_epoch;
+            let begins_epoch = self.leader_epoch.replace(epoch) != Some(epoch);
+            let is_bound = ends_group || begins_epoch && self.rules.keeps_for_replicas;
+            if stays == Stays::Nothing && is_bound {
                 stays = match header.records_count {
                     0 => Stays::AsItIs,
-                    _ => Stays::End,
+                    _ => Stays::Bound,
                 };
             }
             if self.target.is_none() && (index_changed || stays != Stays::AsItIs) {
@@ -170,7 +176,7 @@ impl<'a> Rewriting<'a> {
                     self.stats.records_kept +=
                         u64::from(self.buffers.kept.records().unsigned_abs());
                 }
-                Stays::Header | Stays::End | Stays::Nothing => {}
+                Stays::Header | Stays::Bound | Stays::Nothing => {}
             }
             self.stats.batches_kept += u64::from(stays != Stays::Nothing);
             self.write(&located, bytes, stays, &reading.path, pace)?;
@@ -291,9 +297,9 @@ impl<'a> Rewriting<'a> {
                 target.out.extend_from_slice(bytes);
                 located.header
             }
-            Stays::Header | Stays::End => {
+            Stays::Header | Stays::Bound => {
                 let mut header = located.header;
-                if stays == Stays::End {
+                if stays == Stays::Bound {
                     header.max_timestamp = Timestamp::NONE;
                 }
                 let (header, bytes) = empty_batch(&header);

@@ -56,6 +56,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) round_end: Offset,
     pub(crate) now: Timestamp,
     pub(crate) producers: &'a ActiveProducers,
+    /// See [`Cleaning::keep_for_replicas`](crate::storage::Cleaning::keep_for_replicas).
+    pub(crate) keeps_for_replicas: bool,
 }
 
 /// What becomes of a batch.
@@ -86,7 +88,8 @@ pub(crate) fn delete_horizon(header: &BatchHeader) -> Option<Timestamp> {
 
 impl Rules<'_> {
     fn is_passed(&self, header: &BatchHeader) -> bool {
-        delete_horizon(header).is_some_and(|horizon| horizon <= self.now)
+        !self.keeps_for_replicas
+            && delete_horizon(header).is_some_and(|horizon| horizon <= self.now)
     }
 
     /// Judges a batch of records, whose transaction may have been aborted.

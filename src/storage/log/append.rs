@@ -198,19 +198,17 @@ impl Log {
         header: &BatchHeader,
         now: Timestamp,
     ) -> Result<bool, StorageError> {
+        // Segments follow the log's start and each other without a gap, so that recovery finds that start and can see a
+        // hole; only a follower of a compacted log can get an offset too far away for that.
+        let base_offset = match fits_relative(self.log_end_offset, header.last_offset()) {
+            true => self.log_end_offset.min(header.base_offset),
+            false => header.base_offset,
+        };
         match &self.active {
             Some(active) if !active.should_roll(header, &self.config, now) => Ok(false),
-            Some(_) => {
-                // Segments follow each other without a gap, so that recovery can see a hole; only
-                // a follower of a compacted log can get an offset too far away for that.
-                let base_offset = match fits_relative(self.log_end_offset, header.last_offset()) {
-                    true => self.log_end_offset,
-                    false => header.base_offset,
-                };
-                self.roll_to(base_offset, now)
-            }
+            Some(_) => self.roll_to(base_offset, now),
             None => {
-                self.make_first_segment(header.base_offset, now)?;
+                self.make_first_segment(base_offset, now)?;
                 Ok(false)
             }
         }

@@ -164,7 +164,14 @@ impl LogReader {
                 Err(error) if error.is_not_found() => continue,
                 log => log?,
             };
-            let first = HeaderScan::new(log, 0, segment.size).next()?;
+            let mut scan = HeaderScan::new(log, 0, segment.size);
+            let mut first = scan.next()?;
+            // A replica may have copied bare headers, which have no time.
+            while first
+                .is_some_and(|it| it.header.records_count == 0 && it.header.max_timestamp.0 <= 0)
+            {
+                first = scan.next()?;
+            }
             let timestamp = first.map_or(0, |first| first.header.max_timestamp.0);
             if timestamp > 0 {
                 earliest = Some(earliest.map_or(timestamp, |known| known.min(timestamp)));

@@ -37,6 +37,7 @@ pub struct Cleaning {
     first_dirty_offset: Offset,
     first_uncleanable_offset: Offset,
     producers: ActiveProducers,
+    keeps_for_replicas: bool,
     /// What the log was when the round began, to see whether it is that still.
     identity: Identity,
     clean_until: Offset,
@@ -107,6 +108,7 @@ impl Log {
             first_dirty_offset: cleanable.first_dirty_offset,
             first_uncleanable_offset: end,
             producers: ActiveProducers::of(&self.producers),
+            keeps_for_replicas: false,
             identity: self.identity(),
             clean_until: cleanable.first_dirty_offset,
             transactions: None,
@@ -147,6 +149,13 @@ impl Log {
 }
 
 impl Cleaning {
+    /// Has this round keep what a replica needs that is not in sync. Tombstones and markers stay whatever their age:
+    /// it may have the records that they end. Of the first batch of each leader epoch the header stays: it may have
+    /// records of the epoch before at those offsets, and whoever copies this log must be able to tell it so.
+    pub fn keep_for_replicas(&mut self) {
+        self.keeps_for_replicas = true;
+    }
+
     /// Reads the dirty part of the log into the map, as much of it as the map takes.
     ///
     /// # Errors
@@ -270,6 +279,7 @@ impl Cleaning {
             round_end: self.first_uncleanable_offset,
             now: self.now,
             producers: &self.producers,
+            keeps_for_replicas: self.keeps_for_replicas,
         };
         let mut rewriting = Rewriting::begin(
             place,

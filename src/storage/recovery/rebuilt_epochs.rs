@@ -36,6 +36,12 @@ pub(super) fn complete(
     // What lies wholly below the start may never have been flushed.
     let above = segments.partition_point(|segment| segment.base_offset <= start);
     let first = above.saturating_sub(1).min(below);
+    // Compaction has left no batch between the start and what is known.
+    if let Some(segment) = segments.get(first)
+        && first_batch(site, segment)?.is_some_and(|(_, offset)| offset >= known_from)
+    {
+        return Ok(());
+    }
     let known = std::mem::take(epochs);
     *epochs = read(site, &segments[first..below])?;
     if earliest.is_some() {
@@ -104,20 +110,29 @@ impl Search<'_> {
         if let Some(known) = self.firsts.get(&at) {
             return Ok(*known);
         }
-        let segment = &self.segments[at];
-        let path = self.site.path(segment.base_offset, FileKind::Log);
-        let file = self.site.disk.open(&path, OpenMode::Read)?;
-        let first = match HeaderScan::new(file, 0, segment.size).next() {
-            Err(StorageError::Corrupt { .. }) => None,
-            first => first?,
-        };
-        let first = first.map(|first| {
-            let header = first.header;
-            (header.partition_leader_epoch, header.base_offset)
-        });
+        let first = first_batch(self.site, &self.segments[at])?;
         self.firsts.insert(at, first);
         Ok(first)
     }
+}
+
+/// Leader epoch and offset of the first batch of a segment, if it has one.
+fn first_batch(
+    site: &Site<'_>,
+    segment: &SegmentInfo,
+) -> Result<Option<(LeaderEpoch, Offset)>, StorageError> {
+    let path = site.path(segment.base_offset, FileKind::Log);
+    let file = site.disk.open(&path, OpenMode::Read)?;
+    let first = match HeaderScan::new(file, 0, segment.size).next() {
+        Err(StorageError::Corrupt { .. }) => None,
+        first => first?,
+    };
+    Ok(first.map(|first| {
+        (
+            first.header.partition_leader_epoch,
+            first.header.base_offset,
+        )
+    }))
 }
 
 fn read_segment(

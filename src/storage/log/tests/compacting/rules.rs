@@ -406,6 +406,30 @@ fn damage_is_named_by_file_and_position_and_nothing_is_replaced() {
 }
 
 #[test]
+fn a_bare_header_without_a_time_hides_no_record_that_is_overdue() {
+    let mut table = table(LogConfig {
+        max_compaction_lag_ms: 50_000,
+        ..compacting()
+    });
+    let batch = |time| {
+        let mut builder = BatchBuilder::new().leader_epoch(EPOCH);
+        builder.append(Timestamp(time), Some(b"a"), Some(b"1"), &[]);
+        builder.build().unwrap()
+    };
+    let (_, bare) = crate::record::empty_batch(&BatchHeader {
+        max_timestamp: Timestamp::NONE,
+        ..BatchHeader::parse(&batch(0)).unwrap()
+    });
+    table
+        .log
+        .append_run_as_follower(&bare, Timestamp(10_000))
+        .unwrap();
+    table.append(&pairs(&[("a", Some("1"))], 10_000), 10_000);
+    assert!(!table.cleanable(60_000).is_due(1.0));
+    assert!(table.cleanable(60_001).is_due(1.0));
+}
+
+#[test]
 fn what_may_be_cleaned_depends_on_ages() {
     let mut table = table(LogConfig {
         min_compaction_lag_ms: 1000,
