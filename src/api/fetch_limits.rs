@@ -16,9 +16,14 @@ pub(super) fn keep_to_limit(found: &mut [Found], bytes_max: usize) {
     for found in found {
         let room = if first { usize::MAX } else { left };
         // What gets nothing is not read either, and keeps its place in the order of its session.
-        let plan = found.plan.take();
+        let (offered, plan) = (found.bytes(), found.plan.take());
         found.plan = plan.filter(|plan| plan.first_batch_length() <= room);
         found.bytes_max = room;
+        if let Some(throttles) = &found.throttles {
+            throttles
+                .leader
+                .take_back(offered.saturating_sub(found.bytes()));
+        }
         left = left.saturating_sub(found.bytes());
         first &= found.plan.is_none();
     }

@@ -13,6 +13,7 @@ use crate::actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use crate::actors::partition::messages::{FetchingReplica, Read, ReadReply};
 use crate::actors::partition::opening::find;
 use crate::actors::partition::replica_watch::{ReplicaWatch, WatchedBy};
+use crate::actors::partition::throttles::Throttles;
 use crate::actors::runtime::disk_threads::DiskThreads;
 use crate::actors::runtime::gather::Slot;
 use crate::metadata::Image;
@@ -60,6 +61,8 @@ pub(super) struct Found {
     pub(super) threads: Option<DiskThreads>,
     /// Where to count what is given.
     pub(super) counters: Option<Arc<TopicCounters>>,
+    /// Whose leaders' throttle has counted the whole plan.
+    pub(super) throttles: Option<Arc<Throttles>>,
     /// Whether the partition tells the follower's session of more.
     pub(super) is_watched: bool,
     /// Whether nobody knows yet where the committed records end.
@@ -86,6 +89,7 @@ impl Found {
             bytes_max: usize::MAX,
             threads: None,
             counters: None,
+            throttles: None,
             is_watched: false,
             is_settling: false,
             is_known: true,
@@ -274,6 +278,7 @@ impl Reading<'_> {
             bytes_max: usize::MAX,
             threads: Some(answer.threads),
             counters: Some(answer.counters),
+            throttles: answer.throttles,
             is_watched: answer.is_watched,
             is_settling: answer.is_settling,
             is_known: true,

@@ -22,6 +22,11 @@ impl Lags {
         }
     }
 
+    /// How many records a partition was behind last.
+    pub(super) fn of(&self, key: &PartitionKey) -> i64 {
+        self.each.get(key).copied().unwrap_or(0)
+    }
+
     /// A partition is so many records behind now.
     pub(super) fn set(&mut self, key: PartitionKey, lag: i64) {
         let before = match lag {

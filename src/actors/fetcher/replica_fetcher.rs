@@ -5,9 +5,10 @@
 //! each ends with a message to the fetcher, also when whoever was at it has panicked. Source: Kafka's
 //! `ReplicaFetcherThread`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use crate::actors::runtime::gather::Slot;
 use crate::actors::runtime::panic_watch::PanicWatch;
 use crate::model::{BrokerId, LeaderEpoch, Moment};
 use crate::net::connector::{Connector, ConnectorOptions};
+use crate::record::BatchHeader;
 use crate::replication::fetcher::{Fetch, FetchEnd, Fetcher, Position, Step, Task};
 
 /// Whom a fetcher copies from.
@@ -67,6 +69,8 @@ struct Done {
 
 /// What is said of whoever ended without a word.
 const GONE: &str = "whoever was at it is gone";
+/// How long a partition is held back before its throttle is asked again, which may have been raised.
+const HELD_MAX: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub(super) struct ReplicaFetcher {
@@ -78,6 +82,8 @@ pub(super) struct ReplicaFetcher {
     /// The names of the topics that are followed, for what Kafka asks by name.
     topics: BTreeMap<PartitionKey, Arc<str>>,
     lags: Lags,
+    /// Until when throttled partitions are held back.
+    held: BTreeSet<(Moment, PartitionKey)>,
     /// The one real timer of this actor and the moment it fires.
     timer: Option<(Moment, SpawnHandle)>,
     _watch: PanicWatch,
@@ -94,6 +100,8 @@ impl ReplicaFetcher {
         let options = ConnectorOptions {
             client_id: format!("broker-{}-fetcher-{}", parts.broker, leader.index),
             request_timeout: parts.timeout,
+            // The first batch comes whole, and the leader's limits decided how large that may be.
+            answer_bytes_max: i32::MAX as usize,
             ..ConnectorOptions::default()
         };
         let (network, random) = (Arc::clone(&parts.network), Arc::clone(&parts.random));
@@ -106,6 +114,7 @@ impl ReplicaFetcher {
             parts,
             broker_epoch,
             topics: BTreeMap::new(),
+            held: BTreeSet::new(),
             timer: None,
             _watch: watch,
         }
@@ -123,6 +132,12 @@ impl ReplicaFetcher {
         let now = self.parts.clock.now();
         for task in self.fetcher.due(now) {
             self.begin(task, ctx);
+        }
+        while let Some(&(until, key)) = self.held.first()
+            && until <= now
+        {
+            self.held.pop_first();
+            self.obey_throttle(&key, now);
         }
         if let Some(fetch) = self.fetcher.next_fetch(now) {
             self.fetch(&fetch, ctx);
@@ -195,17 +210,16 @@ impl ReplicaFetcher {
         name.is_some_and(|name| throttles.follower.applies_to(name, *partition))
     }
 
-    /// A partition lacks so many committed records. One that is throttled goes on when it may.
-    fn note_lag(&mut self, key: &PartitionKey, lag: i64, now: Moment) {
-        if !self.topics.contains_key(key) {
-            return;
-        }
-        self.lags.set(*key, lag);
-        if lag > 0 && self.is_throttled(key) {
-            let (throttles, _) = &self.parts.throttles;
-            if let Some(until) = throttles.follower.free_at(now) {
-                self.fetcher.hold_back(*key, until);
-            }
+    /// A throttled partition that lacks committed records goes on when it may.
+    fn obey_throttle(&mut self, key: &PartitionKey, now: Moment) {
+        let (throttles, _) = &self.parts.throttles;
+        if self.lags.of(key) > 0
+            && self.is_throttled(key)
+            && let Some(free_at) = throttles.follower.free_at(now)
+        {
+            let until = free_at.min(now + HELD_MAX);
+            self.fetcher.hold_back(*key, until);
+            self.held.insert((until, *key));
         }
     }
 
@@ -273,7 +287,9 @@ impl Handler<Fetched> for ReplicaFetcher {
             };
             if !records.is_empty() && self.is_throttled(&key) {
                 let (throttles, _) = &self.parts.throttles;
-                throttles.follower.count(records.len(), now);
+                let is_in_sync = BatchHeader::parse(&records)
+                    .is_ok_and(|first| first.base_offset >= answer.high_watermark);
+                throttles.follower.count(records.len(), is_in_sync, now);
             }
             match self.replicate(task, records, ctx) {
                 Some(replicate) => replicates.push((key, replicate)),
@@ -301,8 +317,12 @@ impl Handler<Done> for ReplicaFetcher {
         });
         let position = position.ok();
         self.fetcher.handle_done(&task, position, now);
-        if let (Step::Append { high_watermark, .. }, Some(position)) = (task.step, position) {
-            self.note_lag(&task.key, high_watermark.0 - position.log_end.0, now);
+        if let (Step::Append { high_watermark, .. }, Some(position)) = (task.step, position)
+            && self.topics.contains_key(&task.key)
+        {
+            self.lags
+                .set(task.key, high_watermark.0 - position.log_end.0);
+            self.obey_throttle(&task.key, now);
         }
         self.go_on(ctx);
     }

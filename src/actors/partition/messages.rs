@@ -6,6 +6,7 @@ use actix::{Message, Recipient};
 
 use super::delayed_fetch::FetchWaker;
 use super::replica_watch::WatchedBy;
+use super::throttles::Throttles;
 use super::verifying::Transaction;
 use crate::actors::runtime::disk_threads::DiskThreads;
 use crate::actors::runtime::gather::Slot;
@@ -175,6 +176,8 @@ pub struct ReadAnswer {
     pub threads: DiskThreads,
     /// Where to count what is given of them.
     pub counters: Arc<TopicCounters>,
+    /// Whose leaders' throttle has counted all of them, for a replica that is not in sync.
+    pub throttles: Option<Arc<Throttles>>,
     /// Aborted transactions within the bytes, for readers of committed data.
     pub aborted: Vec<AbortedTransaction>,
     /// Up to where records are committed.

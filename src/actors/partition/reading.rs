@@ -73,8 +73,11 @@ impl PartitionActor {
 
     /// Whether a follower of a throttled partition gets nothing for now. Those in sync always get all.
     fn waits(&self, replica: &Option<FetchingReplica>) -> bool {
-        let is_late = replica.is_some_and(|replica| !self.partition.is_in_sync(replica.id));
-        is_late && self.throttles.leader.free_at(self.clock.now()).is_some()
+        self.is_late(replica) && self.throttles.leader.free_at(self.clock.now()).is_some()
+    }
+
+    fn is_late(&self, replica: &Option<FetchingReplica>) -> bool {
+        replica.is_some_and(|replica| !self.partition.is_in_sync(replica.id))
     }
 
     /// What a read says of the log of the broker that replicates with it.
@@ -125,9 +128,10 @@ impl PartitionActor {
         let plan = self
             .reader
             .plan(offset, read.bytes_max, bound, read.whole_first_batch)?;
+        let is_slowed = is_throttled && self.is_late(&read.replica);
         if is_throttled {
             let leader = &self.throttles.leader;
-            leader.count(plan.length(), self.clock.now());
+            leader.count(plan.length(), !is_slowed, self.clock.now());
         }
         if let (Some(fetch), None) = (&follower, diverging) {
             let (now, effects) = (self.clock.now(), &mut self.effects);
@@ -150,6 +154,7 @@ impl PartitionActor {
             diverging,
             threads: self.threads.clone(),
             counters: Arc::clone(self.gauges.topic()),
+            throttles: is_slowed.then(|| Arc::clone(&self.throttles)),
             aborted,
             plan,
         })

@@ -15,6 +15,8 @@ use crate::model::{BrokerId, Moment};
 
 /// How far one may be ahead of the rate. Fetches come in pieces, with pauses.
 const AHEAD_MAX: Duration = Duration::from_secs(1);
+/// How long others wait at the most for what went to those in sync (Kafka's window of eleven seconds).
+const IN_SYNC_OWED_MAX: Duration = Duration::from_secs(11);
 const LEADER: &str = "leader.replication.throttled.replicas";
 const FOLLOWER: &str = "follower.replication.throttled.replicas";
 
@@ -43,6 +45,14 @@ struct State {
     replicas: BTreeMap<Arc<str>, ThrottledReplicas>,
     /// When what went until now has been paid for, in microseconds after moment 0.
     paid_at: u64,
+}
+
+impl State {
+    /// How many microseconds so many bytes take.
+    fn price(&self, bytes: usize) -> u64 {
+        let micros = |rate| u128::from(bytes as u64) * 1_000_000 / u128::from(rate);
+        u64::try_from(self.rate.map_or(0, micros)).unwrap_or(u64::MAX)
+    }
 }
 
 impl Throttles {
@@ -114,15 +124,25 @@ impl Throttle {
             }
     }
 
-    /// So many bytes of throttled partitions went.
-    pub fn count(&self, bytes: usize, now: Moment) {
+    /// So many bytes of a throttled partition went to a replica. What goes to one in sync may be above the rate for
+    /// hours, and is not paid for afterwards.
+    pub fn count(&self, bytes: usize, is_in_sync: bool, now: Moment) {
         let mut state = self.state();
-        if let Some(rate) = state.rate {
-            let owed = u128::from(bytes as u64) * 1_000_000 / u128::from(rate);
-            let owed = u64::try_from(owed).unwrap_or(u64::MAX);
-            let from = state.paid_at.max(now.0.saturating_mul(1000));
-            state.paid_at = from.saturating_add(owed);
+        let micros = |moment: Moment| moment.0.saturating_mul(1000);
+        let mut paid_at = state
+            .paid_at
+            .max(micros(now))
+            .saturating_add(state.price(bytes));
+        if is_in_sync {
+            paid_at = paid_at.min(micros(now + IN_SYNC_OWED_MAX));
         }
+        state.paid_at = state.paid_at.max(paid_at);
+    }
+
+    /// So many bytes that were counted did not go after all.
+    pub fn take_back(&self, bytes: usize) {
+        let mut state = self.state();
+        state.paid_at = state.paid_at.saturating_sub(state.price(bytes));
     }
 
     /// When the next ones may go; `None` when they may now.
@@ -175,7 +195,7 @@ mod tests {
             match throttle.free_at(now) {
                 Some(later) => now = later,
                 None => {
-                    throttle.count(300, now);
+                    throttle.count(300, false, now);
                     sent += 300;
                 }
             }
@@ -183,5 +203,18 @@ mod tests {
         assert!((60_000..62_000).contains(&sent), "{sent}");
         throttle.set_rate(u64::MAX);
         assert_eq!(throttle.free_at(now), None);
+    }
+
+    #[test]
+    fn what_went_to_those_in_sync_holds_others_back_for_seconds_only() {
+        let throttle = throttle("*");
+        for second in 0..=3600 {
+            throttle.count(10_000, true, Moment(1000 * second));
+        }
+        let now = Moment(3_600_000);
+        assert_eq!(throttle.free_at(now), Some(Moment(3_610_000)));
+        throttle.count(60_000, false, now);
+        throttle.count(1, true, now);
+        assert_eq!(throttle.free_at(now), Some(Moment(3_670_000)));
     }
 }
