@@ -178,6 +178,13 @@ impl Followers {
         }
     }
 
+    /// These do not fetch any more.
+    pub(super) fn note_gone(&mut self, is_gone: impl Fn(BrokerId) -> bool) {
+        for (id, follower) in &mut self.each {
+            follower.is_silent |= is_gone(*id);
+        }
+    }
+
     /// Time passed.
     pub(super) fn note_time(&mut self, now: Moment) {
         self.now = self.now.max(now);

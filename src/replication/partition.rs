@@ -196,6 +196,13 @@ impl Partition {
         self.release_deleted(effects);
     }
 
+    /// Nobody is to wait for followers whose brokers do not run, until they fetch again.
+    pub fn handle_brokers_gone(&mut self, is_gone: impl Fn(BrokerId) -> bool) {
+        if let Some(followers) = &mut self.followers {
+            followers.note_gone(|id| !self.assignment.isr.contains(&id) && is_gone(id));
+        }
+    }
+
     fn release_deleted(&mut self, effects: &mut Vec<Effect>) {
         if let Some(followers) = self
             .followers
@@ -439,14 +446,18 @@ impl Partition {
         Ok(self.bound_of(reader))
     }
 
-    /// The same for a reader who is content with any replica (KIP-392).
+    /// The same for a reader who is content with any replica (KIP-392). One that is not in sync may never get more, and
+    /// sends him back to the leader.
     pub fn read_bound_anywhere(
         &self,
         reader: Reader,
         current_epoch: Option<LeaderEpoch>,
     ) -> Result<Offset, FetchRefusal> {
         self.check_epoch(current_epoch)?;
-        Ok(self.bound_of(reader))
+        match self.is_in_sync(self.broker) {
+            true => Ok(self.bound_of(reader)),
+            false => Err(FetchRefusal::NotLeader),
+        }
     }
 
     fn bound_of(&self, reader: Reader) -> Offset {

@@ -370,6 +370,9 @@ impl Handler<FromLog> for PartitionActor {
             } => {
                 let ticket = self.next_ticket();
                 self.callers.insert(ticket, Caller::Deleter(slot, start));
+                let told = self.told.load_full();
+                let is_gone = |id| told.brokers.get(&id).is_none_or(|broker| broker.fenced);
+                self.partition.handle_brokers_gone(is_gone);
                 self.partition
                     .handle_records_deleted(before, ticket, deadline, &mut self.effects);
                 // Followers hear of it at once.

@@ -471,6 +471,11 @@ impl Partitions {
         if answer.error_code != ErrorCode::None {
             return self.handle_refused(asked, &answer, now);
         }
+        if answer.diverging_epoch.is_some() && asked.is_follower {
+            // It may only be behind: the leader knows.
+            assigned.replica = None;
+            return Outcome::Nothing;
+        }
         if let Some(diverging) = answer.diverging_epoch {
             return self.handle_diverging(&asked.ticket.partition, diverging);
         }

@@ -271,6 +271,26 @@ fn a_near_replica_is_read_until_it_refuses() {
 }
 
 #[test]
+fn a_near_replica_that_is_behind_takes_no_reader_back() {
+    let (mut partitions, now) = (reading(ResetPolicy::Latest, 9), Instant::now());
+    let nearer = FetchedPartition {
+        preferred_read_replica: BrokerId(2),
+        ..answer(&[])
+    };
+    fetched(&mut partitions, nearer, now);
+    let behind = FetchedPartition {
+        diverging_epoch: Some(EpochEndOffset {
+            epoch: LeaderEpoch(1),
+            end_offset: Offset(5),
+        }),
+        ..answer(&[])
+    };
+    fetched(&mut partitions, behind, now);
+    let asked = asked(&partitions, now).unwrap();
+    assert_eq!((asked.0, asked.1), (1, 9));
+}
+
+#[test]
 fn what_is_paused_is_not_fetched_and_its_bytes_hold_back_nobody() {
     let (mut partitions, now) = (reading(ResetPolicy::Latest, 0), Instant::now());
     partitions.add(&[letters(1)], Start::At(Position::at(Offset(0))));
