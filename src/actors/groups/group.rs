@@ -240,7 +240,9 @@ impl GroupActor {
     /// After a step: the timer, and word to the shard if nothing is left.
     fn settle(&mut self, ctx: &mut Context<Self>) {
         self.rearm(ctx);
-        if self.callers.is_empty() && self.held.is_empty() && self.group.is_gone() {
+        // Its tombstones may yet be cut off, and the shard would tell at once that there is no such group.
+        let is_committed = self.committed >= self.appended;
+        if self.callers.is_empty() && self.held.is_empty() && is_committed && self.group.is_gone() {
             self.say(Word::Gone {
                 group: Arc::clone(&self.id),
                 handled: self.handled,

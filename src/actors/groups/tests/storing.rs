@@ -227,3 +227,19 @@ async fn a_list_that_would_leave_out_groups_is_an_error() {
     assert_eq!(answer(committing).await, stored());
     assert_eq!(groups.list().await.unwrap(), ["g Empty"]);
 }
+
+#[actix::test]
+async fn a_group_is_not_called_unknown_before_its_deletion_is_committed() {
+    tokio::time::pause();
+    let groups = GroupFixture::by_hand(memory(), FLUSHED).await;
+    let first = groups.send("g", commit(1)).await;
+    groups.partitions.work_all().await;
+    assert_eq!(answer(first).await, stored());
+    for _ in 0..2 {
+        let told = groups.ask("g", Request::Delete).await;
+        assert_eq!(told, failed(GroupError::CoordinatorNotAvailable));
+    }
+    groups.partitions.work_all().await;
+    assert_eq!(groups.committed("g").await, -1);
+    assert_eq!(groups.quota.held(), 0);
+}

@@ -32,7 +32,7 @@ impl ClassicGroup {
             Some(Plan::Replacement { .. }) => {
                 self.subscribed_topics = subscription::topics(self);
             }
-            Some(Plan::Founding | Plan::Emptying) => {}
+            Some(Plan::Founding | Plan::Emptying | Plan::Renaming) => {}
             None => self.load(value),
         }
         self.stored = Some(Box::new(value.clone()));
@@ -114,6 +114,8 @@ impl ClassicGroup {
             Some(Plan::Assignment) => self.begin_rebalance(now),
             // A new coordinator would find the last generation, and its members silent.
             Some(Plan::Emptying) => Step::none(),
+            // The assignment of the next generation has the id, too.
+            Some(Plan::Renaming) => Step::none(),
             Some(Plan::Replacement {
                 old,
                 new,

@@ -99,6 +99,8 @@ enum Plan {
     Assignment,
     /// The group became empty.
     Emptying,
+    /// A static member of the last generation has another id in the rebalance. It changes nothing that is live.
+    Renaming,
     /// A static member came back under another id, which took the place of this one.
     Replacement {
         old: Box<Member>,

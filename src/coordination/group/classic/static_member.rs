@@ -9,6 +9,7 @@ use super::{ClassicGroup, Plan, State};
 use crate::coordination::group::decisions::{Decision, Who};
 use crate::coordination::messages::{GroupError, Join, Reply};
 use crate::coordination::{Now, Step, Ticket};
+use crate::protocol::consumer_offsets::Record;
 
 impl ClassicGroup {
     /// Gives the place of the member `old` to `new`. A stable group whose protocol would be chosen
@@ -29,6 +30,7 @@ impl ClassicGroup {
         };
         let who = Who::new(&new, &join.client);
         self.decided.push(Decision::Replaced(who));
+        let instance_id = join.instance_id.clone();
         self.update_member(&new, join, ticket, step);
         match self.state {
             State::Stable if self.members.select_protocol() == self.protocol => {
@@ -43,8 +45,30 @@ impl ClassicGroup {
             _ => {
                 self.restart_session(&new, now);
                 self.rebalance_or_complete(now, step);
+                self.rename_stored(instance_id, new, step);
             }
         }
+    }
+
+    /// Writes the last generation down again with the new id of one of its members. The next coordinator would else know
+    /// the instance under the old one, and fence it.
+    fn rename_stored(&mut self, instance_id: Option<Arc<str>>, new: Arc<str>, step: &mut Step) {
+        let Some(mut value) = self.stored.as_deref().cloned() else {
+            return;
+        };
+        let mut members = value.members.iter_mut();
+        let Some(member) = members.find(|member| member.instance_id == instance_id) else {
+            return;
+        };
+        if value.leader.as_ref() == Some(&member.member_id) {
+            value.leader = Some(new.clone());
+        }
+        member.member_id = new;
+        self.plan = Some(Plan::Renaming);
+        step.records.push(Record::ClassicGroup {
+            group: self.id.clone(),
+            value: Some(value),
+        });
     }
 
     /// What a static member is told that need not wait for a rebalance. A client that cannot skip

@@ -214,3 +214,20 @@ fn a_replaced_member_that_was_to_sync_is_expected_under_its_new_id() {
         assert_eq!(play.heartbeat(&member_id, 1), Ok(()));
     }
 }
+
+#[test]
+fn a_static_member_that_came_back_during_a_rebalance_is_not_fenced_by_the_next_coordinator() {
+    let (mut play, ids) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
+    play.join(Join {
+        member_id: ids[0].clone(),
+        ..static_consumer("a")
+    });
+    let again = play.join(new_life("b", true));
+    let joined = play.joined(again);
+    play.reload();
+    let new = Identity {
+        instance_id: Some(Arc::from("b")),
+        ..identity(&joined.member_id, joined.generation)
+    };
+    assert_eq!(play.heartbeat_as(&new), Err(GroupError::IllegalGeneration));
+}
