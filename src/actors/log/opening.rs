@@ -128,11 +128,12 @@ impl LogSite {
                 return Err(StorageError::corrupt(path, what));
             }
         }
+        // The topic may have been deleted and made again while this broker was down, and a leader has all of this one.
+        let can_be_copied = self.elsewhere == Elsewhere::All && self.is_led;
         let other = match read_partition_metadata(disk, path) {
+            Err(StorageError::Corrupt { .. }) | Ok(None) if can_be_copied => None,
             // It was nobody's at the start: what a topic has left that was deleted while this broker was down.
-            Err(StorageError::Corrupt { .. }) if self.dir.startup.has_ended() => {
-                "unknown".to_owned()
-            }
+            Err(StorageError::Corrupt { .. }) if self.dir.startup.has_ended() => None,
             Err(StorageError::Corrupt { detail, .. }) => {
                 return self.name_topic(path, &detail).map(|()| true);
             }
@@ -143,7 +144,7 @@ impl LogSite {
                         .map(|()| true);
                 }
                 Some(id) if id == self.topic_id => return Ok(true),
-                Some(other) => other.to_string(),
+                other => other,
             },
         };
         let name = current_directory_name(&self.name);
@@ -156,10 +157,11 @@ impl LogSite {
             Uuid(self.random),
         )?;
         disk.sync_dir(self.dir.device.path())?;
-        log::warn!(
-            "{} belongs to another topic of this name, with id {other}; it was set aside as {aside}",
-            path.display()
-        );
+        let whose = match other {
+            Some(id) => format!("belongs to another topic of this name, with id {id}"),
+            None => "does not say which topic of this name it belongs to".to_owned(),
+        };
+        log::warn!("{} {whose}; it was set aside as {aside}", path.display());
         Ok(false)
     }
 

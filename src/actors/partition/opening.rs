@@ -140,11 +140,11 @@ impl HostedPartition {
     }
 
     /// Tells the controller where it is if the metadata has another directory: word of a move that was given up may
-    /// arrive behind what took it back.
+    /// arrive behind what took it back. Or none: the replica was moved away and back, and stayed open meanwhile.
     pub(super) fn correct_directory(&self, key: PartitionKey, recorded: DirectoryId) {
-        let is_named = !recorded.is_zero() && recorded != LOST_DIRECTORY;
         let found = self.dirs.resting_in(&self.name);
-        if let Some(found) = found.filter(|found| is_named && *found != recorded) {
+        if let Some(found) = found.filter(|found| recorded != LOST_DIRECTORY && *found != recorded)
+        {
             self.dirs.report(vec![(key, found)]);
         }
     }

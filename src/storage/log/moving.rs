@@ -86,20 +86,20 @@ impl LogReader {
     /// `bytes_max` bytes; none at the log's end.
     ///
     /// # Errors
-    /// When they cannot be read, or were deleted.
+    /// When they cannot be read, were deleted, or do not go on where the copy ends.
     pub fn chunk(&self, from: Offset, bytes_max: usize) -> Result<Chunk, CopyError> {
         let start = self.log_start_offset();
-        if from >= start {
-            return self.chunk_within(from, bytes_max);
-        }
-        // The log may begin inside of the batch that the copy needs next.
-        let chunk = self.chunk_within(start, bytes_max)?;
-        match chunk.first_offset() {
-            Some(first) if first <= from => Ok(chunk),
-            _ => Err(CopyError::Overtaken {
-                log_start_offset: start,
-            }),
-        }
+        let chunk = self.chunk_within(from.max(start), bytes_max)?;
+        let follows = match chunk.first_offset() {
+            // The log may begin inside of the batch that the copy needs next.
+            Some(first) if from < start => first <= from,
+            // Else it was cut back, and has other batches there than the copy.
+            Some(first) => first >= from,
+            None => from >= start,
+        };
+        follows.then_some(chunk).ok_or(CopyError::Overtaken {
+            log_start_offset: start,
+        })
     }
 
     fn chunk_within(&self, from: Offset, bytes_max: usize) -> Result<Chunk, CopyError> {

@@ -118,6 +118,7 @@ impl Log {
         self.generation += 1;
         self.reload(offset, now)?;
         // Producers' snapshots of what was cut are gone: their names must not come back.
+        self.shared.disk.sync_dir(&self.shared.directory)?;
         self.names_changed = true;
         Ok(deleted)
     }
