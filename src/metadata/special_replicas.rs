@@ -65,6 +65,13 @@ impl PartitionImage {
         self.special.as_deref().unwrap_or(&NONE)
     }
 
+    /// How many replicas it has, or will have after the reassignment under way.
+    pub fn replication_factor(&self) -> usize {
+        self.replicas
+            .len()
+            .saturating_sub(self.special().removing.len())
+    }
+
     /// Replays one of the records about them.
     pub(super) fn replay_special(&mut self, record: &MetadataRecord) {
         let mut special = self.special().clone();

@@ -76,6 +76,10 @@ impl<'a> Draft<'a> {
         self.complete_reassignment();
         self.choose_eligible();
         let leader = self.elect();
+        // Whoever was elected is in sync now, and nobody else may be left to wait for.
+        if self.complete_reassignment() {
+            self.choose_eligible();
+        }
         self.keep_one_in_sync();
         let before = self.before;
         // Who was a replica must not fetch as one any more, so the leader epoch rises also when the
@@ -104,10 +108,10 @@ impl<'a> Draft<'a> {
 
     /// Ends the reassignment once all that it adds are in sync, and no fewer than `min.insync.replicas`.
     /// When it leaves fewer replicas than there were, all of them must be, or it would take away the
-    /// last good ones.
-    fn complete_reassignment(&mut self) {
+    /// last good ones. Says whether it did.
+    fn complete_reassignment(&mut self) -> bool {
         if !self.special.is_reassigning() {
-            return;
+            return false;
         }
         let SpecialReplicas {
             adding, removing, ..
@@ -128,6 +132,7 @@ impl<'a> Draft<'a> {
             self.special.adding.clear();
             self.special.removing.clear();
         }
+        is_complete
     }
 
     /// While too few are in sync the leader commits nothing, so who drops out then keeps all that is

@@ -69,7 +69,10 @@ impl Planner<'_, '_> {
         let placed = match &asked.assignments {
             Some(assignments) => self.place_more_by_hand(&topic, more, assignments)?,
             None => {
-                let factor = topic.partitions.first().map_or(1, |p| p.replicas.len());
+                let factor = topic
+                    .partitions
+                    .first()
+                    .map_or(1, |p| p.replication_factor());
                 self.place(more, factor)?
             }
         };
@@ -89,7 +92,7 @@ impl Planner<'_, '_> {
                 assignments.len()
             )));
         }
-        let factor = topic.partitions.first().map(|p| p.replicas.len());
+        let factor = topic.partitions.first().map(|p| p.replication_factor());
         for (replicas, index) in assignments.iter().zip(topic.partitions.len()..) {
             self.judge_assignment(index, replicas, factor)?;
         }

@@ -41,7 +41,7 @@ impl Planner<'_, '_> {
         match &asked.replicas {
             Some(target) => {
                 self.judge_replicas(target, None)?;
-                let factor = draft.replicas.len() - draft.special.removing.len();
+                let factor = partition.replication_factor();
                 if !allow_factor_change && factor != target.len() {
                     return Err(Refusal::InvalidReplicationFactor(format!(
                         "The replication factor is changed from {factor} to {}",

@@ -259,3 +259,32 @@ fn preferred_leaders_come_back_a_thousand_at_a_time() {
         assert_eq!(by_first.count(), led);
     }
 }
+
+#[test]
+fn a_reassignment_is_over_when_an_election_leaves_nothing_to_wait_for() {
+    let mut cluster = on(&[1], 2);
+    fence(&mut cluster, 1, true);
+    assert_eq!(reassign(&mut cluster, Some(&[4])), Ok(()));
+    set(&mut cluster, "unclean.leader.election.enable", "true");
+    assert_eq!(shown(&cluster), "4@2 4 [4]");
+}
+
+#[test]
+fn partitions_that_are_added_during_a_reassignment_have_as_many_replicas_as_it_leaves() {
+    let mut cluster = on(&[1, 2], 1);
+    assert_eq!(reassign(&mut cluster, Some(&[3, 4])), Ok(()));
+    for (count, assignments) in [(2, None), (3, Some(vec![ids(&[4, 5])]))] {
+        let topic = "t".to_owned();
+        cluster.ask(Request::CreatePartitions {
+            topics: vec![NewPartitions {
+                topic,
+                count,
+                assignments,
+            }],
+            validate_only: false,
+        });
+    }
+    let partitions = cluster.image().topic("t").unwrap().partitions.iter();
+    let factors: Vec<_> = partitions.map(|it| it.replicas.len()).collect();
+    assert_eq!(factors, [4, 2, 2]);
+}
