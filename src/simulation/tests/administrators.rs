@@ -134,13 +134,27 @@ pub(super) async fn change_directory(
 
 /// Has moves between directories take long enough for something to happen meanwhile.
 pub(super) async fn throttle_moves(simulation: &Simulation, bytes_per_second: u64) {
+    let key = "replica.alter.log.dirs.io.max.bytes.per.second";
+    set_for_all_brokers(simulation, key, bytes_per_second).await;
+}
+
+/// The same for replicas that catch up, of the topics that ask for it.
+pub(super) async fn throttle_replication(simulation: &Simulation, bytes_per_second: u64) {
+    let key = match simulation.below(2) {
+        0 => "leader.replication.throttled.rate",
+        _ => "follower.replication.throttled.rate",
+    };
+    set_for_all_brokers(simulation, key, bytes_per_second).await;
+}
+
+pub(super) async fn set_for_all_brokers(simulation: &Simulation, key: &str, value: u64) {
     const OF_BROKERS: i8 = 4;
     let ask = message!(IncrementalAlterConfigsRequest {
         resources: vec![message!(AlterConfigsResource {
             resource_type: OF_BROKERS,
             configs: vec![message!(AlterableConfig {
-                name: "replica.alter.log.dirs.io.max.bytes.per.second".into(),
-                value: Some(bytes_per_second.to_string().into()),
+                name: key.into(),
+                value: Some(value.to_string().into()),
             })],
         })],
     });
@@ -247,6 +261,8 @@ impl Machines {
         }
         self.outlook.is_calm.set(true);
         self.outlook.brokers.set(3);
+        // A move to it that was asked just now would arrive behind the last look.
+        self.simulation.pass(Duration::from_secs(5)).await;
         let client = Client::new(&self.simulation, "drainer", 3);
         self.drain(&client, 4).await;
         if let Some(machine) = self.machines.pop()

@@ -1,21 +1,24 @@
 //! What has to be so soon after the last trouble of a trial: every partition is led, all its replicas
-//! are in sync, and they are the same, byte for byte.
+//! are in sync, and they are the same: byte for byte, or where each compacts for itself, key by key.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::machines::Machines;
 use crate::broker::BrokerHandle;
 use crate::metadata::{Image, PartitionImage};
 use crate::model::{BrokerId, LeaderEpoch, Offset, TopicId};
-use crate::record::batches;
+use crate::record::{BatchHeader, Scratch, batches, records};
 
 /// Nobody leads a partition for longer than this, once all brokers run and reach each other.
 const LED_WITHIN: Duration = Duration::from_secs(15);
 /// And for so long replicas may lag, or move.
 const IN_SYNC_WITHIN: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(250);
+const COMPACTED: [&str; 3] = ["latest", "__consumer_offsets", "__transaction_state"];
+const NOT_COMPACTED: [&str; 5] = ["kept", "trimmed", "passing", "risky", "moves"];
 
 /// Who led which partition in which epoch, as brokers were told.
 #[derive(Debug, Default)]
@@ -107,11 +110,11 @@ impl Machines {
         }
     }
 
-    /// What is committed is on every replica, with the same bytes.
+    /// What is committed is on every replica.
     async fn compare_replicas(&self) {
         let mut committed = Vec::new();
         let image = self.first().image();
-        for name in ["kept", "trimmed", "passing", "risky", "moves"] {
+        for name in NOT_COMPACTED.into_iter().chain(COMPACTED) {
             let Some(topic) = image.topic(name) else {
                 continue;
             };
@@ -128,57 +131,102 @@ impl Machines {
                     known.is_none_or(|known| known.partition_epoch <= partition.partition_epoch)
                 });
                 if let (Ok(offsets), true) = (offsets, is_newest) {
-                    committed.push((format!("{name}-{index}"), partition.clone(), offsets));
+                    committed.push((name, index, partition.clone(), offsets));
                 }
             }
         }
         let files: Vec<_> = self.nodes().map(|node| node.files()).collect();
-        for (name, partition, offsets) in committed {
+        for (topic, index, partition, offsets) in committed {
+            let name = format!("{topic}-{index}");
             let ids = partition.replicas.iter().map(|id| id.0 as usize);
-            let copies = ids.map(|id| {
-                (
-                    id,
-                    stored(&files[id - 1], &name, offsets.start, offsets.end),
-                )
-            });
-            let mut copies: Vec<_> = copies.collect();
-            // Each deletes for itself what is too old, and a DeleteRecords that was never answered may have reached some.
-            let first = |copy: &Vec<(Offset, &[u8])>| copy.first().map(|batch| batch.0);
-            let common = copies.iter().filter_map(|(_, copy)| first(copy)).max();
-            if name.starts_with("passing") || name.starts_with("trimmed") {
-                copies.retain(|(_, copy)| !copy.is_empty());
-                for (_, copy) in &mut copies {
-                    copy.retain(|(offset, _)| Some(*offset) >= common);
-                }
-            }
-            for (id, copy) in &copies {
-                let (other, expected) = &copies[0];
-                let differs = copy.iter().zip(expected).position(|(a, b)| a != b);
-                let ends = [copy.len(), expected.len()];
-                let is_same = differs.is_none() && ends[0] == ends[1];
-                let what = format!("{name} {offsets:?} differs on {id} and {other}");
-                assert!(is_same, "{what}: at batch {differs:?} of {ends:?}");
+            let copies = ids.map(|id| (id, stored(&files[id - 1], &name)));
+            match COMPACTED.contains(&topic) {
+                true => compare_keys(&name, copies.collect(), offsets.end),
+                false => compare_bytes(&name, copies.collect(), &offsets),
             }
         }
     }
 }
 
-/// The batches of a partition that are at least in part between two offsets.
+/// The batches that a broker has of a partition.
+type Replica<'f> = (usize, Vec<(BatchHeader, &'f [u8])>);
+
 fn stored<'f>(
     files: &'f BTreeMap<PathBuf, Vec<u8>>,
     partition: &str,
-    start: Offset,
-    end: Offset,
-) -> Vec<(Offset, &'f [u8])> {
-    let segments = files.iter().filter(|(path, _)| {
-        let directory = path.parent().and_then(|parent| parent.file_name());
-        directory.is_some_and(|name| name == partition)
-            && path.extension().is_some_and(|extension| extension == "log")
+) -> Vec<(BatchHeader, &'f [u8])> {
+    let directories = ["/one", "/two"].map(|directory| Path::new(directory).join(partition));
+    let segments = directories.into_iter().flat_map(|directory| {
+        let from_there = files.range(directory.clone()..);
+        from_there.take_while(move |(path, _)| path.starts_with(&directory))
     });
+    let segments = segments.filter(|(path, _)| path.extension().is_some_and(|end| end == "log"));
     let found = segments.flat_map(|(_, bytes)| batches(bytes).map_while(Result::ok));
-    let found =
-        found.filter(|(header, _)| header.last_offset() >= start && header.base_offset < end);
-    found
-        .map(|(header, batch)| (header.base_offset, batch))
-        .collect()
+    found.collect()
+}
+
+/// Batches that are at least in part between these offsets are the same.
+fn compare_bytes(name: &str, mut replicas: Vec<Replica<'_>>, offsets: &Range<Offset>) {
+    for (_, batches) in &mut replicas {
+        batches.retain(|(it, _)| it.last_offset() >= offsets.start && it.base_offset < offsets.end);
+    }
+    // Each deletes for itself what is too old, and a DeleteRecords that was never answered may have reached some.
+    if name.starts_with("passing") || name.starts_with("trimmed") {
+        replicas.retain(|(_, batches)| !batches.is_empty());
+        let firsts = replicas.iter().map(|(_, batches)| batches[0].0.base_offset);
+        let common = firsts.max();
+        for (_, batches) in &mut replicas {
+            batches.retain(|(header, _)| Some(header.base_offset) >= common);
+        }
+    }
+    for (id, batches) in &replicas {
+        let (other, expected) = &replicas[0];
+        let differs = batches.iter().zip(expected).position(|(a, b)| a.1 != b.1);
+        let ends = [batches.len(), expected.len()];
+        assert!(
+            differs.is_none() && ends[0] == ends[1],
+            "{name} {offsets:?} differs on {id} and {other}: at batch {differs:?} of {ends:?}"
+        );
+    }
+}
+
+/// The newest record of a key.
+#[derive(Debug, PartialEq, Eq)]
+struct Newest {
+    offset: Offset,
+    value: Option<Vec<u8>>,
+    /// It goes without a successor if its transaction was aborted.
+    is_transactional: bool,
+}
+
+fn table(batches: &[(BatchHeader, &[u8])]) -> BTreeMap<Vec<u8>, Newest> {
+    let (mut table, mut scratch) = (BTreeMap::new(), Scratch::new());
+    for (header, batch) in batches.iter().filter(|(header, _)| !header.is_control()) {
+        let mut reader = records(header, batch, 1 << 20, &mut scratch).expect("records");
+        while let Some(record) = reader.next().expect("a record") {
+            let newest = Newest {
+                offset: header.base_offset + i64::from(record.offset_delta),
+                value: record.value.map(<[u8]>::to_vec),
+                is_transactional: header.is_transactional(),
+            };
+            table.insert(record.key.expect("a key").to_vec(), newest);
+        }
+    }
+    table
+}
+
+/// What is committed as the newest of a key on one replica, every other has, or something newer.
+fn compare_keys(name: &str, replicas: Vec<Replica<'_>>, end: Offset) {
+    let tables = replicas.iter().map(|(id, batches)| (id, table(batches)));
+    let tables: Vec<_> = tables.collect();
+    let all = tables.iter().flat_map(|(_, table)| table);
+    for (key, newest) in all.filter(|(_, it)| it.offset < end && !it.is_transactional) {
+        for (id, table) in &tables {
+            let found = table.get(key);
+            assert!(
+                found.is_some_and(|found| found == newest || found.offset > newest.offset),
+                "{name} has {found:?} of {key:?} on {id}, and elsewhere {newest:?}"
+            );
+        }
+    }
 }

@@ -45,6 +45,18 @@ pub(super) fn config_with(host: &str, id: usize, more: &[(&str, &str)]) -> Serve
     config
 }
 
+/// Starts the brokers 1 to 3 together, with more settings.
+pub(super) async fn start_three(nodes: &mut [Node; 3], more: &[(&str, &str)]) -> [BrokerHandle; 3] {
+    let config = |id| config_with(&format!("broker-{id}"), id, more);
+    let [one, two, three] = nodes;
+    let started = tokio::join!(
+        one.start(config(1)),
+        two.start(config(2)),
+        three.start(config(3))
+    );
+    [started.0, started.1, started.2].map(Result::unwrap)
+}
+
 struct Cluster {
     simulation: Simulation,
     nodes: Vec<Node>,

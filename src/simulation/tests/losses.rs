@@ -1,8 +1,9 @@
 //! The replica that leads a partition has lost records, and others have them.
 
-use super::administrators::{change_directory, throttle_moves};
+use super::administrators::{change_directory, reassign, throttle_moves};
+use super::client::Client;
 use super::cluster::config_with;
-use super::placement::{admin, create};
+use super::placement::{admin, create, move_to};
 use super::replicas::logs;
 use super::*;
 use crate::broker::BrokerHandle;
@@ -185,5 +186,60 @@ fn another_leads_when_the_directory_fails_that_a_log_is_leaving() {
         simulation.pass(WHILE).await;
         assert_ne!(cluster.partition().leader, BrokerId(1));
         assert_eq!(cluster.served().await, Some(RECORDS));
+    });
+}
+
+#[test]
+fn a_move_between_directories_goes_on_when_its_log_is_cut_back() {
+    Simulation::run(1, async |simulation| {
+        let cluster = Cluster::with_replicas(simulation.clone(), &[1, 2, 3]).await;
+        throttle_moves(&simulation, 20_000).await;
+        for other in ["broker-2", "broker-3"] {
+            simulation.network().cut("broker-1", other);
+        }
+        // It is copied at once, and paid for until the log has other batches.
+        let letters = cluster.brokers[0].partition("letters", 0);
+        let uncommitted = letters.send("x".repeat(500_000));
+        tokio::time::timeout(Duration::from_secs(1), uncommitted)
+            .await
+            .unwrap_err();
+        change_directory(&simulation, ("letters", 0), 1, "/two").await;
+        simulation.pass(WHILE).await;
+        let leader = &cluster.brokers[cluster.partition().leader.0 as usize - 1];
+        leader
+            .partition("letters", 0)
+            .send_all(["a", "b"])
+            .await
+            .unwrap();
+        simulation.network().heal();
+        simulation.pass(6 * WHILE).await;
+        let segments = logs(&cluster.nodes[0]);
+        assert!(
+            segments
+                .keys()
+                .all(|path| path.starts_with("/two/letters-0")),
+            "{:?}",
+            segments.keys()
+        );
+        assert!(segments.values().eq(logs(&cluster.nodes[1]).values()));
+    });
+}
+
+#[test]
+fn a_replica_that_was_moved_away_and_back_unnoticed_says_in_which_directory_it_is() {
+    Simulation::run(1, async |simulation| {
+        let cluster = Cluster::with_replicas(simulation.clone(), &[1, 2]).await;
+        let directory = cluster.partition().directory_of(BrokerId(1));
+        simulation.network().isolate("broker-1");
+        simulation.pass(WHILE).await;
+        move_to(&simulation, &admin(&simulation), &[2, 3]).await;
+        let client = Client::of(&simulation, "mover", "broker-3", 9092);
+        assert_eq!(
+            reassign(&client, ("letters", 0), Some(vec![2, 1])).await,
+            Ok(0)
+        );
+        simulation.network().heal();
+        simulation.pass(WHILE).await;
+        assert_eq!(cluster.partition().directory_of(BrokerId(1)), directory);
     });
 }

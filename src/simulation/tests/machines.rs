@@ -9,9 +9,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::calm::Leaders;
-use super::cluster::config_with;
+use super::shape::Shape;
 use crate::broker::BrokerHandle;
-use crate::config::ServerConfig;
 use crate::model::Timestamp;
 use crate::simulation::{Node, Simulation};
 
@@ -22,7 +21,6 @@ const LOOK_INTERVAL: u64 = 1000;
 const CALM_MS: &[u64] = &[1000, 5000, 5000, 20_000, 20_000, 2 * MINUTE];
 /// The same from one trouble to the next, which may fall into an election, or behind every time-out.
 const TROUBLED_MS: &[u64] = &[100, 2000, 15_000, MINUTE / 2, MINUTE];
-const CONTROLLERS: &str = "broker-1:9093,broker-2:9093,broker-3:9093";
 
 /// What is wrong with a machine, or its network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,72 +94,6 @@ impl Outlook {
     /// Whether the last troubles are over, and the cluster was seen to have got over them.
     pub(super) fn is_all_well(&self) -> bool {
         !self.is_troubled.get() && !self.is_calm.get()
-    }
-}
-
-/// What a trial is made of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Shape {
-    /// One, or three that are a cluster.
-    pub(super) machines: usize,
-    /// Whether each write is flushed before it is acknowledged.
-    pub(super) flushes: bool,
-    /// Whether logs roll, and the metadata has a snapshot, about once a minute.
-    pub(super) has_small_files: bool,
-}
-
-impl Shape {
-    fn config(self, id: usize) -> ServerConfig {
-        let flush = if self.flushes {
-            "1"
-        } else {
-            "9223372036854775807"
-        };
-        let (roll_ms, snapshot_bytes) = match self.has_small_files {
-            true => ("60000", "20000"),
-            false => ("600000", "20971520"),
-        };
-        let settings = [
-            ("log.dirs", "/one,/two"),
-            ("milena.data.threads", "2"),
-            ("log.flush.interval.messages", flush),
-            ("log.roll.ms", roll_ms),
-            (
-                "metadata.log.max.record.bytes.between.snapshots",
-                snapshot_bytes,
-            ),
-            ("log.retention.check.interval.ms", "60000"),
-            ("log.cleaner.min.cleanable.ratio", "0.01"),
-            ("log.cleaner.dedupe.buffer.size", "2097152"),
-            ("log.segment.delete.delay.ms", "10000"),
-            ("offsets.topic.num.partitions", "3"),
-            ("group.initial.rebalance.delay.ms", "0"),
-        ];
-        if self.machines == 1 {
-            let alone = [("listeners", "PLAINTEXT://broker-1:9092")];
-            return ServerConfig::embedded(&[&alone[..], &settings].concat()).unwrap();
-        }
-        let replicas = [
-            ("default.replication.factor", "3"),
-            ("offsets.topic.replication.factor", "3"),
-            ("transaction.state.log.replication.factor", "3"),
-            ("transaction.state.log.num.partitions", "3"),
-            ("transaction.state.log.min.isr", "2"),
-            ("min.insync.replicas", "2"),
-        ];
-        let host = format!("broker-{id}");
-        if id <= 3 {
-            return config_with(&host, id, &[&replicas[..], &settings].concat());
-        }
-        let (id, listener) = (id.to_string(), format!("PLAINTEXT://{host}:9092"));
-        let follower = [
-            ("process.roles", "broker"),
-            ("node.id", &id),
-            ("listeners", &listener),
-            ("controller.listener.names", "CONTROLLER"),
-            ("controller.quorum.bootstrap.servers", CONTROLLERS),
-        ];
-        ServerConfig::of(&[&follower[..], &replicas, &settings].concat()).unwrap()
     }
 }
 
@@ -357,7 +289,11 @@ impl Machines {
             }
             Trouble::Killed => machine.node.kill().await,
             Trouble::KilledInTheMiddle if machine.broker.is_some() => {
-                machine.node.kill_after(calls).await;
+                // One that has nothing to do would leave the others as they are for the rest of the trial.
+                let killed = tokio::time::timeout(ms(MINUTE / 2), machine.node.kill_after(calls));
+                if killed.await.is_err() {
+                    machine.node.kill().await;
+                }
             }
             Trouble::WithoutPower if self.shape.flushes => machine.node.lose_power().await,
             Trouble::KilledInTheMiddle | Trouble::WithoutPower => return,

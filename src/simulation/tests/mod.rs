@@ -3,6 +3,7 @@ mod brokers;
 mod calm;
 mod client;
 mod cluster;
+mod compacted;
 mod damages;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
@@ -17,6 +18,9 @@ mod placement;
 mod producers;
 mod released;
 mod replicas;
+mod seeds;
+mod shape;
+mod throttled;
 mod transactional_client;
 mod transactions;
 mod trial;
@@ -26,6 +30,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use self::seeds::{number, try_seeds};
 use super::*;
 use crate::broker::ProducerRecord;
 use crate::config::ServerConfig;
@@ -123,32 +128,14 @@ fn log_if_asked(simulation: &Simulation) {
     let _ = logger.is_test(true).try_init();
 }
 
-fn number(variable: &str, otherwise: u64) -> u64 {
-    let told = std::env::var(variable).ok();
-    told.map_or(otherwise, |text| text.parse().expect("a number"))
-}
-
 #[test]
 fn a_broker_keeps_its_promises_whatever_ends_it() {
-    let from = number("MILENA_SEED_FROM", 0);
-    let minutes = number("MILENA_MINUTES", MINUTES);
-    for seed in from..from + number("MILENA_SEEDS", 2) {
-        eprintln!("seed {seed}");
-        let outcomes = trial::run(seed, 1, minutes);
-        assert!(outcomes.operations > 0);
-    }
+    try_seeds(1, 2, MINUTES);
 }
 
 #[test]
 fn a_cluster_keeps_its_promises_whatever_happens_to_its_brokers() {
-    let from = number("MILENA_SEED_FROM", 0);
-    let minutes = number("MILENA_MINUTES", CLUSTER_MINUTES);
-    for seed in from..from + number("MILENA_SEEDS", 1) {
-        eprintln!("seed {seed}");
-        let outcomes = trial::run(seed, 3, minutes);
-        eprintln!("{} troubles", outcomes.troubles);
-        assert!(outcomes.operations > 0);
-    }
+    try_seeds(3, 1, CLUSTER_MINUTES);
 }
 
 #[test]

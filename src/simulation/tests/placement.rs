@@ -55,7 +55,7 @@ pub(super) async fn create(admin: &Connector, replicas: &[i32]) {
 }
 
 /// Moves it, and returns when that is done.
-async fn move_to(simulation: &Simulation, admin: &Connector, replicas: &[i32]) {
+pub(super) async fn move_to(simulation: &Simulation, admin: &Connector, replicas: &[i32]) {
     let partition = message!(ReassignablePartition {
         partition_index: 0,
         replicas: Some(replicas.to_vec()),

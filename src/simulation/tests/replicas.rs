@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::administrators::reassign;
 use super::client::Client;
-use super::cluster::config_with;
+use super::cluster::{config_with, start_three};
+use super::placement::{admin, create};
 use super::trimmed::delete_before;
 use super::*;
 use crate::broker::{AppendError, BrokerHandle};
@@ -137,7 +138,7 @@ fn what_was_deleted_stays_so_when_followers_are_killed_and_lead() {
         let partition = brokers[leader.0 as usize - 1].partition("trimmed", 0);
         partition.send_all(["a", "b", "c"]).await.unwrap();
         let client = Client::new(&simulation, "trimmer", 3);
-        assert_eq!(delete_before(&client, 0, 2).await, Ok((0, 2)));
+        assert_eq!(delete_before(&client, ("trimmed", 0), 2).await, Ok((0, 2)));
         for node in &mut nodes {
             node.kill().await;
         }
@@ -191,7 +192,7 @@ fn a_new_replica_without_records_keeps_its_offsets_at_a_restart() {
         move_to(1).await;
         let partition = brokers[0].partition("trimmed", 0);
         partition.send_all(["a", "b", "c"]).await.unwrap();
-        assert_eq!(delete_before(&client, 0, 3).await, Ok((0, 3)));
+        assert_eq!(delete_before(&client, ("trimmed", 0), 3).await, Ok((0, 3)));
         move_to(2).await;
         let second = nodes[1].start(config_of(2)).await.unwrap();
         simulation.pass(Duration::from_secs(5)).await;
@@ -229,6 +230,34 @@ fn a_new_topic_takes_nothing_over_from_one_that_was_deleted_while_a_broker_was_d
 }
 
 #[test]
+fn a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_over_there() {
+    Simulation::run(9, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let [one, two, three] = start_all(&mut nodes).await;
+        one.create_topic("letters", PARTITIONS, &[]).await.unwrap();
+        simulation.pass(Duration::from_secs(2)).await;
+        assert_eq!(write(&[&one, &two, &three], "old").await.len(), 6);
+        nodes[2].kill().await;
+        // As a loss of power leaves them.
+        for path in logs(&nodes[2]).keys() {
+            nodes[2].write_file(&path.with_file_name("partition.metadata"), b"");
+        }
+        simulation.pass(Duration::from_secs(5)).await;
+        one.delete_topic("letters").await.unwrap();
+        one.create_topic("letters", PARTITIONS, &[]).await.unwrap();
+        simulation.pass(Duration::from_secs(2)).await;
+        assert_eq!(write(&[&one, &two], "new").await.len(), 6);
+        let _three = nodes[2].start(config_of(3)).await.unwrap();
+        simulation.pass(Duration::from_secs(5)).await;
+        let (written, copied) = (logs(&nodes[0]), logs(&nodes[2]));
+        let mut live = written
+            .iter()
+            .filter(|(path, _)| !path.to_string_lossy().contains("-delete"));
+        assert!(live.clone().count() == 6 && live.all(|(path, bytes)| copied[path] == *bytes));
+    });
+}
+
+#[test]
 fn a_broker_that_comes_back_removes_deleted_topics_and_nothing_that_is_only_unknown() {
     Simulation::run(7, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
@@ -245,5 +274,21 @@ fn a_broker_that_comes_back_removes_deleted_topics_and_nothing_that_is_only_unkn
         let _three = nodes[2].start(config_of(3)).await.unwrap();
         simulation.pass(Duration::from_secs(5)).await;
         assert_eq!(Vec::from_iter(logs(&nodes[2]).into_keys()), [foreign]);
+    });
+}
+
+#[test]
+fn a_batch_above_the_usual_limit_of_an_answer_is_copied() {
+    Simulation::run(8, async |simulation| {
+        let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let limits =
+            ["message.max.bytes", "socket.request.max.bytes"].map(|key| (key, "200000000"));
+        let brokers = start_three(&mut nodes, &limits).await;
+        create(&admin(&simulation), &[1, 2]).await;
+        simulation.pass(Duration::from_secs(2)).await;
+        let letters = brokers[0].partition("letters", 0);
+        let committed = letters.send("x".repeat(101 << 20));
+        let committed = tokio::time::timeout(Duration::from_secs(20), committed).await;
+        assert_eq!(committed.unwrap().unwrap(), Offset::ZERO);
     });
 }

@@ -10,14 +10,15 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use super::administrators::{change_voters, move_replicas, throttle_moves};
+use super::administrators::{change_voters, move_replicas, throttle_moves, throttle_replication};
 use super::client::{Client, Topic, Written, read};
 use super::history::{Deed, Offsets, Operation, Outcome, Part, Process, broken_promises};
 use super::lists::{List, append_through};
-use super::machines::{Machines, Outlook, Shape};
+use super::machines::{Machines, Outlook};
 use super::making::make_topics;
 use super::members::{Commits, consume_in_group};
 use super::producers::{produce, produce_at_risk, produce_keys};
+use super::shape::Shape;
 use super::transactions::Moves;
 use super::trimmed::{Trimmed, trim};
 use crate::broker::BrokerHandle;
@@ -133,8 +134,13 @@ async fn create_topics(broker: &BrokerHandle) -> Topics {
         ("unclean.leader.election.enable", "true"),
         ("min.insync.replicas", "1"),
     ];
+    let kept = [
+        ("retention.ms", "-1"),
+        ("leader.replication.throttled.replicas", "*"),
+        ("follower.replication.throttled.replicas", "*"),
+    ];
     let settings: [(_, &[(&str, &str)]); 5] = [
-        ("kept", &[("retention.ms", "-1")]),
+        ("kept", &kept),
         ("latest", &[("cleanup.policy", "compact")]),
         ("passing", &retention),
         ("trimmed", &[("retention.ms", "-1")]),
@@ -262,16 +268,13 @@ async fn judge_passing(trial: &Trial) {
 pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
     Simulation::run(seed, async |simulation| {
         super::log_if_asked(&simulation);
-        let flushes = simulation.below(2) == 0;
-        let shape = Shape {
-            machines,
-            flushes,
-            has_small_files: simulation.below(2) == 0,
-        };
+        let shape = Shape::draw(&simulation, machines);
+        log::info!("{shape:?}");
         let mut machines = Machines::new(&simulation, shape);
         machines.start().await;
         let topics = create_topics(machines.first()).await;
         throttle_moves(&simulation, 1000 << simulation.below(10)).await;
+        throttle_replication(&simulation, 50_000 << simulation.below(6)).await;
         let trial = Rc::new(Trial {
             simulation: simulation.clone(),
             topics,
@@ -289,7 +292,7 @@ pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
         });
         let moves = match shape.machines {
             1 => None,
-            _ => Some(Moves::begin(&simulation, machines.first(), &[true], 30_000).await),
+            _ => Some(Moves::begin(&simulation, machines.first(), &[true; 2], 30_000).await),
         };
         let clients = clients(&trial);
         let troubles = machines.disturb(minutes).await;

@@ -62,7 +62,7 @@ async fn delete(trial: &Trial, client: &Client, at: usize) {
     let before = known.deleted + trial.simulation.below(left + 1) as i64;
     trial.trimmed.0.borrow_mut()[at].asked = known.asked.max(before);
     let were_all_there = trial.outlook.is_all_well();
-    let Ok((error, start)) = delete_before(client, at as i32, before).await else {
+    let Ok((error, start)) = delete_before(client, ("trimmed", at as i32), before).await else {
         return;
     };
     if error != 0 {
@@ -88,10 +88,9 @@ async fn look_before_the_start(trial: &Trial, client: &Client, at: usize) {
 
 pub(super) async fn delete_before(
     client: &Client,
-    partition: i32,
+    (name, partition): (&'static str, i32),
     offset: i64,
 ) -> Result<(i16, i64), CallError> {
-    let name = "trimmed";
     let deleted = message!(DeleteRecordsPartition {
         partition_index: partition,
         offset: offset,
