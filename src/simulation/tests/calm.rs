@@ -151,18 +151,20 @@ impl Machines {
 /// The batches that a broker has of a partition.
 type Replica<'f> = (usize, Vec<(BatchHeader, &'f [u8])>);
 
+/// At the end of a move between directories both have the log for a moment.
 fn stored<'f>(
     files: &'f BTreeMap<PathBuf, Vec<u8>>,
     partition: &str,
 ) -> Vec<(BatchHeader, &'f [u8])> {
-    let directories = ["/one", "/two"].map(|directory| Path::new(directory).join(partition));
-    let segments = directories.into_iter().flat_map(|directory| {
+    let stored_in = |directory| {
+        let directory = Path::new(directory).join(partition);
         let from_there = files.range(directory.clone()..);
-        from_there.take_while(move |(path, _)| path.starts_with(&directory))
-    });
-    let segments = segments.filter(|(path, _)| path.extension().is_some_and(|end| end == "log"));
-    let found = segments.flat_map(|(_, bytes)| batches(bytes).map_while(Result::ok));
-    found.collect()
+        let inside = from_there.take_while(|(path, _)| path.starts_with(&directory));
+        let segments = inside.filter(|(path, _)| path.extension().is_some_and(|end| end == "log"));
+        let found = segments.flat_map(|(_, bytes)| batches(bytes).map_while(Result::ok));
+        found.collect::<Vec<_>>()
+    };
+    std::cmp::max_by_key(stored_in("/one"), stored_in("/two"), Vec::len)
 }
 
 /// Batches that are at least in part between these offsets are the same.
