@@ -37,9 +37,9 @@ def groups(*arguments, status=0):
 
 
 def console_group(group, protocol):
-    """A console consumer that reads everything as the member of a group, and stays for 15 seconds more."""
+    """A console consumer that reads everything as the member of a group, and stays until it is told to end."""
     command = [*JAVA, TOOLS + "consumer.ConsoleConsumer", "--bootstrap-server", BOOTSTRAP, "--topic", TOPIC, "--group", group,
-               "--from-beginning", "--command-property", f"group.protocol={protocol}", "--timeout-ms", "15000",
+               "--from-beginning", "--command-property", f"group.protocol={protocol}", "--timeout-ms", "120000",
                "--command-property", "auto.commit.interval.ms=200"]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
 
@@ -60,6 +60,7 @@ for protocol in ("classic", "consumer"):
         rows = [line.split() for line in told.splitlines() if line.startswith(group)]
         equal(sorted(row[2] for row in rows), ["0", "1", "2"], "partitions")
         has(groups("--delete", "--group", group), "is not empty" if SERVER == "kafka" else "not empty")
+        consumer.terminate()
         consumer.wait(60)
         told = groups("--describe", "--group", group, "--offsets")
         rows = [line.split() for line in told.splitlines() if line.startswith(group)]
