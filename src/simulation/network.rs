@@ -128,7 +128,21 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Opens every link again, at the common delay. What was held back arrives.
+    /// Makes the record of a name stale: new connections to `name`, from any host, reach `actual_host` until
+    /// [`restore_names`](SimulatedNetwork::restore_names) or [`heal`](SimulatedNetwork::heal). Open connections keep
+    /// their destination, both now and when the name is restored. The addresses that hosts listen on do not change.
+    pub fn misdirect(&self, name: &str, actual_host: &str) {
+        let mut state = self.lock();
+        let actual = state.host(actual_host);
+        state.misdirect(name, actual);
+    }
+
+    /// Makes every name resolve to its own host again.
+    pub fn restore_names(&self) {
+        self.lock().restore_names();
+    }
+
+    /// Opens every link again, at the common delay, and restores all names. Bytes that were held back arrive.
     pub fn heal(&self) {
         self.lock().heal(Instant::now());
         self.0.healed.notify_waiters();
@@ -200,7 +214,7 @@ impl SimulatedHost {
         let (network, from) = (&self.network, self.id);
         let (to, address) = {
             let state = network.lock();
-            let to = state.find(from, host)?;
+            let to = state.destination(from, host)?;
             (to, SocketAddr::new(state.address(to), port))
         };
         loop {

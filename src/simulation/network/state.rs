@@ -47,6 +47,8 @@ struct Link {
 pub(super) struct State {
     random: Random,
     hosts: Vec<Host>,
+    /// Stale name records: the host that a name resolves to instead of its owner.
+    stale_names: BTreeMap<String, HostId>,
     ports: BTreeMap<SocketAddr, Port>,
     delay: RangeInclusive<Duration>,
     links: BTreeMap<LinkId, Link>,
@@ -64,6 +66,7 @@ impl State {
         State {
             random: Random::new(seed),
             hosts: Vec::new(),
+            stale_names: BTreeMap::new(),
             ports: BTreeMap::new(),
             delay: Duration::from_millis(1)..=Duration::from_millis(5),
             links: BTreeMap::new(),
@@ -130,6 +133,22 @@ impl State {
         self.hosts().find(named).ok_or_else(unknown)
     }
 
+    /// The host that a new connection to `name` reaches. Unlike [`find`](State::find), it follows stale name records.
+    pub(super) fn destination(&self, from: HostId, name: &str) -> io::Result<HostId> {
+        match self.stale_names.get(name) {
+            Some(host) => Ok(*host),
+            None => self.find(from, name),
+        }
+    }
+
+    pub(super) fn misdirect(&mut self, name: &str, actual: HostId) {
+        self.stale_names.insert(name.to_owned(), actual);
+    }
+
+    pub(super) fn restore_names(&mut self) {
+        self.stale_names.clear();
+    }
+
     pub(super) fn free_port(&mut self, host: HostId) -> u16 {
         let address = self.address(host);
         let last = self.hosts[usize::from(host)].last_port;
@@ -194,6 +213,7 @@ impl State {
     pub(super) fn heal(&mut self, now: Instant) {
         self.remember(now, "heal");
         self.links.clear();
+        self.restore_names();
         let mut flows = std::mem::take(&mut self.flows);
         for flow in flows.values_mut() {
             let link = flow.link;

@@ -215,6 +215,29 @@ async fn broken_connections_are_told_to_both_ends() {
     assert!(network.host("a").open("b", PORT).await.is_ok());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_connection_made_through_a_stale_name_stays_with_the_wrong_host() {
+    let network = SimulatedNetwork::new(9);
+    let client = network.host("a");
+    let _right_port = listen(&network.host("b"));
+    let mut wrong_port = listen(&network.host("c"));
+    let right = client.resolve("b", PORT).expect("a known name");
+    let wrong = client.resolve("c", PORT).expect("a known name");
+    for restore in [SimulatedNetwork::restore_names, SimulatedNetwork::heal] {
+        network.misdirect("b", "c");
+        let mut stale = client.open("b", PORT).await.expect("c listens");
+        assert_eq!(stale.peer_address(), wrong);
+        restore(&network);
+        let fresh = client.open("b", PORT).await.expect("b listens");
+        assert_eq!(fresh.peer_address(), right);
+        stale.write_all(b"for b").await.expect("still open");
+        let Some(Transport::Stream(mut accepted)) = wrong_port.recv().await else {
+            panic!("c accepted no connection");
+        };
+        assert_eq!(read(&mut accepted, 5).await, "for b");
+    }
+}
+
 /// Two hosts that answer each other over a link that fails, and what it came to.
 async fn conversation(seed: u64) -> (u64, Duration) {
     let begun = Instant::now();
