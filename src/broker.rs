@@ -434,6 +434,7 @@ impl Running {
         let in_process = InProcess {
             network: world.network,
             listener: config.listeners.inter_broker.clone(),
+            has_authorizer: self.authorization.is_some(),
             broker: config.node.id,
             image: Arc::clone(&self.image),
             shutdown: self.shutdown.clone(),

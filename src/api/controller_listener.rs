@@ -214,7 +214,7 @@ fn versions() -> ApiVersionsResponse {
 }
 
 /// An answer to [`NODE_REQUEST`]: an error code, and what belongs to it.
-fn respond(correlation_id: i32, answer: Result<Vec<u8>, Refused>) -> Reply {
+pub(super) fn respond(correlation_id: i32, answer: Result<Vec<u8>, Refused>) -> Reply {
     let (code, body) = match answer {
         Ok(body) => (ErrorCode::None, body),
         Err(refused) => (refused.code, refused.reason.into_bytes()),

@@ -5,7 +5,9 @@
 
 use super::errors::ApiError;
 use super::gateway::{Gateway, TokenRules};
-use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
+use super::request_context::{
+    Operation, RequestContext, Resource, authorize, may_see, may_use_own_tokens,
+};
 use super::{REQUEST_TIMEOUT, errors};
 use crate::message;
 use crate::metadata::controller::{Reply, Request};
@@ -32,7 +34,10 @@ fn admit<'a>(
 ) -> Result<(Principal, &'a TokenRules), ErrorCode> {
     let connection = &context.connection;
     let principal = connection.principal().clone();
-    if principal == Principal::anonymous() || connection.is_by_token() {
+    if principal == Principal::anonymous()
+        || connection.is_by_token()
+        || !may_use_own_tokens(context)
+    {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let rules = gateway.facts.tokens.as_ref();

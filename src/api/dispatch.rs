@@ -4,6 +4,7 @@
 //! understood changes nothing and closes the connection, with the one exception that an unknown
 //! version of ApiVersions is answered (KIP-511).
 
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use super::api_versions;
 use super::controller_listener;
 use super::gateway::Gateway;
+use super::impersonation;
 use super::request_context::{Connection, RequestContext};
 use super::table;
 use super::throttling;
@@ -25,6 +27,8 @@ use crate::telemetry::request_metrics::RequestTimes;
 pub struct Dispatcher {
     gateway: Rc<Gateway>,
     connection: Rc<Connection>,
+    /// Replaces `connection` once a node has switched to the principal of one of its clients.
+    impersonated: OnceCell<Rc<Connection>>,
 }
 
 impl Dispatcher {
@@ -33,6 +37,7 @@ impl Dispatcher {
         Dispatcher {
             gateway,
             connection: connection.into(),
+            impersonated: OnceCell::new(),
         }
     }
 
@@ -41,9 +46,33 @@ impl Dispatcher {
         &self.connection
     }
 
+    /// The connection state that requests run under.
+    fn current(&self) -> &Rc<Connection> {
+        self.impersonated.get().unwrap_or(&self.connection)
+    }
+
+    fn impersonate(&self, frame: Bytes) -> Reply {
+        let head = match parse_request(frame) {
+            Ok(head) => head,
+            Err(error) => return refused(&error),
+        };
+        let context = RequestContext {
+            connection: Rc::clone(self.current()),
+            client_id: None,
+            request: "Impersonate",
+            authorization: self.gateway.authorization.clone(),
+            quotas: None,
+        };
+        let result = impersonation::accept(&context, &head.body).map(|connection| {
+            self.impersonated.get_or_init(|| Rc::new(connection));
+            Vec::new()
+        });
+        controller_listener::respond(head.correlation_id, result)
+    }
+
     fn is_silent(&self) -> bool {
         let clock = self.gateway.data.clock;
-        self.connection.throttle.is_silent(|| clock.now())
+        self.current().throttle.is_silent(|| clock.now())
     }
 }
 
@@ -66,7 +95,7 @@ impl Service for Dispatcher {
     }
 
     fn note_another(&self) {
-        self.connection.note_another();
+        self.current().note_another();
     }
 
     /// The time in which a connection is silent for a quota is no request's.
@@ -74,17 +103,20 @@ impl Service for Dispatcher {
         if self.is_silent() {
             return None;
         }
-        let follows = self.connection.follows();
+        let follows = self.current().follows();
         self.gateway.request_times.of(key_of(frame)?, follows)
     }
 
     fn client(&self) -> String {
-        self.connection.client_id()
+        self.current().client_id()
     }
 
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply> {
+        if impersonation::is_request(&frame) {
+            return Box::pin(std::future::ready(self.impersonate(frame)));
+        }
         let gateway = Rc::clone(&self.gateway);
-        let connection = Rc::clone(&self.connection);
+        let connection = Rc::clone(self.current());
         dispatch(gateway, connection, frame)
     }
 }

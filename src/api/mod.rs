@@ -48,6 +48,7 @@ mod find_coordinator;
 pub mod gateway;
 mod groups;
 mod heartbeat;
+pub(crate) mod impersonation;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod internal_topics;

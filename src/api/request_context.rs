@@ -28,6 +28,17 @@ pub struct ClientSoftware {
     pub version: StrBytes,
 }
 
+/// The listener name and the client host of in-process clients. It cannot clash with a configured listener,
+/// because those names are upper case.
+pub(crate) const IN_PROCESS: &str = "in-process";
+
+/// The node that sends requests on behalf of one of its in-process clients.
+#[derive(Debug)]
+pub(super) struct Impersonator {
+    principal: Principal,
+    host: Arc<str>,
+}
+
 /// What stays the same from one request of a connection to the next.
 #[derive(Debug)]
 pub struct Connection {
@@ -38,6 +49,7 @@ pub struct Connection {
     /// The same with a slash in front, as Kafka shows the hosts of a group's members.
     pub shown_host: Arc<str>,
     principal: RefCell<Principal>,
+    impersonator: Option<Impersonator>,
     by_token: Cell<bool>,
     software: RefCell<Option<ClientSoftware>>,
     client_id: RefCell<String>,
@@ -55,6 +67,7 @@ impl Connection {
             shown_host: format!("/{client_host}").into(),
             client_host,
             principal: RefCell::new(Principal::anonymous()),
+            impersonator: None,
             by_token: Cell::new(false),
             software: RefCell::new(None),
             client_id: RefCell::default(),
@@ -62,6 +75,37 @@ impl Connection {
             another: Notify::new(),
             throttle: Throttle::default(),
         }
+    }
+
+    /// The connection of an in-process client of another node, relayed over that node's connection. It has
+    /// the same listener and host as on the client's own broker.
+    pub(super) fn impersonated(principal: Principal, node: &Connection) -> Connection {
+        Connection {
+            principal: RefCell::new(principal),
+            impersonator: Some(Impersonator {
+                principal: node.principal().clone(),
+                host: Arc::clone(&node.client_host),
+            }),
+            by_token: node.by_token.clone(),
+            ..Connection::anonymous(IN_PROCESS, IN_PROCESS)
+        }
+    }
+
+    /// The node that relays this connection, if any.
+    pub(super) fn impersonator(&self) -> Option<&Impersonator> {
+        self.impersonator.as_ref()
+    }
+
+    /// Whether `allows` holds for the principal, and also for the impersonator if there is one.
+    fn is_allowed(&self, action: &Action<'_>, allows: impl Fn(&Action<'_>) -> bool) -> bool {
+        allows(action)
+            && self.impersonator().is_none_or(|node| {
+                allows(&Action {
+                    principal: &node.principal,
+                    host: &node.host,
+                    ..*action
+                })
+            })
     }
 
     /// Who it speaks for.
@@ -233,7 +277,25 @@ fn ask(context: &RequestContext, operation: Operation, resource: Resource<'_>, t
         resource,
         name,
     };
-    authorization.allows(&action, context.request, told)
+    let allows = |action: &Action<'_>| authorization.allows(action, context.request, told);
+    context.connection.is_allowed(&action, allows)
+}
+
+/// Whether the connection may use its principal's own delegation tokens. No ACL guards those, so an
+/// impersonator needs CreateTokens on that user.
+pub(super) fn may_use_own_tokens(context: &RequestContext) -> bool {
+    let Some(node) = context.connection.impersonator() else {
+        return true;
+    };
+    let action = Action {
+        principal: &node.principal,
+        host: &node.host,
+        operation: Operation::CreateTokens,
+        resource: ResourceType::User,
+        name: &context.connection.principal().to_string(),
+    };
+    let authorization = context.authorization.as_ref();
+    authorization.is_some_and(|it| it.allows(&action, context.request, Told::InTheLog))
 }
 
 /// Whether `context` may do `operation` to some resource of the kind.
@@ -252,7 +314,8 @@ pub fn authorize_somewhere(
         resource,
         name: "",
     };
-    authorization.allows_somewhere(&action, context.request)
+    let allows = |action: &Action<'_>| authorization.allows_somewhere(action, context.request);
+    context.connection.is_allowed(&action, allows)
 }
 
 /// The bits of everything `context` may do to `resource`; of the cluster none without its description.

@@ -33,7 +33,7 @@ use crate::api::fetch_session::FetchSessions;
 use crate::api::gateway::{
     BrokerFacts, Controller, Directories, Gateway, Groups, Levels, QuorumState, Transactions,
 };
-use crate::api::request_context::Connection;
+use crate::api::request_context::{Connection, IN_PROCESS};
 use crate::api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
 use crate::api::table::request_times;
 use crate::api::throttling::ClientQuotas;
@@ -52,9 +52,6 @@ use crate::telemetry::log_levels::LogLevels;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::warnings::RateLimitedWarnings;
 
-/// The listener of connections without a socket. No listener can be configured under this name: those
-/// are in capitals.
-pub(super) const IN_PROCESS: &str = "in-process";
 /// How long a question to a partition may take before its asker is told that it timed out.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many partitions all fetch sessions of an arbiter may name together.

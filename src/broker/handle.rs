@@ -121,7 +121,7 @@ impl BrokerHandle {
     }
 
     /// Kafka's clients in Rust, without a socket: `broker.client(&[])?.admin()`. The settings are keys of
-    /// Kafka's clients. Other brokers of the cluster are reached where they listen.
+    /// Kafka's clients. The client is `User:ANONYMOUS` on every broker of the cluster.
     ///
     /// # Errors
     /// [`ClientError::Invalid`] for a value that cannot be.
@@ -129,7 +129,10 @@ impl BrokerHandle {
         self.client_as(Principal::anonymous(), settings)
     }
 
-    /// The same for somebody whom the program knows, as far as this broker is asked.
+    /// Like [`BrokerHandle::client`], with the permissions and quotas of `principal` on every broker.
+    ///
+    /// The node connects to other brokers with its own credentials and then switches the connection to
+    /// `principal`. There, a request must be authorized for both, so the node should be a super user.
     ///
     /// # Errors
     /// As [`BrokerHandle::client`].

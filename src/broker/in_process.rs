@@ -1,21 +1,24 @@
-//! The network as a client inside the process sees it: its own broker without a socket, the others
-//! where they listen.
+//! The network of in-process clients: a pipe to their own broker, and the node's inter-broker connection
+//! settings for the other brokers.
 //!
-//! Made by `BrokerHandle`, for its connections and for `milena::client`. Invariant: it keeps no part of a
-//! stopped broker alive.
+//! Created by `BrokerHandle`. Invariants: it keeps no part of a stopped broker alive, and if the broker has an
+//! authorizer, a client never gets a connection that runs under the node's principal.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use actix::Addr;
 use arc_swap::ArcSwap;
 use tokio::io::DuplexStream;
 
 use super::ConnectError;
-use super::connection_acceptor::{ConnectionAcceptor, Entered, IN_PROCESS};
+use super::connection_acceptor::{ConnectionAcceptor, Entered};
 use super::listeners::in_process_host;
+use crate::api::impersonation::{ImpersonationError, impersonate};
+use crate::api::request_context::IN_PROCESS;
 use crate::metadata::{Endpoint, Image};
 use crate::model::BrokerId;
 use crate::net::listener::{ListenOptions, Listener};
@@ -31,6 +34,8 @@ pub(super) struct InProcess {
     /// Over which the other brokers are reached, at this listener if they have it.
     pub(super) network: Arc<dyn Network>,
     pub(super) listener: String,
+    /// Whether this broker has an authorizer.
+    pub(super) has_authorizer: bool,
     pub(super) image: Arc<ArcSwap<Image>>,
     pub(super) shutdown: Shutdown,
     pub(super) quota: ConnectionQuota,
@@ -78,7 +83,7 @@ impl InProcess {
 /// The same for one client.
 pub(super) struct Entrance {
     pub(super) in_process: Arc<InProcess>,
-    /// For whom the client speaks at its own broker.
+    /// The principal of the client on every broker.
     pub(super) principal: Principal,
 }
 
@@ -94,7 +99,13 @@ impl Network for Entrance {
     fn connect(&self, host: &str, _: u16) -> Connecting {
         let inside = &self.in_process;
         if let Some(endpoint) = inside.elsewhere(host) {
-            return inside.network.connect(&endpoint.host, endpoint.port);
+            let connecting = inside.network.connect(&endpoint.host, endpoint.port);
+            let principal = self.principal.clone();
+            return Box::pin(switch_principal(
+                connecting,
+                principal,
+                inside.has_authorizer,
+            ));
         }
         if host != IN_PROCESS && host != in_process_host(inside.broker) {
             let unknown = "only brokers of this cluster are reached from inside";
@@ -103,5 +114,55 @@ impl Network for Entrance {
         let pipe = inside.pipe(self.principal.clone());
         let pipe = pipe.map(Transport::Pipe).map_err(io::Error::other);
         Box::pin(std::future::ready(pipe))
+    }
+
+    fn lifetime(&self, host: &str, _: u16) -> Option<Duration> {
+        let endpoint = self.in_process.elsewhere(host)?;
+        let network = &self.in_process.network;
+        network.lifetime(&endpoint.host, endpoint.port)
+    }
+}
+
+/// Switches a new connection to another broker from the node's principal to the client's.
+async fn switch_principal(
+    connecting: Connecting,
+    principal: Principal,
+    has_authorizer: bool,
+) -> io::Result<Transport> {
+    let mut transport = connecting.await?;
+    match impersonate(&mut transport, &principal).await {
+        Ok(()) => Ok(transport),
+        // Without an authorizer the node has no more permissions than any other principal.
+        Err(ImpersonationError::Unsupported) if !has_authorizer => Ok(transport),
+        Err(error) => Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            format!("cannot act as {principal}: {error}"),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+    use crate::model::ErrorCode;
+
+    /// Whether a client gets the connection to a broker that responds with this code.
+    async fn connects(code: ErrorCode, has_authorizer: bool) -> bool {
+        let (ours, mut theirs) = tokio::io::duplex(4096);
+        let response = [&[0, 0, 0, 6, 0, 0, 0, 0][..], &code.code().to_be_bytes()].concat();
+        theirs.write_all(&response).await.unwrap();
+        let connecting = Box::pin(std::future::ready(Ok(Transport::Pipe(ours))));
+        let switched = switch_principal(connecting, Principal::user("alice"), has_authorizer);
+        switched.await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn with_an_authorizer_a_client_never_falls_back_to_the_principal_of_the_node() {
+        assert!(connects(ErrorCode::None, true).await);
+        assert!(!connects(ErrorCode::UnsupportedVersion, true).await);
+        assert!(connects(ErrorCode::UnsupportedVersion, false).await);
+        assert!(!connects(ErrorCode::ClusterAuthorizationFailed, false).await);
     }
 }

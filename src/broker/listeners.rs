@@ -11,8 +11,9 @@ use actix::prelude::*;
 use tokio::task::JoinHandle;
 
 use super::StartError;
-use super::connection_acceptor::{self, ConnectionAcceptor, IN_PROCESS};
+use super::connection_acceptor::{self, ConnectionAcceptor};
 use super::tls::Tls;
+use crate::api::request_context::IN_PROCESS;
 use crate::config::{Listener as ListenerConfig, ServerConfig};
 use crate::metadata::Endpoint;
 use crate::model::BrokerId;

@@ -20,7 +20,7 @@ mod limits;
 pub mod listener;
 mod login;
 mod network;
-mod question;
+pub(crate) mod question;
 mod quota;
 mod reserved_port;
 mod shutdown;

@@ -16,7 +16,7 @@ use crate::protocol::Response;
 const ANSWER_BYTES_MAX: usize = 128 * 1024;
 
 /// Sends a frame, and gives the one that comes back. There is no deadline. The error is a sentence.
-pub(super) async fn ask(transport: &mut Transport, question: Bytes) -> Result<Bytes, String> {
+pub(crate) async fn ask(transport: &mut Transport, question: Bytes) -> Result<Bytes, String> {
     let mut writer = Writer::default();
     writer.push(Response::from_bytes(question));
     let mut turn = Turn::new(TURN, Instant::now());

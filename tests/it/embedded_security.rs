@@ -1,8 +1,9 @@
 //! Brokers whose host program says who somebody is, or what he may do.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use milena::broker::{Broker, BrokerHandle, Environment};
+use milena::broker::{Broker, BrokerHandle, EmbeddedCluster, Environment};
 use milena::client::{Admin, ClientError, NewTopic};
 use milena::config::ServerConfig;
 use milena::model::ErrorCode;
@@ -66,12 +67,61 @@ async fn acls_count_for_whoever_the_program_lets_a_client_speak_for() {
     broker.stop().await.expect("it stops");
 }
 
-/// Everybody has the topics that bear his name.
-struct OwnTopics;
+/// User `alice` owns the topics, groups and transactional ids named `alice.*`. Everything else is denied.
+struct OwnResources;
 
-impl Authorizer for OwnTopics {
+impl Authorizer for OwnResources {
     fn authorize(&self, action: &Action<'_>) -> bool {
-        action.resource == ResourceType::Topic && action.name.starts_with(&*action.principal.name)
+        let owner = action.name.split_once('.').map(|(owner, _)| owner);
+        match action.resource {
+            ResourceType::Topic | ResourceType::Group | ResourceType::TransactionalId => {
+                owner == Some(&*action.principal.name)
+            }
+            _ => false,
+        }
+    }
+
+    fn authorize_by_resource_type(&self, action: &Action<'_>) -> bool {
+        // An idempotent producer needs Write on at least one topic.
+        action.resource == ResourceType::Topic
+    }
+}
+
+#[test]
+fn the_authorizer_in_the_docs_is_the_tested_one() {
+    let source = include_str!("embedded_security.rs");
+    let start = source.find("/// User `alice` owns").expect("its start");
+    let length = source[start..].find("#[test]").expect("its end");
+    let docs = include_str!("../../docs/embedding.md");
+    assert!(docs.contains(source[start..start + length].trim_end()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_may_decide_itself_who_may_do_what() {
+    let environment = Environment {
+        authorizer: Some(Arc::new(OwnResources)),
+        ..Environment::in_memory()
+    };
+    let broker = start(&[], environment).await;
+    let alice = admin(&broker, "alice");
+    assert_eq!(create(&alice, "alice.1").await, Ok(()));
+    let refused = Err(ErrorCode::TopicAuthorizationFailed);
+    assert_eq!(create(&alice, "bob.1").await, refused);
+    assert_eq!(create(&admin(&broker, "al"), "alice.2").await, refused);
+    let described = alice.describe_acls(AclFilter::ANY).await;
+    let code = described.expect_err("a cluster operation").code();
+    assert_eq!(code, Some(ErrorCode::ClusterAuthorizationFailed));
+    broker.stop().await.expect("it stops");
+}
+
+/// The nodes of an `EmbeddedCluster` connect as `User:ANONYMOUS` over loopback. Only `writer` may write.
+struct OneWriter;
+
+impl Authorizer for OneWriter {
+    fn authorize(&self, action: &Action<'_>) -> bool {
+        let is_node = *action.principal == Principal::anonymous() && action.host == "127.0.0.1";
+        let is_writer = &*action.principal.name == "writer" && action.host == "in-process";
+        is_node || is_writer || action.operation == AclOperation::Describe
     }
 
     fn authorize_by_resource_type(&self, _: &Action<'_>) -> bool {
@@ -80,15 +130,52 @@ impl Authorizer for OwnTopics {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_may_decide_itself_who_may_do_what() {
-    let environment = Environment {
-        authorizer: Some(Arc::new(OwnTopics)),
+async fn a_client_has_the_permissions_of_its_principal_on_every_broker() {
+    let environment = || Environment {
+        authorizer: Some(Arc::new(OneWriter)),
         ..Environment::in_memory()
     };
-    let broker = start(&[], environment).await;
-    let alice = admin(&broker, "alice");
-    assert_eq!(create(&alice, "alice-1").await, Ok(()));
-    let refused = Err(ErrorCode::TopicAuthorizationFailed);
-    assert_eq!(create(&alice, "bob-1").await, refused);
-    broker.stop().await.expect("it stops");
+    let settings = [("offsets.topic.num.partitions", "3")];
+    let cluster = EmbeddedCluster::spawn(3, &settings, environment).await;
+    let cluster = cluster.expect("it starts");
+    let broker = cluster.broker(1).expect("it runs");
+    // Each broker leads one partition.
+    let created = broker.create_topic("letters", 3, &[]).await;
+    created.expect("it is created");
+    let denied = Err(Some(ErrorCode::TopicAuthorizationFailed));
+    for (user, expected) in [
+        ("reader", denied),
+        ("ANONYMOUS", denied),
+        ("writer", Ok(())),
+    ] {
+        let client = broker.client_as(Principal::user(user), &[]);
+        let producer = client.expect("settings").producer(&[]).expect("settings");
+        for partition in 0..3 {
+            let sent = producer.send(("letters", partition), "dear").await;
+            let sent = sent.map(|_| ()).map_err(|error| error.code());
+            assert_eq!(sent, expected, "{user}, partition {partition}");
+        }
+    }
+
+    // The three groups have three different coordinators.
+    let client = broker.client_as(Principal::user("writer"), &[]);
+    let client = client.expect("settings");
+    for group in ["a", "b", "c"] {
+        let settings = [
+            ("group.id", group),
+            ("group.protocol", "consumer"),
+            ("auto.offset.reset", "earliest"),
+        ];
+        let consumer = client.consumer(&settings).expect("settings");
+        consumer.subscribe(["letters"]).await.expect("a name");
+        let mut received = 0;
+        while received < 3 {
+            let records = consumer.poll(Duration::from_secs(60)).await;
+            let records = records.expect("it may read");
+            assert!(!records.is_empty());
+            received += records.len();
+        }
+        consumer.close().await.expect("it leaves");
+    }
+    cluster.stop().await.expect("it stops");
 }
