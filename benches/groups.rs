@@ -174,6 +174,7 @@ fn consumer_heartbeat(member: &str, epoch: i32, topics: Option<Vec<Arc<str>>>) -
         subscribed_regex: None,
         server_assignor: None,
         owned: joins.then(Assignment::new),
+        access: None,
         fresh: Uuid([9; 16]),
     })
 }

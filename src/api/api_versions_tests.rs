@@ -73,6 +73,7 @@ fn every_version_lists_the_table_and_only_what_it_can_carry() {
         } else {
             // Clients of version 3 cannot read a feature whose lowest level is 0.
             let all = [
+                ("eligible.leader.replicas.version", 0, 1),
                 ("group.version", 0, 1),
                 ("metadata.version", 7, 33),
                 ("milena.metadata.version", 1, 2),
@@ -83,6 +84,7 @@ fn every_version_lists_the_table_and_only_what_it_can_carry() {
             assert_eq!(
                 finalized,
                 [
+                    ("eligible.leader.replicas.version", 1, 1),
                     ("group.version", 1, 1),
                     ("metadata.version", 33, 33),
                     ("milena.metadata.version", 2, 2),

@@ -72,6 +72,14 @@ impl Authorization {
         matches!(self.judge, Judge::Acls(..))
     }
 
+    /// A number that changes whenever the ACLs may have changed. `None` for the authorizer of a host program.
+    pub(super) fn version(&self) -> Option<u64> {
+        match &self.judge {
+            Judge::Acls(_, image) => Some(image.load().version),
+            Judge::Host(_) => None,
+        }
+    }
+
     /// Whether the action may be done, which `request` wants.
     pub(super) fn allows(&self, action: &Action<'_>, request: &str, told: Told) -> bool {
         let (allowed, rule) = match &self.judge {

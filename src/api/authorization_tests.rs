@@ -418,3 +418,40 @@ fn authorized_operations_are_those_that_acls_allow() {
     let operations = answer.topics[0].topic_authorized_operations;
     assert_eq!(operations, bits(&[Read, Describe]));
 }
+
+#[test]
+fn deleting_a_missing_topic_with_describe_permission_returns_unknown_topic() {
+    let fixture = nobody();
+    let delete = |name: &str| {
+        let request = message!(DeleteTopicsRequest {
+            topic_names: vec![name.into()]
+        });
+        let response: DeleteTopicsResponse = fixture.ask(5, request);
+        response.responses[0].error_code
+    };
+    assert_eq!((delete("t"), delete("missing")), (29, 29));
+    grant(&fixture, &[(Describe, T), (Describe, Topic("missing"))]);
+    assert_eq!((delete("t"), delete("missing")), (29, 3));
+    assert_eq!(fixture.controller.asked.get(), 0);
+}
+
+#[test]
+fn deleting_by_id_returns_the_name_only_with_describe_permission() {
+    let fixture = nobody();
+    let id = fixture.gateway.image.load().topic("t").unwrap().id;
+    let delete = || {
+        let topic = message!(delete_topics_request::DeleteTopicState {
+            name: None,
+            topic_id: messages::wire_uuid(id),
+        });
+        let request = message!(DeleteTopicsRequest {
+            topics: vec![topic]
+        });
+        let mut response: DeleteTopicsResponse = fixture.ask(6, request);
+        let result = response.responses.remove(0);
+        (result.error_code, result.name)
+    };
+    assert_eq!(delete(), (29, None));
+    grant(&fixture, &[(Describe, T)]);
+    assert_eq!(delete(), (29, Some("t".into())));
+}

@@ -7,10 +7,10 @@
 use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::groups::{client, consumer_protocol_is_on, failure, owned, owned_option};
-use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize, topic_access};
 use crate::coordination::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, Reply, Request};
 use crate::message;
-use crate::model::{ErrorCode, Uuid};
+use crate::model::ErrorCode;
 use crate::protocol::consumer_offsets::Assignment;
 use crate::protocol::messages::consumer_group_heartbeat_response as response;
 use crate::protocol::messages::{
@@ -38,7 +38,7 @@ pub(super) async fn handle(
     }
     let heartbeat = Request::ConsumerHeartbeat(heartbeat(gateway, &request, context));
     match gateway.groups.ask(&request.group_id, heartbeat).await {
-        Reply::ConsumerHeartbeat(Ok(reply)) => answer(gateway, reply, context),
+        Reply::ConsumerHeartbeat(Ok(reply)) => answer(reply),
         Reply::ConsumerHeartbeat(Err(error)) => refused((&error).into()),
         other => refused((&failure(other)).into()),
     }
@@ -145,6 +145,7 @@ fn heartbeat(
         subscribed_regex: owned_option(request.subscribed_topic_regex.as_ref()),
         server_assignor: owned_option(request.server_assignor.as_ref()),
         owned: owned_partitions(request),
+        access: topic_access(context),
         fresh: gateway.groups.fresh_id(),
     }
 }
@@ -163,21 +164,9 @@ fn owned_partitions(request: &ConsumerGroupHeartbeatRequest) -> Option<Assignmen
     Some(owned)
 }
 
-/// An expression matches topics that the member may not see; it does not hear of them.
-fn answer(
-    gateway: &Gateway,
-    reply: ConsumerHeartbeatReply,
-    context: &RequestContext,
-) -> ConsumerGroupHeartbeatResponse {
-    let image = gateway.image.load();
-    let is_seen = |topic: &Uuid| {
-        let topic = image.topic_by_id(topic);
-        let may = |name| may_see(context, Operation::Describe, Resource::Topic(name));
-        topic.is_none_or(|topic| may(&topic.name))
-    };
+fn answer(reply: ConsumerHeartbeatReply) -> ConsumerGroupHeartbeatResponse {
     let assignment = reply.assignment.map(|assignment| {
-        let topics = assignment.into_iter().filter(|(topic, _)| is_seen(topic));
-        let topics = topics.map(|(topic, partitions)| {
+        let topics = assignment.into_iter().map(|(topic, partitions)| {
             message!(response::TopicPartitions {
                 topic_id: wire_uuid(topic),
                 partitions: partitions,

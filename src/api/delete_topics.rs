@@ -56,6 +56,9 @@ pub(super) async fn handle(
         };
         let over_quota = || over_quota(gateway, &topic, &image, version, context);
         match error.or_else(objection).or_else(over_quota) {
+            Some(error) if error.code == ErrorCode::TopicAuthorizationFailed => {
+                responses.push(denied(topic, &image, version, context));
+            }
             Some(error) => responses.push(refused(topic, error, version)),
             None => wanted.push(topic),
         }
@@ -217,6 +220,26 @@ async fn ask(
         Ok(_) => vec![Err(ErrorCode::UnknownServerError.into()); topics.len()],
         Err(unavailable) => vec![Err(unavailable.into()); topics.len()],
     }
+}
+
+/// The result for a client that may not delete the topic. With Describe permission it learns that the topic
+/// does not exist, or the name that belongs to an id (Kafka's `ControllerApis.deleteTopics`).
+fn denied(
+    mut topic: Asked,
+    image: &Image,
+    version: i16,
+    context: &RequestContext,
+) -> DeletableTopicResult {
+    let may_describe = |name: &str| may_see(context, Operation::Describe, Resource::Topic(name));
+    let mut code = ErrorCode::TopicAuthorizationFailed;
+    match (&topic.name, known(&topic, image)) {
+        (Some(name), None) if may_describe(name) => code = ErrorCode::UnknownTopicOrPartition,
+        (None, Some(found)) if may_describe(&found.name) => {
+            topic.name = Some((&*found.name).into());
+        }
+        _ => {}
+    }
+    refused(topic, code.into(), version)
 }
 
 fn refused(topic: Asked, error: ApiError, version: i16) -> DeletableTopicResult {

@@ -1,5 +1,5 @@
-//! `__consumer_offsets` and `__transaction_state`, made when the first client asks for a coordinator
-//! (`DefaultAutoTopicCreationManager`).
+//! `__consumer_offsets` and `__transaction_state`, created when a client first asks for a coordinator or for
+//! their metadata (`DefaultAutoTopicCreationManager`).
 
 use std::time::Duration;
 
@@ -27,12 +27,8 @@ pub(super) async fn see_to(gateway: &Gateway, topic: &str) {
 /// Makes the topic; that somebody else just did is as good. It is there, with its shards, when this
 /// returns without an error.
 async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
-    let topic = match topic {
-        TRANSACTION_STATE => transactions(&gateway.facts),
-        topic => offsets(topic, &gateway.facts),
-    };
     let request = Request::CreateTopics {
-        topics: vec![topic],
+        topics: vec![definition(topic, &gateway.facts)],
         validate_only: false,
     };
     let asked = gateway.controller.ask(request, CREATION_TIMEOUT).await;
@@ -43,6 +39,14 @@ async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
         Some(Ok(_)) | Some(Err(Refusal::TopicAlreadyExists(_))) => Ok(()),
         Some(Err(refusal)) => Err(refusal.to_string()),
         None => Err("the controller gave no answer".to_owned()),
+    }
+}
+
+/// The partition count, replication factor and configuration of an internal topic.
+pub(super) fn definition(topic: &str, facts: &BrokerFacts) -> NewTopic {
+    match topic {
+        TRANSACTION_STATE => transactions(facts),
+        topic => offsets(topic, facts),
     }
 }
 

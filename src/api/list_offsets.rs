@@ -27,6 +27,11 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// The replica id of consumers. Every other id reads up to the log end offset.
+const CONSUMER_REPLICA_ID: i32 = -1;
+/// The replica id of tools that compare replicas. Followers respond to it too.
+const DEBUGGING_REPLICA_ID: i32 = -2;
+
 /// What is asked of every partition of the request.
 #[derive(Clone, Copy)]
 struct Options {
@@ -62,12 +67,13 @@ pub(super) async fn handle(
     }
     let options = Options {
         version,
-        replica: request.replica_id >= 0,
+        replica: request.replica_id != CONSUMER_REPLICA_ID,
         committed_only: request.isolation_level == 1,
     };
     let mut places = Vec::with_capacity(asked.len());
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    for (view, partition) in look(gateway, &asked).await.into_iter().zip(partitions) {
+    let views = look(gateway, &asked, request.replica_id == DEBUGGING_REPLICA_ID).await;
+    for (view, partition) in views.into_iter().zip(partitions) {
         places.push(match view {
             Ok(view) => find(view, partition.timestamp, options).await,
             Err(error) => Err(error),
@@ -137,9 +143,10 @@ async fn find(view: View, timestamp: i64, options: Options) -> Result<Option<Pla
         let epoch = log.epoch_for(offset).unwrap_or(view.leader_epoch);
         Ok(Some((Timestamp::NONE, offset, epoch)))
     };
-    let bound = match options.committed_only {
-        true => view.last_stable_offset,
-        false => view.high_watermark,
+    let bound = match (options.replica, options.committed_only) {
+        (true, _) => log.log_end_offset(),
+        (false, true) => view.last_stable_offset,
+        (false, false) => view.high_watermark,
     };
     let is_settling = view.is_settling && !options.replica;
     // What is not found may lie where nobody knows yet what is committed.
@@ -149,14 +156,7 @@ async fn find(view: View, timestamp: i64, options: Options) -> Result<Option<Pla
     };
     match (timestamp, options.version) {
         (LATEST, _) if is_settling => Err(not_settled(options.version)),
-        (LATEST, _) => {
-            let end = match (options.replica, options.committed_only) {
-                (true, _) => log.log_end_offset(),
-                (false, true) => view.last_stable_offset,
-                (false, false) => view.high_watermark,
-            };
-            Ok(Some((Timestamp::NONE, end, view.leader_epoch)))
-        }
+        (LATEST, _) => Ok(Some((Timestamp::NONE, bound, view.leader_epoch))),
         (EARLIEST, _) | (EARLIEST_LOCAL, 8..) => at(log.log_start_offset()),
         // Without tiered storage nothing has been uploaded and nothing waits for it.
         (LATEST_TIERED, 9..) | (EARLIEST_PENDING_UPLOAD, 11..) => Ok(None),

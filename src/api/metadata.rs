@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::cluster_view::ClusterView;
 use super::gateway::Gateway;
+use super::internal_topics;
 use super::request_context::{
     OPERATIONS_NOT_ASKED, Operation, RequestContext, Resource, authorize, authorized_operations,
     may_see,
@@ -171,7 +172,7 @@ async fn create_missing(
     let image = gateway.image.load_full();
     let missing = names(topics)
         .filter(|name| !refused.contains_key(*name) && image.topic(name).is_none())
-        .filter(|name| validate_topic_name(name).is_ok() && !is_internal(name));
+        .filter(|name| validate_topic_name(name).is_ok());
     let may = |name: &&StrBytes| {
         may_see(context, Operation::Create, Resource::Cluster)
             || authorize(context, Operation::Create, Resource::Topic(name))
@@ -188,12 +189,7 @@ async fn create_missing(
     let request = Request::CreateTopics {
         topics: missing
             .iter()
-            .map(|name| NewTopic {
-                name: name.as_str().to_owned(),
-                partitions: -1,
-                replication_factor: -1,
-                ..NewTopic::default()
-            })
+            .map(|name| new_topic(gateway, name))
             .collect(),
         validate_only: false,
     };
@@ -220,6 +216,19 @@ async fn create_missing(
         gateway.warnings.warn(format_args!(
             "{failures} topics could not be created by the way, among them {name}: {refusal}"
         ));
+    }
+}
+
+/// Internal topics have their own settings; all others get the broker's defaults.
+fn new_topic(gateway: &Gateway, name: &str) -> NewTopic {
+    if is_internal(name) {
+        return internal_topics::definition(name, &gateway.facts);
+    }
+    NewTopic {
+        name: name.to_owned(),
+        partitions: -1,
+        replication_factor: -1,
+        ..NewTopic::default()
     }
 }
 

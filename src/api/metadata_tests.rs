@@ -182,7 +182,7 @@ fn a_missing_topic_is_created_by_the_way_and_answered_at_once() {
         [
             ("auto1".into(), 0),
             ("bad/name".into(), 17),
-            ("__consumer_offsets".into(), 3)
+            ("__consumer_offsets".into(), 0)
         ]
     );
     assert_eq!(answer.topics[0].partitions.len(), 1);
@@ -298,4 +298,21 @@ fn the_cluster_is_described_with_its_brokers_and_on_demand_the_fenced_ones() {
         describe(&fixture, 2, 3, false),
         "error 115 Some(\"Unsupported endpoint type 3\") cluster  controller -1 operations -2147483648 []"
     );
+}
+
+#[test]
+fn internal_topics_are_auto_created_with_their_own_settings() {
+    let fixture = Fixture::with_file(&[
+        ("offsets.topic.num.partitions", "7"),
+        ("transaction.state.log.num.partitions", "5"),
+    ]);
+    let names = ["__consumer_offsets", "__transaction_state"];
+    let response: MetadataResponse = fixture.ask(12, creating(&names));
+    let partitions = response.topics.iter().map(|topic| topic.partitions.len());
+    assert_eq!(partitions.collect::<Vec<_>>(), [7, 5]);
+    let image = fixture.gateway.image.load();
+    for name in names {
+        let configs = image.config(crate::metadata::ResourceKind::Topic, name);
+        assert_eq!(configs.unwrap()["cleanup.policy"], "compact");
+    }
 }

@@ -217,6 +217,7 @@ fn an_update_to_a_release_passes_over_the_features_that_are_not_there() {
     assert_eq!(
         finalized,
         [
+            "eligible.leader.replicas.version",
             GROUP_VERSION,
             METADATA_VERSION,
             RECORDS_VERSION,
@@ -360,4 +361,23 @@ fn no_client_waits_for_a_coordinator_that_will_not_come() {
             }
         }
     }
+}
+
+#[test]
+fn eligible_leader_replicas_can_be_enabled_but_not_disabled() {
+    let feature = "eligible.leader.replicas.version";
+    let fixture = Fixture::new();
+    assert_eq!(fixture.gateway.image.load().features.get(feature), Some(&1));
+    assert_eq!(update(&fixture, 2, feature, 1).error_code, 0);
+    let downgrade = message!(FeatureUpdateKey {
+        feature: feature.into(),
+        max_version_level: 0,
+        upgrade_type: 2,
+    });
+    let request = message!(UpdateFeaturesRequest {
+        feature_updates: vec![downgrade]
+    });
+    let response: UpdateFeaturesResponse = fixture.ask(2, request);
+    let message = response.error_message.unwrap();
+    assert!(message.ends_with("cannot be disabled."), "{message}");
 }

@@ -33,7 +33,7 @@ pub(super) async fn handle(
             asked.push((target(found, partition.partition), epoch));
         }
     }
-    let mut views = look(gateway, &asked).await.into_iter();
+    let mut views = look(gateway, &asked, false).await.into_iter();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(views.by_ref());
         let partitions = partitions.map(|(partition, view)| {

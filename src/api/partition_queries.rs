@@ -119,14 +119,16 @@ where
     targets.map(|target| target.and_then(&mut told)).collect()
 }
 
-/// Asks each target for a view, under the leader epoch its asker believes in.
+/// Asks each target for a view, under the leader epoch its asker believes in. Only the leader responds,
+/// unless `any_replica` is set.
 pub(super) async fn look(
     gateway: &Gateway,
     asked: &[(Target, LeaderEpoch)],
+    any_replica: bool,
 ) -> Vec<Result<View, ErrorCode>> {
     let question = |epoch: LeaderEpoch, slot| Look {
         current_epoch: (epoch != LeaderEpoch::NONE).then_some(epoch),
-        any_replica: false,
+        any_replica,
         slot,
     };
     ask(gateway, asked, question, errors::fetch_refusal_code).await

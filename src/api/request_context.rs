@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::authorization::{Authorization, Told};
 use super::throttling::{Quotas, Throttle};
+use crate::coordination::topic_access::{TopicAccess, TopicAuthorizer};
 use crate::protocol::messages::StrBytes;
 use crate::security::acl::CLUSTER_NAME;
 use crate::security::sasl::Login;
@@ -316,6 +317,50 @@ pub fn authorize_somewhere(
     };
     let allows = |action: &Action<'_>| authorization.allows_somewhere(action, context.request);
     context.connection.is_allowed(&action, allows)
+}
+
+/// The Describe permissions of this connection, for a group to check after the request has ended. `None`
+/// without an authorizer.
+pub(super) fn topic_access(context: &RequestContext) -> Option<TopicAccess> {
+    let authorization = Arc::clone(context.authorization.as_ref()?);
+    let connection = &context.connection;
+    let own = (
+        connection.principal().clone(),
+        Arc::clone(&connection.client_host),
+    );
+    let node = connection.impersonator();
+    let node = node.map(|node| (node.principal.clone(), Arc::clone(&node.host)));
+    Some(TopicAccess(Arc::new(DescribePermissions {
+        authorization,
+        identities: std::iter::once(own).chain(node).collect(),
+    })))
+}
+
+#[derive(Debug)]
+struct DescribePermissions {
+    authorization: Arc<Authorization>,
+    /// The principals, with their hosts, that must all be authorized.
+    identities: Vec<(Principal, Arc<str>)>,
+}
+
+impl TopicAuthorizer for DescribePermissions {
+    fn may_describe(&self, topic: &str) -> bool {
+        self.identities.iter().all(|(principal, host)| {
+            let action = Action {
+                principal,
+                host,
+                operation: Operation::Describe,
+                resource: ResourceType::Topic,
+                name: topic,
+            };
+            let request = "ConsumerGroupHeartbeat";
+            self.authorization.allows(&action, request, Told::Nowhere)
+        })
+    }
+
+    fn version(&self) -> Option<u64> {
+        self.authorization.version()
+    }
 }
 
 /// The bits of everything `context` may do to `resource`; of the cluster none without its description.

@@ -40,10 +40,8 @@ const SHARES_MIN: usize = 1_000;
 pub struct QuotaWindows {
     /// `quota.window.size.seconds`.
     pub sample: Duration,
-    /// A quarter of it: what was not used in that may be caught up.
-    pub saved: Duration,
-    /// The same `quota.window.num` times, less one: so much of a quota one answer takes at most, and so many
-    /// connections may come at once.
+    /// `quota.window.num` samples, less one. A client may use this much of its quota in one burst, as in
+    /// Kafka's `Rate`. It also bounds the size of one fetch response.
     pub all: Duration,
     /// `controller.quota.window.size.seconds`, `controller.quota.window.num` times: so much of the quota of
     /// changes may be used at once.
@@ -59,7 +57,6 @@ impl QuotaWindows {
         let one = sample("quota.window.size.seconds");
         QuotaWindows {
             sample: one,
-            saved: one / 4,
             all: one.saturating_mul(samples("quota.window.num").saturating_sub(1).max(1)),
             changes: sample("controller.quota.window.size.seconds")
                 .saturating_mul(samples("controller.quota.window.num")),
@@ -284,7 +281,7 @@ impl RequestContext {
             bucket,
         }) = limit(quotas)
         {
-            let wait = bucket.take(amount, *per_second, quotas.windows.saved, now);
+            let wait = bucket.take(amount, *per_second, quotas.windows.all, now);
             self.silence(*key, wait, now);
         }
     }
@@ -362,9 +359,9 @@ impl RequestContext {
         }) = &quotas.worked
         {
             let percent = quotas.work.take().as_secs_f64() * 100.0;
-            let QuotaWindows { sample, saved, .. } = quotas.windows;
+            let QuotaWindows { sample, all, .. } = quotas.windows;
             // As in Kafka never for longer than one sample; what is owed beyond it stays.
-            let wait = bucket.take(percent, *per_second, saved, now).min(sample);
+            let wait = bucket.take(percent, *per_second, all, now).min(sample);
             self.silence(*key, wait, now);
         }
         let wait = self.connection.throttle.silent_until.get().since(now);

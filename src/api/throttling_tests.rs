@@ -81,8 +81,8 @@ async fn who_has_used_more_than_his_share_is_answered_at_once_and_then_waits() {
     let fixture = with_quota("producer_byte_rate", 1000.0);
     let begun = Instant::now();
     assert_eq!(throttled(&fixture, "free", 10_000).await, 0);
-    let silence = throttled(&fixture, "app", 10_000).await;
-    assert!((9_750..9_800).contains(&silence), "{silence}");
+    let silence = throttled(&fixture, "app", 20_000).await;
+    assert!((10_000..10_050).contains(&silence), "{silence}");
     assert_eq!(begun.elapsed(), Duration::ZERO);
 
     // Whoever shares the quota hears of it; who does not goes on.
@@ -100,10 +100,24 @@ async fn who_has_used_more_than_his_share_is_answered_at_once_and_then_waits() {
 }
 
 #[actix::test]
+async fn a_burst_within_the_quota_window_is_not_throttled() {
+    tokio::time::pause();
+    let fixture = with_quota("producer_byte_rate", 30_000.0);
+    assert_eq!(throttled(&fixture, "app", 250_000).await, 0);
+    // The window allows 300,000 bytes; this is one second more.
+    let throttle_ms = throttled(&fixture, "app", 80_000).await;
+    assert!((1_000..1_010).contains(&throttle_ms), "{throttle_ms}");
+    // An idle client never saves more than one window.
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    let throttle_ms = throttled(&fixture, "app", 330_000).await;
+    assert!((1_000..1_010).contains(&throttle_ms), "{throttle_ms}");
+}
+
+#[actix::test]
 async fn who_gets_a_larger_quota_waits_less() {
     tokio::time::pause();
     let fixture = with_quota("producer_byte_rate", 1000.0);
-    assert!(throttled(&fixture, "app", 10_000).await > 9_000);
+    assert!(throttled(&fixture, "app", 20_000).await > 9_000);
     set_quota(&fixture, "producer_byte_rate", 100_000.0);
     let silence = throttled(&fixture.through("PLAINTEXT"), "app", 0).await;
     assert!((90..110).contains(&silence), "{silence}");
@@ -117,7 +131,7 @@ async fn a_silent_connection_begins_nothing_and_holds_no_stop_up() {
         let connection = Connection::anonymous("PLAINTEXT", "127.0.0.1");
         Dispatcher::new(Rc::clone(&fixture.gateway), connection)
     };
-    let (service, large) = (service(&fixture), frame("app", 9, &produce(10_000)));
+    let (service, large) = (service(&fixture), frame("app", 9, &produce(20_000)));
     let may = |service: &Dispatcher| (service.may_pipeline(&large), service.may_abandon(&large));
     assert_eq!(may(&service), (true, false));
     let answered = service.call(large.clone()).await;

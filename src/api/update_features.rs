@@ -22,12 +22,7 @@ const FIRST_WITH_UPGRADE_TYPE: i16 = 1;
 const LAST_WITH_RESULTS: i16 = 1;
 
 /// What Kafka 4.4 has and this broker does not.
-const UNSUPPORTED: &[&str] = &[
-    "eligible.leader.replicas.version",
-    "kraft.version",
-    "share.version",
-    "streams.version",
-];
+const UNSUPPORTED: &[&str] = &["kraft.version", "share.version", "streams.version"];
 
 /// Finalizes, or only tells what would happen.
 pub(super) async fn handle(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::topic_access::TopicAccess;
 use super::transaction::messages::TransactionError;
 use crate::model::{Explanation, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, Uuid};
 use crate::protocol::consumer_offsets::Assignment;
@@ -134,6 +135,8 @@ pub struct ConsumerHeartbeat {
     pub server_assignor: Option<Arc<str>>,
     /// The partitions it has now.
     pub owned: Option<Assignment>,
+    /// Which topics its expression may match; `None` if the broker has no authorizer.
+    pub access: Option<TopicAccess>,
     /// Randomness for a member id.
     pub fresh: Uuid,
 }

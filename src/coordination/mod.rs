@@ -10,6 +10,7 @@ pub mod group;
 pub mod lag;
 pub mod messages;
 pub mod timers;
+pub mod topic_access;
 pub mod topics;
 pub mod transaction;
 

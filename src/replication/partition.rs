@@ -489,7 +489,11 @@ impl Partition {
         leads.then_some(()).ok_or(FetchRefusal::NotLeader)
     }
 
-    fn check_epoch(&self, current_epoch: Option<LeaderEpoch>) -> Result<(), FetchRefusal> {
+    /// Compares the leader epoch of a request, if it has one, with this replica's.
+    ///
+    /// # Errors
+    /// If it is older or newer.
+    pub fn check_epoch(&self, current_epoch: Option<LeaderEpoch>) -> Result<(), FetchRefusal> {
         let mine = self.assignment.leader_epoch;
         match current_epoch {
             Some(epoch) if epoch < mine => Err(FetchRefusal::FencedEpoch(mine)),

@@ -473,7 +473,7 @@ impl Handler<Look> for PartitionActor {
 
     fn handle(&mut self, look: Look, _: &mut Context<Self>) {
         let allowed = if look.any_replica {
-            Ok(())
+            self.partition.check_epoch(look.current_epoch)
         } else {
             self.partition.check_leader(look.current_epoch)
         };

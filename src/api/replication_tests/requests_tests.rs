@@ -7,7 +7,8 @@ use crate::model::ErrorCode;
 use crate::net::connector::{Connector, ConnectorOptions};
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::{FetchRequest, wire_uuid};
+use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
 
 struct Ask<'a> {
     leader_epoch: i32,
@@ -153,4 +154,42 @@ fn catches_up_slowly(is_by_leader: bool) {
 fn a_throttled_follower_catches_up_slowly_and_one_in_sync_waits_for_nothing() {
     catches_up_slowly(true);
     catches_up_slowly(false);
+}
+
+#[test]
+fn a_follower_answers_list_offsets_for_the_debugging_replica_id() {
+    Simulation::run(8, async |simulation| {
+        let mut cluster = Cluster::start(simulation, &[]).await;
+        cluster.write();
+        cluster.simulation.pass(TIMEOUT).await;
+        // The second record reaches broker 2 but is not committed.
+        cluster.simulation.network().isolate("host-3");
+        cluster.write();
+        cluster.simulation.pass(Duration::from_millis(50)).await;
+        let network = Arc::new(cluster.simulation.network().host("client"));
+        let options = ConnectorOptions::default();
+        let follower = Connector::start(network, "host-2", PORT, options, Arc::new(|| [7; 16]));
+        let epoch = cluster.partition().leader_epoch.0;
+        for (replica_id, current_leader_epoch, error, offset) in [
+            (-2, -1, ErrorCode::None, 2),
+            (-2, epoch, ErrorCode::None, 2),
+            (-2, epoch + 1, ErrorCode::UnknownLeaderEpoch, -1),
+            (-1, -1, ErrorCode::NotLeaderOrFollower, -1),
+        ] {
+            let partition = message!(ListOffsetsPartition {
+                timestamp: -1,
+                current_leader_epoch: current_leader_epoch,
+            });
+            let request = message!(ListOffsetsRequest {
+                replica_id: replica_id,
+                topics: vec![message!(ListOffsetsTopic {
+                    name: "t".into(),
+                    partitions: vec![partition],
+                })],
+            });
+            let response = follower.send(request).await.unwrap();
+            let result = &response.topics[0].partitions[0];
+            assert_eq!((result.error_code, result.offset), (error.code(), offset));
+        }
+    });
 }

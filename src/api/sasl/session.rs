@@ -14,8 +14,8 @@ use crate::message;
 use crate::model::ErrorCode;
 use crate::net::Reply;
 use crate::protocol::messages::{
-    Answer, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
+    Answer, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use crate::protocol::{RequestHead, Response, api_key, encode_response, parse_request};
 use crate::security::sasl::{Exchange, Login, Mechanism, Refused, Rules, Step, Users};
@@ -298,7 +298,32 @@ fn read(frame: Bytes, expected: i16) -> Result<RequestHead, Reply> {
     Ok(head)
 }
 
+/// Rejects the requests that belong before the SASL exchange with ILLEGAL_SASL_STATE.
+fn reject_out_of_order(frame: &Bytes) -> Option<Reply> {
+    let head = parse_request(frame.clone()).ok()?;
+    let error_code = ErrorCode::IllegalSaslState.code();
+    let reason = |name| format!("received {name} during the SASL exchange");
+    match head.api_key {
+        api_key::API_VERSIONS => {
+            let response = message!(ApiVersionsResponse {
+                error_code: error_code
+            });
+            Some(refuse(&head, &response, reason("ApiVersions")))
+        }
+        api_key::SASL_HANDSHAKE => {
+            let response = message!(SaslHandshakeResponse {
+                error_code: error_code
+            });
+            Some(refuse(&head, &response, reason("SaslHandshake")))
+        }
+        _ => None,
+    }
+}
+
 fn read_token(frame: Bytes) -> Result<(RequestHead, Bytes), Reply> {
+    if let Some(reply) = reject_out_of_order(&frame) {
+        return Err(reply);
+    }
     let head = read(frame, api_key::SASL_AUTHENTICATE)?;
     let request: SaslAuthenticateRequest = dispatch::decode(head.clone())?;
     Ok((head, request.auth_bytes))

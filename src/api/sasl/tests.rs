@@ -158,6 +158,19 @@ async fn nobody_becomes_somebody_else_on_the_way() {
     assert!(!client.is_served().await);
 }
 
+#[tokio::test(start_paused = true)]
+async fn another_request_during_the_exchange_returns_illegal_sasl_state() {
+    let client = Client::new();
+    client.shake_hands(1, "PLAIN").await;
+    let response: ApiVersionsResponse = client.ask(3, ApiVersionsRequest::default()).await;
+    assert_eq!((response.error_code, response.api_keys.len()), (34, 0));
+    assert!(!client.is_served().await);
+
+    let client = Client::new();
+    client.shake_hands(1, "PLAIN").await;
+    assert_eq!(client.shake_hands(1, "PLAIN").await, (34, String::new()));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 

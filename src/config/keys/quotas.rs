@@ -5,9 +5,6 @@
 use super::entry::{class, int, long};
 use crate::model::config_key::ConfigKey;
 
-const SAMPLES: &str = "The rate is kept from the first byte on; so many samples, less one, bound what one fetch answer holds and how many connections of an address come at once.";
-const SAMPLE: &str = "The rate is kept from the first byte on; who was below it may catch up what he left in a quarter of a sample.";
-
 const NO_WINDOW: &str =
     "Without effect: replication that is throttled may be a second ahead of its rate.";
 
@@ -15,12 +12,10 @@ const NO_WINDOW: &str =
 pub(super) const KEYS: &[ConfigKey] = &[
     int("quota.window.num", "11")
         .at_least(1)
-        .doc("How many samples the quotas of clients are measured over.")
-        .deviates(SAMPLES),
+        .doc("How many samples the quotas of clients are measured over. A client may use the quota of all but one of them in a single burst."),
     int("quota.window.size.seconds", "1")
         .at_least(1)
-        .doc("How long one of these samples is.")
-        .deviates(SAMPLE),
+        .doc("How long one of these samples is."),
     int("controller.quota.window.num", "11")
         .at_least(1)
         .doc("How many samples the quota of topic changes is measured over: so much of it may be used at once."),

@@ -165,6 +165,8 @@ pub(super) enum Decision {
     AskedForRebalance(Who, Option<Arc<str>>),
     /// Topics that are subscribed to came, went or grew.
     TopicsChanged,
+    /// A member that subscribes by a pattern gained or lost Describe permission on a matching topic.
+    PermissionsChanged(Who),
     /// All have joined.
     Generation(i32, Members),
     /// A new target assignment of the consumer protocol.
@@ -207,6 +209,7 @@ impl Decision {
             | Decision::Away(who)
             | Decision::Out(who, ..)
             | Decision::Subscribed(who)
+            | Decision::PermissionsChanged(who)
             | Decision::AskedForRebalance(who, _)
             | Decision::Refused(who, ..) => Some(who),
             Decision::TopicsChanged
@@ -241,6 +244,7 @@ impl Display for Decision {
                 write!(f, "{who} asked for a new assignment")?;
                 write_reason(f, reason.as_deref())
             }
+            Decision::PermissionsChanged(who) => write!(f, "the topics that {who} may describe changed"),
             Decision::TopicsChanged => {
                 f.write_str("topics that the group reads were created, deleted, or got partitions")
             }

@@ -26,6 +26,10 @@ pub const GROUP_VERSION: &str = "group.version";
 /// The feature that lets producers have a new epoch after each transaction, at level 2.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
+/// Eligible leader replicas (KIP-966). The controller tracks them at every level, so the feature can be
+/// enabled but not disabled.
+const ELR_VERSION: &str = "eligible.leader.replicas.version";
+
 /// Our own feature: its level says which metadata records every node of the cluster reads. Below level
 /// 1, where nobody set it, those are the records of stored format 2. Level 1 has reassignments and
 /// eligible leader replicas, too, and level 2 what is known of users.
@@ -43,6 +47,7 @@ pub fn records_level(image: &Image) -> i16 {
 /// The features there are: the lowest and the highest level accepted. A cluster begins at the
 /// highest.
 pub const FEATURES: &[(&str, i16, i16)] = &[
+    (ELR_VERSION, 0, 1),
     (GROUP_VERSION, 0, 1),
     (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX),
     (RECORDS_VERSION, 1, RECORDS_VERSION_MAX),
@@ -138,6 +143,9 @@ impl Planner<'_, '_> {
             ),
             UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade if *level > current => {
                 invalid("Can't downgrade to a newer version.".to_owned())
+            }
+            _ if *name == ELR_VERSION && *level < current => {
+                invalid("Eligible leader replicas cannot be disabled.".to_owned())
             }
             _ if *name == RECORDS_VERSION && *level < current && self.knows_users() => invalid(
                 "Nodes of that level could not read the ACLs, credentials, quotas and delegation tokens there are."

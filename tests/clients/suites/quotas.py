@@ -27,8 +27,8 @@ def quota(client, **values):
     configs("--alter", "--entity-type", "clients", "--entity-name", client, "--add-config", given)
 
 
-def produce(client, seconds, topic="quotas"):
-    """Bytes in a second that are acknowledged, and the longest throttle time that the client was told."""
+def produce(client, seconds, topic="quotas", burst: int = 0):
+    """Bytes in a second that are acknowledged beyond the burst, and the longest throttle time that the client was told."""
     told, sent, throttled = [0], [0], [0]
     began = time.monotonic()
 
@@ -50,7 +50,7 @@ def produce(client, seconds, topic="quotas"):
             pass
         producer.poll(0.005)
     producer.flush(60)
-    return sent[0] / (told[0] - began), throttled[0]
+    return (sent[0] - burst) / (told[0] - began), throttled[0]
 
 
 def consume(client, seconds):
@@ -93,8 +93,8 @@ with check("kafka-configs sets, describes and deletes quotas of users, clients, 
 with check("a producer keeps to its rate, and hears that it is throttled"):
     admin.create_topics([NewTopic("quotas", 1)])["quotas"].result(20)
     quota("slow", producer_byte_rate=RATE, consumer_byte_rate=RATE)
-    rate, throttled = produce("slow", SECONDS)
-    # Kafka lets a new client have ten seconds' worth at once.
+    rate, throttled = produce("slow", SECONDS, burst=10 * RATE)
+    # Kafka's sampled rate is less even than a token bucket.
     close(rate, RATE, 1.0 if SERVER == "kafka" else 0.05, "produced")
     true(throttled > 0, "it was not told")
 

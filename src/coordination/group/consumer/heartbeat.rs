@@ -111,14 +111,11 @@ impl Plan<'_> {
         };
         let mut member = arrival.member.clone();
         let value = updated(&member.value, request);
+        let metadata_changed =
+            self.change_metadata(&id, &arrival, &mut member, value, metadata_is_stale)?;
+        let permissions_changed = self.check_permissions(&id, &member, request.access.as_ref());
         let progress = Progress {
-            subscription_changed: self.change_metadata(
-                &id,
-                &arrival,
-                &mut member,
-                value,
-                metadata_is_stale,
-            )?,
+            subscription_changed: metadata_changed || permissions_changed,
             owned: request.owned.as_ref(),
         };
         let (next, is_reconciled) = self.advance_member(&id, member, &progress)?;
@@ -305,7 +302,7 @@ impl Plan<'_> {
             .chain(member.assigned.topics())
             .copied()
             .collect();
-        let subscribed = self.subscription_of(&member.value, topics.into_iter());
+        let subscribed = self.subscription_of(id, &member.value, topics.into_iter());
         let (state, replaced) = (self.context.state, self.replaced.as_ref());
         let next = Reconciliation {
             member: &member,

@@ -14,6 +14,7 @@ mod fencing;
 mod heartbeat;
 mod known_topics;
 mod owned;
+mod permissions;
 mod plan;
 mod reconcile;
 mod sessions;
@@ -33,9 +34,10 @@ pub use self::upgrade::CannotUpgrade;
 
 use self::heartbeat::{AWAY, LEAVING, Outcome};
 use self::known_topics::KnownTopics;
+use self::permissions::Permissions;
 use self::plan::{Context, Plan};
 use self::sessions::{Deadline, Sessions, milliseconds};
-use self::state::{Member, State};
+use self::state::{Member, State, expression_of};
 use super::super::config::GroupConfig;
 use super::super::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError, Reply};
 use super::super::topics::Topics;
@@ -51,6 +53,7 @@ pub struct ConsumerGroup {
     state: State,
     sessions: Sessions,
     known: KnownTopics,
+    permissions: Permissions,
     /// Whether the subscribed topics may have changed since their hash was recorded.
     metadata_is_stale: bool,
     /// What follows when the records that are under way turn the group classic.
@@ -74,6 +77,7 @@ impl ConsumerGroup {
             state: State::default(),
             sessions: Sessions::default(),
             known: KnownTopics::default(),
+            permissions: Permissions::default(),
             metadata_is_stale: true,
             downgrade: None,
             decided: Vec::new(),
@@ -134,6 +138,14 @@ impl ConsumerGroup {
         {
             return None;
         }
+        if request.access.is_some()
+            && let Some(expression) = expression_of(&member.value)
+            && !self
+                .permissions
+                .is_current(id, expression, &self.state.expressions)
+        {
+            return None;
+        }
         let end = now.moment + config.consumer_session_timeout;
         self.sessions.prolong(id, end);
         Some(ConsumerHeartbeatReply {
@@ -161,6 +173,7 @@ impl ConsumerGroup {
         self.metadata_is_stale = false;
         if let Some(replaced) = replaced {
             self.sessions.forget(&replaced);
+            self.permissions.forget(&replaced);
         }
         if let Some(deadline) = expressions {
             self.sessions.set(Deadline::Expressions, deadline);
@@ -275,7 +288,10 @@ impl ConsumerGroup {
         let downgrade = plan.downgrade.take();
         let step = records(plan);
         self.downgrade = downgrade;
-        gone.iter().for_each(|member| self.sessions.forget(member));
+        for member in gone {
+            self.sessions.forget(member);
+            self.permissions.forget(member);
+        }
         step
     }
 
@@ -332,6 +348,7 @@ impl ConsumerGroup {
     /// while nobody listened.
     pub fn handle_loaded(&mut self, now: Now, config: &GroupConfig) -> Step {
         self.sessions.clear();
+        self.permissions = Permissions::default();
         self.downgrade = None;
         self.metadata_is_stale = true;
         let members: Vec<(Arc<str>, Member)> = self
@@ -379,6 +396,7 @@ impl ConsumerGroup {
             now,
             state: &self.state,
             known: &mut self.known,
+            permissions: &mut self.permissions,
             topics,
         })
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::downgrade::Downgrade;
 use super::expressions::{self, EXPRESSIONS_MAX, RESOLUTION_INTERVAL_MS_MIN};
 use super::known_topics::KnownTopics;
+use super::permissions::{Permissions, is_hidden};
 use super::state::{Counts, Expressions, Member, State, count, discount, expression_of};
 use crate::coordination::Now;
 use crate::coordination::config::GroupConfig;
@@ -28,6 +29,7 @@ pub(super) struct Context<'a> {
     pub(super) now: Now,
     pub(super) state: &'a State,
     pub(super) known: &'a mut KnownTopics,
+    pub(super) permissions: &'a mut Permissions,
     pub(super) topics: &'a dyn Topics,
 }
 
@@ -226,19 +228,21 @@ impl<'a> Plan<'a> {
     /// Whether a member with this metadata is subscribed to each of the topics, by id.
     pub(super) fn subscription_of(
         &mut self,
+        member: &str,
         value: &MemberValue,
         topics: impl Iterator<Item = TopicId>,
     ) -> BTreeMap<TopicId, bool> {
         let resolved = expression_of(value).and_then(|e| self.expressions().get(e).cloned());
+        let hidden = self.context.permissions.hidden(member);
         let mut subscribed = BTreeMap::new();
         for id in topics {
             let known = self.context.known.by_id(self.context.topics, &id);
             let is_subscribed = known.is_some_and(|known| {
                 let has = |names: &[Arc<str>]| names.binary_search(&known.name).is_ok();
                 has(&value.subscribed_topics)
-                    || resolved
-                        .as_ref()
-                        .is_some_and(|resolved| has(&resolved.topics))
+                    || resolved.as_ref().is_some_and(|resolved| {
+                        has(&resolved.topics) && !is_hidden(hidden, &known.name)
+                    })
             });
             subscribed.insert(id, is_subscribed);
         }

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::explain::who;
+use super::permissions::{Hidden, is_hidden};
 use super::plan::Plan;
 use super::state::{Member, State, expression_of};
 use crate::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
@@ -81,11 +82,17 @@ impl Plan<'_> {
     fn ask(&mut self, assignor: Assignor, members: &[Subscribing<'_>]) -> Vec<Assignment> {
         let mut resolved: HashMap<Subscription<'_>, Rc<[TopicId]>> = HashMap::new();
         let mut topics: HashMap<TopicId, i32> = HashMap::new();
-        for member in members {
-            let subscription = Subscription::of(member.value);
+        let expressions = self.expressions.as_ref();
+        let expressions = expressions.unwrap_or(&self.context.state.expressions);
+        let permissions = &mut *self.context.permissions;
+        let hidden: Vec<Option<Hidden>> = members
+            .iter()
+            .map(|member| permissions.refresh(member.id, member.value, expressions))
+            .collect();
+        for (member, hidden) in members.iter().zip(&hidden) {
             resolved
-                .entry(subscription)
-                .or_insert_with(|| self.resolve(member.value, &mut topics));
+                .entry(Subscription::of(member.value, hidden.as_ref()))
+                .or_insert_with(|| self.resolve(member.value, hidden.as_ref(), &mut topics));
         }
         let mut topics: Vec<SubscribedTopic> = topics
             .into_iter()
@@ -100,16 +107,19 @@ impl Plan<'_> {
             })
             .collect();
         let nothing = Rc::from([]);
-        let members = members.iter().map(|member| Subscriber {
-            member_id: member.id,
-            instance_id: member.value.instance_id.as_deref(),
-            topics: Rc::clone(
-                places
-                    .get(&Subscription::of(member.value))
-                    .unwrap_or(&nothing),
-            ),
-            assigned: member.target,
-        });
+        let members = members
+            .iter()
+            .zip(&hidden)
+            .map(|(member, hidden)| Subscriber {
+                member_id: member.id,
+                instance_id: member.value.instance_id.as_deref(),
+                topics: Rc::clone(
+                    places
+                        .get(&Subscription::of(member.value, hidden.as_ref()))
+                        .unwrap_or(&nothing),
+                ),
+                assigned: member.target,
+            });
         assignor.assign(&Subscriptions {
             members: members.collect(),
             topics,
@@ -120,10 +130,14 @@ impl Plan<'_> {
     fn resolve(
         &mut self,
         value: &MemberValue,
+        hidden: Option<&Hidden>,
         topics: &mut HashMap<TopicId, i32>,
     ) -> Rc<[TopicId]> {
         let resolved = expression_of(value).and_then(|e| self.expressions().get(e).cloned());
-        let by_expression = resolved.iter().flat_map(|resolved| &resolved.topics);
+        let by_expression = resolved
+            .iter()
+            .flat_map(|resolved| &resolved.topics)
+            .filter(|name| !is_hidden(hidden, name));
         let mut ids = Vec::new();
         for name in value.subscribed_topics.iter().chain(by_expression) {
             let context = &mut self.context;
@@ -177,13 +191,16 @@ impl Plan<'_> {
 struct Subscription<'a> {
     names: &'a [Arc<str>],
     expression: Option<&'a Arc<str>>,
+    /// The address of the list of hidden topics; equal lists are shared.
+    hidden: Option<*const Arc<str>>,
 }
 
 impl<'a> Subscription<'a> {
-    fn of(value: &'a MemberValue) -> Subscription<'a> {
+    fn of(value: &'a MemberValue, hidden: Option<&Hidden>) -> Subscription<'a> {
         Subscription {
             names: &value.subscribed_topics,
             expression: expression_of(value),
+            hidden: hidden.map(|hidden| hidden.as_ptr()),
         }
     }
 }

@@ -4,6 +4,7 @@
 mod cost_tests;
 mod expressions_tests;
 mod joining_tests;
+mod permissions_tests;
 mod property_tests;
 mod reconciling_tests;
 
@@ -255,6 +256,7 @@ pub(super) fn beating(member: &str, epoch: i32) -> ConsumerHeartbeat {
         subscribed_regex: None,
         server_assignor: None,
         owned: None,
+        access: None,
         fresh: Uuid([7; 16]),
     }
 }

@@ -295,6 +295,7 @@ fn consumer(name: &str, epoch: i32, topic: Option<&str>) -> ConsumerHeartbeat {
         subscribed_regex: None,
         server_assignor: None,
         owned: (epoch == 0).then(Assignment::new),
+        access: None,
         fresh: Uuid::ZERO,
     }
 }

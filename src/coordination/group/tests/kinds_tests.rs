@@ -92,6 +92,7 @@ fn beat(member_epoch: i32) -> Request {
         subscribed_regex: None,
         server_assignor: None,
         owned: joins.then(Assignment::new),
+        access: None,
         fresh: Uuid::ZERO,
     })
 }

@@ -90,6 +90,7 @@ pub(super) fn beating(member: &str, epoch: i32) -> ConsumerHeartbeat {
         subscribed_regex: None,
         server_assignor: None,
         owned: None,
+        access: None,
         fresh: Uuid([7; 16]),
     }
 }

@@ -279,6 +279,7 @@ impl World {
             subscribed_regex: None,
             server_assignor: None,
             owned: None,
+            access: None,
             fresh: Uuid::ZERO,
         }
     }

@@ -46,7 +46,7 @@ fn each_run_of_a_broker_gets_a_higher_epoch_and_the_first_finalizes_the_features
     assert_eq!(cluster.image().features.get(RECORDS_VERSION), Some(&2));
     assert_eq!(
         cluster.image().features.len(),
-        4,
+        5,
         "what is not enforced is not finalized"
     );
     assert_eq!(

@@ -1,0 +1,185 @@
+//! The topics that match a member's expression but that the member may not describe.
+//!
+//! Such hidden topics are left out of the member's subscription, so their partitions go to members that may
+//! describe them. A heartbeat that finds a change raises the group epoch. This is soft state: a new coordinator
+//! learns each member's permissions from its next heartbeat.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use super::explain::who;
+use super::plan::Plan;
+use super::state::{Expressions, Member, expression_of};
+use crate::coordination::group::decisions::Decision;
+use crate::coordination::topic_access::TopicAccess;
+use crate::model::Timestamp;
+use crate::protocol::consumer_offsets::MemberValue;
+
+/// Sorted topic names.
+pub(super) type Hidden = Arc<[Arc<str>]>;
+
+/// The permissions of the members that subscribe by an expression.
+#[derive(Debug, Default)]
+pub(super) struct Permissions {
+    members: BTreeMap<Arc<str>, Checked>,
+    /// Each distinct list once: the members of a group usually have the same permissions.
+    lists: HashSet<Hidden>,
+}
+
+#[derive(Debug)]
+struct Checked {
+    access: TopicAccess,
+    /// `None` if the result cannot be reused.
+    inputs: Option<Inputs>,
+    hidden: Option<Hidden>,
+}
+
+/// Everything that a list of hidden topics depends on.
+#[derive(Debug, PartialEq)]
+struct Inputs {
+    permissions_version: u64,
+    expression: Arc<str>,
+    resolution: Option<(i64, Timestamp)>,
+}
+
+impl Inputs {
+    fn of(access: &TopicAccess, expression: &Arc<str>, resolved: &Expressions) -> Option<Inputs> {
+        let resolution = resolved.get(expression);
+        Some(Inputs {
+            permissions_version: access.0.version()?,
+            expression: Arc::clone(expression),
+            resolution: resolution.map(|value| (value.version, value.resolved)),
+        })
+    }
+}
+
+impl Permissions {
+    /// Whether the member's hidden topics are known to be up to date.
+    pub(super) fn is_current(
+        &self,
+        id: &str,
+        expression: &Arc<str>,
+        resolved: &Expressions,
+    ) -> bool {
+        self.members.get(id).is_some_and(|checked| {
+            checked.inputs.is_some()
+                && checked.inputs == Inputs::of(&checked.access, expression, resolved)
+        })
+    }
+
+    /// The member's hidden topics as last checked; `None` if there are none.
+    pub(super) fn hidden(&self, id: &str) -> Option<&Hidden> {
+        self.members.get(id)?.hidden.as_ref()
+    }
+
+    /// Checks the member's permissions again if necessary, and returns its hidden topics. A member that has
+    /// not sent a heartbeat to this coordinator yet is assumed to have the permissions of another member.
+    pub(super) fn refresh(
+        &mut self,
+        id: &Arc<str>,
+        value: &MemberValue,
+        resolved: &Expressions,
+    ) -> Option<Hidden> {
+        let expression = expression_of(value)?;
+        if self.is_current(id, expression, resolved) {
+            return self.hidden(id).cloned();
+        }
+        let checked = self.members.get(id);
+        let access = &checked.or_else(|| self.members.values().next())?.access;
+        // Read first, so that a change during the check is noticed by the next one.
+        let inputs = Inputs::of(access, expression, resolved);
+        let matched = resolved.get(expression).into_iter();
+        let hidden: Hidden = matched
+            .flat_map(|resolution| &resolution.topics)
+            .filter(|topic| !access.0.may_describe(topic))
+            .cloned()
+            .collect();
+        let hidden = (!hidden.is_empty()).then(|| self.intern(hidden));
+        if let Some(checked) = self.members.get_mut(id) {
+            checked.inputs = inputs;
+            checked.hidden.clone_from(&hidden);
+        }
+        hidden
+    }
+
+    fn intern(&mut self, hidden: Hidden) -> Hidden {
+        if let Some(known) = self.lists.get(&hidden) {
+            return Arc::clone(known);
+        }
+        self.lists.retain(|list| Arc::strong_count(list) > 1);
+        self.lists.insert(Arc::clone(&hidden));
+        hidden
+    }
+
+    /// Forgets a member.
+    pub(super) fn forget(&mut self, id: &str) {
+        self.members.remove(id);
+    }
+}
+
+/// Whether a topic is in a list of hidden topics.
+pub(super) fn is_hidden(hidden: Option<&Hidden>, topic: &Arc<str>) -> bool {
+    hidden.is_some_and(|hidden| hidden.binary_search(topic).is_ok())
+}
+
+impl Plan<'_> {
+    /// Checks the permissions that came with a heartbeat, and raises the group epoch if the target assignment
+    /// does not reflect them. Returns whether the member's subscription changed.
+    pub(super) fn check_permissions(
+        &mut self,
+        id: &Arc<str>,
+        member: &Member,
+        access: Option<&TopicAccess>,
+    ) -> bool {
+        let state = self.context.state;
+        let permissions = &mut *self.context.permissions;
+        let before = permissions.members.remove(id).map(|checked| checked.hidden);
+        let (Some(access), Some(_)) = (access, expression_of(&member.value)) else {
+            return false;
+        };
+        let unchecked = Checked {
+            access: access.clone(),
+            inputs: None,
+            hidden: None,
+        };
+        permissions.members.insert(Arc::clone(id), unchecked);
+        let resolved = self.expressions.as_ref().unwrap_or(&state.expressions);
+        let hidden = permissions.refresh(id, &member.value, resolved);
+        let changed = match before {
+            Some(before) => before != hidden,
+            None => self.contradicts_assignment(id, member, hidden.as_ref()),
+        };
+        // A target assignment that is still to be computed checks every member anyway.
+        if changed && self.epoch <= state.target_epoch {
+            self.bump_epoch(state.metadata_hash);
+            self.decided
+                .push(Decision::PermissionsChanged(who(id, &member.value)));
+        }
+        changed
+    }
+
+    /// For a member whose earlier permissions are unknown: whether its target has a hidden topic, or a topic
+    /// that it may describe has no owner.
+    fn contradicts_assignment(
+        &mut self,
+        id: &str,
+        member: &Member,
+        hidden: Option<&Hidden>,
+    ) -> bool {
+        let state = self.context.state;
+        let target = state.targets.get(id);
+        let resolved =
+            expression_of(&member.value).and_then(|e| self.expressions().get(e).cloned());
+        let context = &mut self.context;
+        resolved.iter().flat_map(|it| &it.topics).any(|name| {
+            let Some(topic) = context.known.by_name(context.topics, name) else {
+                return false;
+            };
+            if is_hidden(hidden, name) {
+                target.is_some_and(|target| target.contains_key(&topic.id))
+            } else {
+                state.owner(&topic.id, 0).is_none()
+            }
+        })
+    }
+}
