@@ -51,6 +51,7 @@
 
 mod cleaner;
 mod connection_acceptor;
+pub(crate) mod connection_limits;
 mod directories;
 mod disks;
 mod embedded_cluster;
@@ -248,7 +249,7 @@ impl Broker {
             image,
             authorization,
             shutdown: Shutdown::new(),
-            quota: connection_acceptor::quota(&config, &environment.metrics),
+            quota: followers.quota,
             is_broker: config.is_broker(),
             registration,
             router: followers.router,

@@ -178,10 +178,10 @@ const CASES: &[Case<'_>] = &[
         4,
         "1",
         &[
-            ("max.connections", 0, Some("10")),
-            ("num.io.threads", 0, Some("9")),
+            ("listeners", 0, Some("PLAINTEXT://:1")),
+            ("sasl.enabled.mechanisms", 0, Some("PLAIN")),
         ],
-        "42 Cannot update these configs dynamically: [max.connections, num.io.threads]",
+        "42 Cannot update these configs dynamically: [listeners, sasl.enabled.mechanisms]",
     ),
     (
         4,
@@ -393,4 +393,40 @@ fn the_legacy_request_returns_what_it_does_not_name_to_its_default() {
             .config(ResourceKind::Topic, "conf")
             .is_none()
     );
+}
+
+#[test]
+fn dynamic_limits_and_keys_without_effect_are_validated_and_stored() {
+    for (key, value, accepted) in [
+        ("max.connections", "10", true),
+        ("max.connections", "0", false),
+        ("max.connections.per.ip", "5", true),
+        ("max.connections.per.ip", "0", false),
+        ("max.connections.per.ip.overrides", "::1:5,10.0.0.1:0", true),
+        ("max.connections.per.ip.overrides", "10.0.0.1", false),
+        ("max.connection.creation.rate", "10", true),
+        ("listener.name.inside.max.connections", "10", true),
+        ("listener.name.inside.max.connections", "many", false),
+        ("listener.name.inside.max.connections", "0", false),
+        ("num.replica.fetchers", "2", true),
+        ("num.replica.fetchers", "3", false),
+        ("producer.id.expiration.ms", "1000", true),
+        ("producer.id.expiration.ms", "0", false),
+        ("transaction.partition.verification.enable", "false", true),
+        ("group.consumer.assignment.interval.ms", "0", true),
+        ("group.consumer.assignment.interval.ms", "999999", false),
+        ("num.io.threads", "16", true),
+        ("num.io.threads", "3", false),
+        ("remote.log.reader.threads", "12", true),
+        ("listener.name.inside.sasl.kerberos.kinit.cmd", "k", true),
+        ("sasl.kerberos.kinit.cmd", "k", false),
+        ("listener.name.inside.plain.sasl.jaas.config", "x", false),
+    ] {
+        let fixture = fixture();
+        let result = alter(&fixture, 4, "1", &[(key, 0, Some(value))]);
+        let expected = if accepted { "0" } else { "42" };
+        assert_eq!(result.split(' ').next(), Some(expected), "{key}: {result}");
+        let stored = self::value(&fixture, ResourceKind::Broker, "1", key);
+        assert_eq!(stored.as_deref(), accepted.then_some(value), "{key}");
+    }
 }

@@ -145,7 +145,7 @@ fn show(entry: Described, options: Options) -> DescribeConfigsResourceResult {
         synonyms: synonyms
             .map(|synonym| {
                 message!(DescribeConfigsSynonym {
-                    name: synonym.name.into(),
+                    name: (&*synonym.name).into(),
                     value: shown(Some(synonym.value)),
                     source: synonym.source.wire(),
                 })

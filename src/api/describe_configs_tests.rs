@@ -240,7 +240,7 @@ fn secrets_are_never_shown_and_fixed_keys_say_so() {
             log.retention.hours=168 source 5 type 3 read-only log.retention.hours=168:5
             log.retention.ms=(null) source 5 type 5
             node.id=1 source 4 type 3 read-only node.id=1:4 node.id=1:5 broker.id=-1:5
-            ssl.key.password=(null) source 4 type 9 read-only sensitive ssl.key.password=(null):4
+            ssl.key.password=(null) source 4 type 9 sensitive ssl.key.password=(null):4
         "#]],
     );
 }
@@ -433,4 +433,58 @@ fn a_resource_named_ever_so_often_fills_one_answer_and_no_more() {
     let refused = ErrorCode::PolicyViolation.code();
     assert!(codes[told..].iter().all(|code| *code == refused));
     assert_eq!(codes.len(), 3000);
+}
+
+#[test]
+fn listener_keys_are_described_with_their_values_unless_they_are_secrets() {
+    let location = "listener.name.ssl.ssl.keystore.location";
+    let password = "listener.name.ssl.ssl.keystore.password";
+    let jaas = "listener.name.ssl.plain.sasl.jaas.config";
+    let unknown = "listener.name.ssl.plugin.token";
+    let fixture = Fixture::with_file(&[
+        (location, "old.pem"),
+        ("ssl.keystore.location", "all.pem"),
+        (jaas, "hunter2"),
+    ]);
+    set(&fixture, ResourceKind::Broker, "1", location, "new.pem");
+    set(&fixture, ResourceKind::Broker, "1", password, "hunter2");
+    set(&fixture, ResourceKind::Broker, "1", unknown, "hunter2");
+
+    let described = ask(&fixture, 4, 4, "1", &[location]).configs.remove(0);
+    assert_eq!(described.value.as_deref(), Some("new.pem"));
+    assert_eq!(
+        (described.is_sensitive, described.config_source),
+        (false, 2)
+    );
+    let synonyms = described.synonyms.iter();
+    let synonyms: Vec<_> = synonyms
+        .map(|one| (&*one.name, one.value.as_deref().unwrap(), one.source))
+        .collect();
+    let expected = [
+        (location, "new.pem", 2),
+        (location, "old.pem", 4),
+        ("ssl.keystore.location", "all.pem", 4),
+    ];
+    assert_eq!(synonyms, expected);
+
+    let secrets = ask(&fixture, 4, 4, "1", &[password, jaas, unknown]);
+    assert_eq!(secrets.configs.len(), 3);
+    assert!(secrets.configs.iter().all(|config| config.is_sensitive));
+    assert!(!show(&secrets).contains("hunter2"));
+}
+
+#[test]
+fn internal_segment_bytes_overrides_segment_bytes_and_is_described_only_when_set() {
+    let key = "internal.segment.bytes";
+    let fixture = Fixture::new();
+    fixture.create("plain", 1, &[]);
+    fixture.create("small", 1, &[(key, "1024")]);
+    assert!(ask(&fixture, 4, 2, "plain", &[key]).configs.is_empty());
+    let described = ask(&fixture, 4, 2, "small", &[key]).configs.remove(0);
+    assert_eq!(described.value.as_deref(), Some("1024"));
+    let image = fixture.gateway.image.load();
+    let facts = &fixture.gateway.facts;
+    let settings =
+        crate::metadata::TopicSettings::resolve(&image, &facts.tables, facts.broker_id, "small");
+    assert_eq!(settings.segment_bytes, 1024);
 }

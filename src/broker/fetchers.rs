@@ -8,7 +8,9 @@ use arc_swap::ArcSwap;
 
 use super::Environment;
 use super::world::World;
-use crate::actors::fetcher::{FetcherParts, Repairer, RepairerParts, ReplicaFetchers};
+use crate::actors::fetcher::{
+    FetcherCount, FetcherParts, Repairer, RepairerParts, ReplicaFetchers,
+};
 use crate::actors::log_dir::assignment::LogDirs;
 use crate::actors::partition::host::PartitionRouter;
 use crate::actors::partition::throttles::{Rates, Throttles};
@@ -44,7 +46,7 @@ pub(super) fn start(
             wait_max: file.millis("replica.fetch.wait.max.ms"),
             backoff: file.millis("replica.fetch.backoff.ms"),
         },
-        fetchers_per_leader: file.read("num.replica.fetchers"),
+        fetchers_per_leader: fetcher_count(tables, config.node.id),
         timeout: file.millis("replica.socket.timeout.ms"),
         listener: config.listeners.inter_broker.as_str().into(),
         places,
@@ -68,6 +70,13 @@ pub(super) fn start(
     let repairers = repairers.map(|dir| Repairer::new(Arc::clone(dir), repairs.clone()));
     let repairers = repairers.collect();
     ReplicaFetchers::new(parts).repairing(repairers).start()
+}
+
+fn fetcher_count(tables: &ConfigTables, node: BrokerId) -> FetcherCount {
+    let tables = tables.clone();
+    Arc::new(move |image| {
+        EffectiveConfig::of_broker(image, &tables, node).read("num.replica.fetchers")
+    })
 }
 
 /// How fast throttled partitions are copied, as the metadata has it.

@@ -7,9 +7,10 @@
 use actix::prelude::*;
 use tokio::sync::mpsc;
 
+use super::connection_limits::ConnectionLimitUpdater;
 use super::disks::Disks;
 use super::world::World;
-use super::{Environment, cleaner, fetchers, groups, starting, transactions};
+use super::{Environment, cleaner, connection_acceptor, fetchers, groups, starting, transactions};
 use crate::actors::cleaner::CleanerActor;
 use crate::actors::fetcher::ReplicaFetchers;
 use crate::actors::groups::router::GroupRouter;
@@ -21,6 +22,7 @@ use crate::actors::runtime::placement::Placement;
 use crate::actors::transactions::router::TransactionRouter;
 use crate::config::ServerConfig;
 use crate::model::Uuid;
+use crate::net::ConnectionQuota;
 
 /// See the module.
 pub(super) struct Followers {
@@ -30,6 +32,8 @@ pub(super) struct Followers {
     pub(super) transactions: TransactionRouter,
     pub(super) cleaner: Addr<CleanerActor>,
     pub(super) fetchers: Addr<ReplicaFetchers>,
+    /// The connection limits, which follow the dynamic configuration.
+    pub(super) quota: ConnectionQuota,
     /// What tells this run of the broker from others.
     pub(super) incarnation: Uuid,
     /// Who hears of a change of the metadata, in this order; all of one stage at once.
@@ -78,13 +82,20 @@ impl Followers {
         );
         let hosts = router.hosts().iter();
         let hosts = hosts.map(|host| host.clone().recipient()).collect();
-        let others = vec![cleaner.clone().recipient(), fetchers.clone().recipient()];
+        let quota = connection_acceptor::quota(config, &environment.metrics);
+        let limits = ConnectionLimitUpdater::new(config, quota.clone()).start();
+        let others = vec![
+            cleaner.clone().recipient(),
+            fetchers.clone().recipient(),
+            limits.recipient(),
+        ];
         Followers {
             opening,
             groups: groups.router,
             transactions,
             cleaner,
             fetchers,
+            quota,
             incarnation: settings.incarnation,
             stages: vec![hosts, [groups.listeners, coordinators, others].concat()],
             router,

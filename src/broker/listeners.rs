@@ -129,7 +129,7 @@ impl Listeners {
                 Arc::from(name),
                 self.tls.acceptor(name),
                 Arc::clone(&self.acceptors),
-                self.quota.clone(),
+                self.quota.for_listener(name),
                 self.shutdown.clone(),
                 Arc::clone(&self.warnings),
             )));

@@ -17,7 +17,7 @@ use super::{Environment, Fatal, listeners};
 use crate::actors::partition::host::{PartitionHost, PartitionRouter, Share};
 use crate::actors::partition::isr_changes::IsrChanges;
 use crate::actors::partition::opening::Opening;
-use crate::actors::partition::settings::{BrokerRules, SettingsSource};
+use crate::actors::partition::settings::{BrokerRules, BrokerRulesSource, SettingsSource};
 use crate::actors::quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::placement::Placement;
@@ -39,12 +39,7 @@ pub(super) fn opening(
     tables: &ConfigTables,
     isr_changes: IsrChanges,
 ) -> Opening {
-    let file = EffectiveConfig::of_file(tables);
-    let of_broker = BrokerRules {
-        producer_id_expiration_ms: file.read("producer.id.expiration.ms"),
-        transaction_timeout_max_ms: file.read("transaction.max.timeout.ms"),
-        replica_lag_time_max: file.millis("replica.lag.time.max.ms"),
-    };
+    let of_broker = broker_rules(tables.clone(), config.node.id);
     let (tables, node) = (tables.clone(), config.node.id);
     let settings: SettingsSource =
         Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, node, topic));
@@ -63,6 +58,17 @@ pub(super) fn opening(
         on_panic: Arc::new(move |_| metrics.actor_panicked("partition")),
         random: Arc::clone(&environment.random),
     }
+}
+
+fn broker_rules(tables: ConfigTables, node: BrokerId) -> BrokerRulesSource {
+    Arc::new(move |image| {
+        let config = EffectiveConfig::of_broker(image, &tables, node);
+        BrokerRules {
+            producer_id_expiration_ms: config.read("producer.id.expiration.ms"),
+            transaction_timeout_max_ms: config.read("transaction.max.timeout.ms"),
+            replica_lag_time_max: config.millis("replica.lag.time.max.ms"),
+        }
+    })
 }
 
 /// One host of partitions per place.

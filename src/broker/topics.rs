@@ -259,7 +259,7 @@ impl BrokerHandle {
     fn describe_configs(&self, image: &Image, topic: &str) -> Vec<ConfigEntry> {
         let tables = &self.tables;
         let layers = ConfigLayers::of_topic(image, tables, self.context.broker, topic);
-        let keys = tables.topic.iter();
+        let keys = layers.described_topic_keys();
         let entries = keys.map(|key| {
             let value = layers.topic_value(key);
             ConfigEntry {

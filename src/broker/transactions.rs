@@ -33,6 +33,15 @@ pub(super) fn start_verifier(
 ) -> Recipient<Verify> {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
+    let verifies = {
+        let tables = tables.clone();
+        let image = Arc::clone(told);
+        let node = config.node.id;
+        move || {
+            EffectiveConfig::of_broker(&image.load(), &tables, node)
+                .read("transaction.partition.verification.enable")
+        }
+    };
     let parts = VerifierParts {
         broker: config.node.id,
         told: Arc::clone(told),
@@ -42,7 +51,7 @@ pub(super) fn start_verifier(
         random: Arc::clone(&environment.random),
         listener: config.listeners.inter_broker.as_str().into(),
         timeout: file.millis("request.timeout.ms"),
-        verifies: file.read("transaction.partition.verification.enable"),
+        verifies: Arc::new(verifies),
         retry: (
             file.millis("add.partitions.to.txn.retry.backoff.ms"),
             file.millis("add.partitions.to.txn.retry.backoff.max.ms"),

@@ -13,13 +13,12 @@ use super::service::ServiceManager;
 use super::sources::SourceArguments;
 use super::stops::{HANGUP, Stops};
 use super::{ServeArguments, fail, host};
+use crate::broker::connection_limits::connections_beside_logs;
 use crate::broker::{Broker, BrokerHandle, Environment};
 use crate::config::{Notice, ServerConfig};
 use crate::telemetry::log_levels::LogLevels;
 use crate::telemetry::log_setup;
 
-/// Descriptors that are neither connections nor segments: listeners, runtimes, locks, checkpoints.
-const FILES_FOR_OTHERS: usize = 32;
 /// Room for less than this is worth a line although nobody asked for more.
 const FEW_CONNECTIONS: usize = 1000;
 
@@ -95,17 +94,6 @@ fn leave_files_for_logs(config: &mut ServerConfig) {
     } else {
         log::debug!("{sentence}");
     }
-}
-
-/// How many connections leave room for the files of logs: those kept open, but no more than half of
-/// all, and a few for everything else.
-fn connections_beside_logs(files: u64, open_files_max: usize) -> usize {
-    let files = usize::try_from(files).unwrap_or(usize::MAX);
-    let logs = open_files_max.min(files / 2);
-    files
-        .saturating_sub(logs)
-        .saturating_sub(FILES_FOR_OTHERS)
-        .max(1)
 }
 
 async fn serve(

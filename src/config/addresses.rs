@@ -4,10 +4,11 @@
 //! entry and an example.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 
 use super::error::ConfigError;
 use super::values::StaticValues;
+use crate::metadata::dynamic_limits::parse_overrides;
 use crate::model::BrokerId;
 
 /// A host and a port.
@@ -98,34 +99,7 @@ fn named_address(text: &str) -> Option<(String, Address)> {
     ))
 }
 
-/// Reads `address:count` pairs (`max.connections.per.ip.overrides`). IPv6 addresses are written as
-/// they are: the count stands behind the last colon.
+/// Reads `max.connections.per.ip.overrides`.
 pub(super) fn overrides_per_ip(text: &str) -> Result<Vec<(IpAddr, u32)>, ConfigError> {
-    let entries = text
-        .split(',')
-        .map(str::trim)
-        .filter(|entry| !entry.is_empty());
-    entries
-        .map(|entry| {
-            let found = entry.rsplit_once(':').and_then(|(host, count)| {
-                let host = host.trim().trim_start_matches('[').trim_end_matches(']');
-                Some((address_of(host)?, count.trim().parse().ok()?))
-            });
-            found.ok_or_else(|| {
-                ConfigError::combination(format!(
-                    "max.connections.per.ip.overrides holds {entry}, which is not address:count, for example 127.0.0.1:200; correct it"
-                ))
-            })
-        })
-        .collect()
-}
-
-/// An IPv4 address in IPv6 clothes is the same peer.
-fn address_of(host: &str) -> Option<IpAddr> {
-    let address: IpAddr = host.parse().ok()?;
-    let mapped = match address {
-        IpAddr::V6(v6) => Ipv6Addr::to_ipv4_mapped(&v6).map(IpAddr::V4),
-        IpAddr::V4(_) => None,
-    };
-    Some(mapped.unwrap_or(address))
+    parse_overrides(text).map_err(|error| ConfigError::combination(error.0))
 }

@@ -12,12 +12,17 @@ use crate::security::sasl::Mechanism;
 const PREFIX: &str = "listener.name.";
 /// What a listener can have for itself.
 const KINDS: &[&str] = &["ssl.", "sasl.", "connections.max.reauth.ms"];
+/// The connection limits that a listener can have.
+const LIMITS: &[&str] = &["max.connections", "max.connection.creation.rate"];
 
 /// The part of a name that is the key: from the first dot behind which one begins.
 fn key_in(name: &str) -> Option<&str> {
     let rest = name.strip_prefix(PREFIX)?;
     let mut dots = rest.match_indices('.').map(|(at, _)| at + 1);
-    let begins = |at: &usize| KINDS.iter().any(|kind| rest[*at..].starts_with(kind));
+    let begins = |at: &usize| {
+        let key = &rest[*at..];
+        LIMITS.contains(&key) || KINDS.iter().any(|kind| key.starts_with(kind))
+    };
     dots.find(begins).map(|at| &rest[at..])
 }
 

@@ -26,8 +26,8 @@ it runs and Milena does not yet: an attempt to is refused, not taken without eff
 const WITHOUT_EFFECT: &str = "
 ## Keys without effect
 
-A file or a tool that sets them is understood, and nothing comes of it. Where only one value is
-allowed, any other is refused.
+These keys are validated and stored, but change nothing. Those that Kafka can change while it runs
+can be set with `kafka-configs` too. Where only one value is allowed, any other is refused.
 
 | key | type | default | allowed | why |
 |---|---|---|---|---|

@@ -16,7 +16,7 @@ pub(super) fn explain(name: &str, table: &ConfigTable) -> String {
     }
     if name.starts_with("listener.name.") {
         return format!(
-            "{shown} does nothing: a listener of its own has only keys that begin with ssl. or sasl., set others without the prefix"
+            "{shown} does nothing: only ssl.*, sasl.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix"
         );
     }
     if let Some(place) = belongs_elsewhere(name) {

@@ -111,11 +111,11 @@ fn tiered_storage_cannot_be_switched_on_and_what_only_tunes_it_is_taken_as_in_ka
         assert!(told(name, "-3").ends_with("at least -2"), "{name}");
     }
     let brokers = broker_table();
-    // What else there is says nothing while tiering is off, and does not change at run time.
+    // What else there is says nothing while tiering is off.
     let remote = brokers.iter().filter(|key| key.name.starts_with("remote."));
     let remote: Vec<_> = remote.collect();
     assert!(remote.len() > 20);
-    assert!(remote.iter().all(|key| key.update_mode.is_fixed()));
+    assert!(remote.iter().all(|key| key.deviation.is_some()));
 }
 
 fn broker_told(before: &[(&str, &str)], after: &[(&str, &str)]) -> Result<(), String> {

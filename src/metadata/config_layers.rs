@@ -216,6 +216,23 @@ impl<'a> ConfigLayers<'a> {
         found.into_effective(key.default)
     }
 
+    /// The topic keys to describe. Internal keys are left out unless the topic sets them, as in Kafka.
+    pub fn described_topic_keys(&self) -> impl Iterator<Item = &'static ConfigKey> {
+        self.tables.topic.iter().filter(|key| {
+            let is_set = self
+                .topic
+                .is_some_and(|values| values.contains_key(key.name));
+            is_set || !key.name.starts_with("internal.")
+        })
+    }
+
+    /// The values set under exactly this name, strongest first. For names that are in no table.
+    pub fn values_named(&self, name: &str) -> Vec<(String, ConfigSource)> {
+        self.broker_layers()
+            .filter_map(|(values, source)| Some((values.get(name)?.clone(), source)))
+            .collect()
+    }
+
     /// The effective value of a broker key.
     pub fn broker_value(&self, key: &'static ConfigKey) -> EffectiveValue {
         let mut found = Found::default();

@@ -124,6 +124,7 @@ fn every_topic_key_reaches_its_setting() {
             ("compression.type", _) => "zstd".to_owned(),
             ("message.timestamp.type", _) => "LogAppendTime".to_owned(),
             ("min.cleanable.dirty.ratio", _) => "0.25".to_owned(),
+            ("internal.segment.bytes", _) => "8".to_owned(),
             (_, "") => "0:1".to_owned(),
             (_, "false") => "true".to_owned(),
             _ => "8".to_owned(),

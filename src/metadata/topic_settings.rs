@@ -38,7 +38,7 @@ pub enum ThrottledReplicas {
     Listed(Vec<(i32, BrokerId)>),
 }
 
-/// The 37 keys of a topic. Names are the keys'; `_ms` and `_bytes` are the units.
+/// The keys of a topic. Names are the keys'; `_ms` and `_bytes` are the units.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicSettings {
     /// `cleanup.policy` holds `delete`.
@@ -107,7 +107,7 @@ pub struct TopicSettings {
     pub retention_bytes: Option<i64>,
     /// `retention.ms`; `None` is no limit (-1).
     pub retention_ms: Option<i64>,
-    /// `segment.bytes`.
+    /// `internal.segment.bytes` if it is set, otherwise `segment.bytes`.
     pub segment_bytes: i32,
     /// `segment.index.bytes`.
     pub segment_index_bytes: i32,
@@ -174,7 +174,9 @@ impl TopicSettings {
             remote_storage_enable: config.read("remote.storage.enable"),
             retention_bytes: config.limit("retention.bytes"),
             retention_ms: config.limit("retention.ms"),
-            segment_bytes: config.read("segment.bytes"),
+            segment_bytes: config
+                .get("internal.segment.bytes")
+                .unwrap_or_else(|| config.read("segment.bytes")),
             segment_index_bytes: config.read("segment.index.bytes"),
             segment_jitter_ms: config.read("segment.jitter.ms"),
             segment_ms: config.read("segment.ms"),

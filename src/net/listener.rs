@@ -188,6 +188,8 @@ impl Listener {
         };
         // A listener for both families shows addresses of the older one as those of the newer.
         peer.set_ip(peer.ip().to_canonical());
+        // A limit may have been lowered, or reached by another listener, while this one waited.
+        quota.room().await;
         let Some(slot) = quota.enter(peer.ip()) else {
             warnings.warn(format_args!(
                 "closed a connection from {}: too many from this address, or too often",
@@ -195,6 +197,7 @@ impl Listener {
             ));
             return None;
         };
+        quota.throttle().await;
         Some(Accepted { stream, peer, slot })
     }
 }

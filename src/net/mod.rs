@@ -44,6 +44,7 @@ pub use error::NetError;
 pub use limits::ConnectionLimits;
 pub use login::LoggingIn;
 pub use network::{Connecting, Network, SystemNetwork};
+pub(crate) use quota::ListenerLimits;
 pub use quota::{Admission, ConnectionQuota, ConnectionSlot, QuotaLimits};
 pub use reserved_port::ReservedPort;
 pub use shutdown::Shutdown;

@@ -1,12 +1,16 @@
-//! How many connections there may be, in all and from one address (`max.connections`,
-//! `max.connections.per.ip`, `max.connections.per.ip.overrides`).
+//! Connection limits of the broker, of each listener and of each address (`max.connections`,
+//! `max.connection.creation.rate`, `max.connections.per.ip`, `max.connections.per.ip.overrides`).
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use crate::model::Moment;
+use crate::security::TokenBucket;
 use crate::telemetry::connection_metrics::ConnectionMetrics;
 
 /// The limits; they may be changed while connections are open, which closes none.
@@ -20,6 +24,21 @@ pub struct QuotaLimits {
     pub overrides: HashMap<IpAddr, usize>,
 }
 
+/// The connection rates, and the limits of single listeners. Listener names are lower case.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ListenerLimits {
+    /// Open connections, by listener.
+    pub(crate) connections: HashMap<String, usize>,
+    /// New connections per second, by listener.
+    pub(crate) rates: HashMap<String, u32>,
+    /// New connections per second of all listeners together.
+    pub(crate) total_rate: Option<u32>,
+    /// The listener that `total_rate` does not apply to.
+    pub(crate) exempt: Option<String>,
+    /// How much of a rate may be used in one burst.
+    pub(crate) burst: Duration,
+}
+
 /// Who says how often each address may connect.
 pub trait Admission: std::fmt::Debug + Send + Sync {
     /// Whether this one may once more, now; then that is counted.
@@ -30,6 +49,8 @@ pub trait Admission: std::fmt::Debug + Send + Sync {
 #[derive(Debug, Clone)]
 pub struct ConnectionQuota {
     shared: Arc<Shared>,
+    /// The listener whose connections this clone counts; empty for none.
+    listener: Arc<str>,
 }
 
 #[derive(Debug)]
@@ -45,6 +66,37 @@ struct State {
     limits: QuotaLimits,
     total: usize,
     by_address: HashMap<IpAddr, usize>,
+    listener_limits: ListenerLimits,
+    by_listener: HashMap<Arc<str>, usize>,
+    /// The used connection rates, by listener; `None` is the rate of all listeners together.
+    rates: HashMap<Option<Arc<str>>, TokenBucket>,
+    started: Instant,
+}
+
+impl State {
+    fn is_full(&self, listener: &str) -> bool {
+        let open = self.by_listener.get(listener).copied().unwrap_or(0);
+        let limit = self.listener_limits.connections.get(listener);
+        self.total >= self.limits.total || limit.is_some_and(|limit| open >= *limit)
+    }
+
+    /// Counts one new connection against the rates, and returns how long it must wait.
+    fn take_rates(&mut self, listener: &Arc<str>) -> Duration {
+        let limits = &self.listener_limits;
+        let is_exempt = limits.exempt.as_deref() == Some(&**listener);
+        let total = limits.total_rate.filter(|_| !is_exempt);
+        let own = limits.rates.get(&**listener).copied();
+        let now = Moment(0) + self.started.elapsed();
+        let mut wait = Duration::ZERO;
+        for (key, rate) in [(None, total), (Some(listener), own)] {
+            if let Some(rate) = rate {
+                let bucket = self.rates.entry(key.cloned()).or_default();
+                // Like Kafka, a rate of 0 still accepts one connection per second.
+                wait = wait.max(bucket.take(1.0, f64::from(rate.max(1)), limits.burst, now));
+            }
+        }
+        wait
+    }
 }
 
 /// One counted connection; dropping it gives the place back.
@@ -53,6 +105,7 @@ pub struct ConnectionSlot {
     shared: Arc<Shared>,
     /// None for a connection from inside this process.
     address: Option<IpAddr>,
+    listener: Arc<str>,
 }
 
 impl ConnectionQuota {
@@ -66,9 +119,36 @@ impl ConnectionQuota {
                     limits,
                     total: 0,
                     by_address: HashMap::new(),
+                    listener_limits: ListenerLimits::default(),
+                    by_listener: HashMap::new(),
+                    rates: HashMap::new(),
+                    started: Instant::now(),
                 }),
                 changed: Notify::new(),
             }),
+            listener: Arc::default(),
+        }
+    }
+
+    /// A clone that also counts its connections against the limits of this listener.
+    pub(crate) fn for_listener(&self, name: &str) -> ConnectionQuota {
+        ConnectionQuota {
+            shared: Arc::clone(&self.shared),
+            listener: name.to_ascii_lowercase().into(),
+        }
+    }
+
+    /// Replaces the connection rates and the limits of listeners. Open connections stay open.
+    pub(crate) fn set_listener_limits(&self, limits: ListenerLimits) {
+        self.shared.lock().listener_limits = limits;
+        self.shared.changed.notify_waiters();
+    }
+
+    /// Waits until the connection rates allow one more connection.
+    pub(crate) async fn throttle(&self) {
+        let wait = self.shared.lock().take_rates(&self.listener);
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
         }
     }
 
@@ -90,11 +170,8 @@ impl ConnectionQuota {
             tokio::pin!(changed);
             // Registered before looking, so that a connection that leaves in between is noticed.
             changed.as_mut().enable();
-            {
-                let state = self.shared.lock();
-                if state.total < state.limits.total {
-                    return;
-                }
+            if !self.is_full() {
+                return;
             }
             changed.await;
         }
@@ -102,8 +179,7 @@ impl ConnectionQuota {
 
     /// Whether nobody is accepted until one leaves.
     pub fn is_full(&self) -> bool {
-        let state = self.shared.lock();
-        state.total >= state.limits.total
+        self.shared.lock().is_full(&self.listener)
     }
 
     /// Counts a connection from this address, unless it has too many, comes too often or there is no room.
@@ -120,7 +196,7 @@ impl ConnectionQuota {
             self.shared.metrics.refused("max.connections.per.ip");
             return None;
         }
-        if state.total >= state.limits.total {
+        if state.is_full(&self.listener) {
             return None;
         }
         let admission = self.shared.admission.get();
@@ -135,7 +211,7 @@ impl ConnectionQuota {
     /// Counts a connection from inside this process, unless there is no room.
     pub fn enter_from_inside(&self) -> Option<ConnectionSlot> {
         let mut state = self.shared.lock();
-        if state.total >= state.limits.total {
+        if state.is_full(&self.listener) {
             return None;
         }
         Some(self.slot(&mut state, None))
@@ -143,11 +219,16 @@ impl ConnectionQuota {
 
     fn slot(&self, state: &mut State, address: Option<IpAddr>) -> ConnectionSlot {
         state.total += 1;
+        *state
+            .by_listener
+            .entry(Arc::clone(&self.listener))
+            .or_default() += 1;
         self.shared.metrics.opened.inc();
         self.shared.metrics.open.inc();
         ConnectionSlot {
             shared: self.shared.clone(),
             address,
+            listener: Arc::clone(&self.listener),
         }
     }
 
@@ -180,6 +261,9 @@ impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut state = self.shared.lock();
         state.total = state.total.saturating_sub(1);
+        if let Some(open) = state.by_listener.get_mut(&self.listener) {
+            *open = open.saturating_sub(1);
+        }
         self.shared.metrics.open.dec();
         if let Some(address) = self.address
             && let Some(open) = state.by_address.get_mut(&address)
@@ -203,6 +287,41 @@ mod tests {
             total,
             per_address,
             overrides: HashMap::from([(IpAddr::from([10, 0, 0, 9]), 1)]),
+        }
+    }
+
+    #[test]
+    fn a_full_listener_does_not_block_the_others() {
+        let quota = ConnectionQuota::new(limits(10, 10), Default::default());
+        quota.set_listener_limits(ListenerLimits {
+            connections: HashMap::from([("outside".to_owned(), 1)]),
+            ..ListenerLimits::default()
+        });
+        let address = IpAddr::from([10, 0, 0, 1]);
+        let outside = quota.for_listener("OUTSIDE");
+        let first = outside.enter(address).expect("room");
+        assert!(outside.is_full() && outside.enter(address).is_none());
+        assert!(quota.for_listener("INSIDE").enter(address).is_some());
+        drop(first);
+        assert!(outside.enter(address).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_beyond_the_burst_are_accepted_at_the_configured_rate() {
+        let quota = ConnectionQuota::new(limits(10, 10), Default::default());
+        quota.set_listener_limits(ListenerLimits {
+            rates: HashMap::from([("slow".to_owned(), 1)]),
+            total_rate: Some(2),
+            exempt: Some("inside".to_owned()),
+            burst: Duration::from_secs(10),
+            ..ListenerLimits::default()
+        });
+        for (listener, seconds) in [("OUTSIDE", 5), ("INSIDE", 0), ("SLOW", 20)] {
+            let begun = Instant::now();
+            for _ in 0..30 {
+                quota.for_listener(listener).throttle().await;
+            }
+            assert_eq!(begun.elapsed().as_secs(), seconds, "{listener}");
         }
     }
 

@@ -12,6 +12,7 @@ mod commands;
 mod compatibility;
 mod damage;
 mod disks;
+mod dynamic_config;
 mod embedded;
 mod embedded_alone;
 mod embedded_host;

@@ -38,6 +38,9 @@ use crate::net::connector::Random;
 use crate::replication::fetcher::FetchLimits;
 use crate::telemetry::warnings::RateLimitedWarnings;
 
+/// Returns `num.replica.fetchers` under a metadata image.
+pub type FetcherCount = Arc<dyn Fn(&Image) -> usize + Send + Sync>;
+
 /// What fetchers are made of.
 #[derive(Clone)]
 pub struct FetcherParts {
@@ -54,7 +57,7 @@ pub struct FetcherParts {
     /// What fetches ask for.
     pub limits: FetchLimits,
     /// `num.replica.fetchers`.
-    pub fetchers_per_leader: usize,
+    pub fetchers_per_leader: FetcherCount,
     /// `replica.socket.timeout.ms`: how long a leader may take for an answer.
     pub timeout: Duration,
     /// The listener through which brokers reach each other.
@@ -84,6 +87,8 @@ struct Running {
 /// See the module.
 pub struct ReplicaFetchers {
     parts: FetcherParts,
+    /// The number of fetchers per leader that the partitions are distributed over now.
+    fetchers_per_leader: usize,
     /// The epoch in which this broker is registered, as its fetches name it.
     broker_epoch: Arc<AtomicI64>,
     followed: BTreeMap<PartitionKey, (BrokerId, LeaderEpoch)>,
@@ -111,6 +116,7 @@ impl ReplicaFetchers {
     /// Nobody is followed yet.
     pub fn new(parts: FetcherParts) -> ReplicaFetchers {
         ReplicaFetchers {
+            fetchers_per_leader: (parts.fetchers_per_leader)(&Image::default()),
             parts,
             broker_epoch: Arc::new(AtomicI64::new(-1)),
             followed: BTreeMap::new(),
@@ -185,8 +191,30 @@ impl ReplicaFetchers {
         }
     }
 
+    /// Distributes the followed partitions, and those in `keys`, over a new number of fetchers per leader.
+    /// The old fetchers stop first, so that a partition never has two in the same leader epoch.
+    fn resize(&mut self, count: usize, mut keys: BTreeSet<PartitionKey>, ctx: &mut Context<Self>) {
+        log::info!(
+            "num.replica.fetchers changed from {} to {count}",
+            self.fetchers_per_leader
+        );
+        self.fetchers_per_leader = count;
+        keys.extend(std::mem::take(&mut self.followed).into_keys());
+        let old = std::mem::take(&mut self.running);
+        let stopped = async move {
+            for running in old.into_values() {
+                // An error means that it has stopped already.
+                let _ = running.fetcher.send(Stop).await;
+            }
+        };
+        ctx.wait(stopped.into_actor(self).map(|(), fetchers, ctx| {
+            let image = Arc::clone(&fetchers.image);
+            fetchers.follow(keys, &image, ctx);
+        }));
+    }
+
     fn fetcher_of(&self, leader: BrokerId, key: &PartitionKey) -> FetcherId {
-        (leader, Share::owner(key, self.parts.fetchers_per_leader))
+        (leader, Share::owner(key, self.fetchers_per_leader))
     }
 
     fn start(
@@ -312,7 +340,12 @@ impl Handler<MetadataChanged> for ReplicaFetchers {
         let (throttles, rates) = &self.parts.throttles;
         throttles.follow(self.parts.broker, image, &changed.delta, rates);
         let keys = self.changed(&changed.delta, image);
-        self.follow(keys, image, ctx);
+        let count = (self.parts.fetchers_per_leader)(image);
+        if count == self.fetchers_per_leader {
+            self.follow(keys, image, ctx);
+        } else {
+            self.resize(count, keys, ctx);
+        }
     }
 }
 

@@ -101,7 +101,12 @@ impl Handler<MetadataChanged> for GroupHost {
             self.shards.tell(|| changed.clone());
         }
         if let Some(groups) = configs_changed(&changed.delta) {
-            self.shards.tell(|| ConfigsChanged(Arc::clone(&groups)));
+            let mut resources = changed.delta.configs_changed.iter();
+            let broker = resources.any(|resource| resource.kind == ResourceKind::Broker);
+            self.shards.tell(|| ConfigsChanged {
+                groups: Arc::clone(&groups),
+                broker,
+            });
         }
         started.hold_back(&self.context.partitions, changed.unfinished);
     }

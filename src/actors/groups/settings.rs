@@ -18,18 +18,28 @@ pub fn group_settings(
     broker: BrokerId,
     topics: SettingsSource,
 ) -> GroupSettingsSource {
-    // With the version of the image it was resolved under: asked for with every group.
-    let shared = ArcSwap::from_pointee((u64::MAX, Arc::new(of_all_groups(&tables))));
+    // With the image version and the file values it was resolved under: asked for with every group.
+    let shared = ArcSwap::from_pointee((
+        u64::MAX,
+        Arc::new(of_all_groups(&tables)),
+        tables.static_broker.load(),
+    ));
     Arc::new(move |image: &Image, group: &str| {
         let mut known = shared.load_full();
-        if known.0 != image.version {
+        let file = tables.static_broker.load();
+        if known.0 != image.version || !Arc::ptr_eq(&known.2, &file) {
             let bytes_max = topics(image, CONSUMER_OFFSETS).max_message_bytes;
             let mut config = Arc::clone(&known.1);
             if i32::try_from(config.batch_bytes_max) != Ok(bytes_max) {
                 Arc::make_mut(&mut config).batch_bytes_max =
                     usize::try_from(bytes_max).unwrap_or_default();
             }
-            known = Arc::new((image.version, config));
+            let interval = EffectiveConfig::of_broker(image, &tables, broker)
+                .millis("group.consumer.assignment.interval.ms");
+            if config.consumer_assignment_interval != interval {
+                Arc::make_mut(&mut config).consumer_assignment_interval = interval;
+            }
+            known = Arc::new((image.version, config, file));
             shared.store(Arc::clone(&known));
         }
         if image.config(ResourceKind::Group, group).is_none() {
@@ -71,6 +81,41 @@ fn of_all_groups(tables: &ConfigTables) -> GroupConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_assignment_interval_follows_a_reloaded_file_and_the_dynamic_configuration() {
+        use crate::config::ServerConfig;
+        use crate::metadata::{ConfigResource, MetadataRecord, TopicSettings};
+
+        let key = "group.consumer.assignment.interval.ms";
+        let tables = ServerConfig::embedded(&[]).unwrap().tables();
+        let topics: SettingsSource = {
+            let tables = tables.clone();
+            Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, BrokerId(1), topic))
+        };
+        let settings = group_settings(tables.clone(), BrokerId(1), topics);
+        let interval = |image: &Image| {
+            settings(image, "g")
+                .consumer_assignment_interval
+                .as_millis()
+        };
+        let mut image = Image::default();
+        assert_eq!(interval(&image), 1000);
+        tables
+            .static_broker
+            .replace([(key.to_owned(), "7".to_owned())].into());
+        assert_eq!(interval(&image), 7);
+        image.replay(&MetadataRecord::Config {
+            resource: ConfigResource {
+                kind: ResourceKind::Broker,
+                name: String::new(),
+            },
+            key: key.to_owned(),
+            value: Some("9".to_owned()),
+        });
+        image.version += 1;
+        assert_eq!(interval(&image), 9);
+    }
 
     #[test]
     fn without_a_line_in_the_file_groups_obey_the_defaults_of_the_tables() {

@@ -554,16 +554,20 @@ impl Handler<TopicsChanged> for GroupShardActor {
 /// Configurations changed: of these groups, and perhaps of the offsets topic.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct ConfigsChanged(pub(super) Arc<[Arc<str>]>);
+pub(super) struct ConfigsChanged {
+    pub(super) groups: Arc<[Arc<str>]>,
+    /// A broker configuration changed, which may be a default of every group.
+    pub(super) broker: bool,
+}
 
 impl Handler<ConfigsChanged> for GroupShardActor {
     type Result = ();
 
-    fn handle(&mut self, ConfigsChanged(groups): ConfigsChanged, _: &mut Context<Self>) {
+    fn handle(&mut self, ConfigsChanged { groups, broker }: ConfigsChanged, _: &mut Context<Self>) {
         let bytes_max = bytes_max(&self.context);
         let all = std::mem::replace(&mut self.appends.bytes_max, bytes_max) != bytes_max;
         for (id, hosted) in in_order(self.groups.iter()) {
-            if all || groups.contains(id) {
+            if all || broker || groups.contains(id) {
                 let config = self.context.group_config(id);
                 hosted.actor.do_send(Configure(config));
             }

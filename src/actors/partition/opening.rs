@@ -15,7 +15,7 @@ use super::isr_changes::IsrChanges;
 use super::messages::PartitionKey;
 use super::offline::OfflinePartitions;
 use super::rules::{RuleBook, Rules};
-use super::settings::{BrokerRules, SettingsSource};
+use super::settings::{BrokerRulesSource, SettingsSource};
 use super::throttles::Throttles;
 use super::verifying::Verify;
 use super::{PartitionActor, PartitionParts, Reassign, Retire, machine};
@@ -55,7 +55,7 @@ pub struct Opening {
     /// [`PartitionRouter::newest`]: super::host::PartitionRouter::newest
     pub told: Arc<ArcSwap<Image>>,
     /// What only brokers have settings for.
-    pub of_broker: BrokerRules,
+    pub of_broker: BrokerRulesSource,
     /// Where leaders ask for other replicas in sync.
     pub isr_changes: IsrChanges,
     /// Asks the coordinators of transactions, if they are to be asked.
@@ -210,7 +210,7 @@ impl HostedPartition {
 impl Opening {
     /// What the settings of topics mean to their partitions under an image.
     pub fn rules<'a>(&'a self, image: &'a Image) -> RuleBook<'a> {
-        RuleBook::new(&self.settings, self.of_broker, image)
+        RuleBook::new(&self.settings, (self.of_broker)(image), image)
     }
 
     /// Whether the partition has a replica on this broker.

@@ -10,6 +10,9 @@ use crate::storage::LogConfig;
 /// keys and the values of the configuration file.
 pub type SettingsSource = Arc<dyn Fn(&Image, &str) -> TopicSettings + Send + Sync>;
 
+/// Returns the broker-level settings of partitions under an image.
+pub type BrokerRulesSource = Arc<dyn Fn(&Image) -> BrokerRules + Send + Sync>;
+
 /// What a coordinator may take to end a transaction whose time is over, as with Kafka.
 const TRANSACTION_END_MS: i64 = 5 * 60 * 1000;
 

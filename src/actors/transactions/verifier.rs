@@ -44,7 +44,7 @@ pub struct VerifierParts {
     pub timeout: Duration,
     /// `transaction.partition.verification.enable`: whether producers that add partitions themselves are
     /// asked about.
-    pub verifies: bool,
+    pub verifies: Arc<dyn Fn() -> bool + Send + Sync>,
     /// `add.partitions.to.txn.retry.backoff.ms` and `…max.ms`: how often and how long adding is tried while
     /// the transaction before is ending.
     pub retry: (Duration, Duration),
@@ -53,7 +53,7 @@ pub struct VerifierParts {
 /// See the module.
 pub struct Verifier {
     coordinators: Coordinators,
-    verifies: bool,
+    verifies: Arc<dyn Fn() -> bool + Send + Sync>,
     /// What waits, by transactional id; an id without a question under way is not here.
     waiting: HashMap<Arc<str>, Vec<Verify>>,
 }
@@ -62,7 +62,7 @@ impl Verifier {
     /// Nobody has asked yet.
     pub fn new(parts: VerifierParts) -> Verifier {
         Verifier {
-            verifies: parts.verifies,
+            verifies: Arc::clone(&parts.verifies),
             coordinators: Coordinators::new(parts),
             waiting: HashMap::new(),
         }
@@ -120,7 +120,7 @@ impl Handler<Verify> for Verifier {
     type Result = ();
 
     fn handle(&mut self, verify: Verify, ctx: &mut Context<Self>) {
-        if !verify.transaction.adds && !self.verifies {
+        if !verify.transaction.adds && !(self.verifies)() {
             return verify.slot.answer(Ok(()));
         }
         let id = Arc::clone(&verify.transaction.id);

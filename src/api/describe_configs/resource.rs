@@ -1,15 +1,17 @@
 //! The keys of one resource with their values: what DescribeConfigs shows of it.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::super::config_resource::{ResourceType, own_broker_id};
 use super::super::errors::ApiError;
 use super::super::gateway::Gateway;
 use super::super::request_context::{Operation, RequestContext, Resource, authorize};
+use crate::metadata::listener_keys::LISTENER_PREFIX;
 use crate::metadata::{
     ConfigLayers, ConfigSource, ConfigSynonym, ConfigValues, Image, ResourceKind,
 };
-use crate::model::config_key::{ConfigKey, ConfigTable, ConfigType};
+use crate::model::config_key::{ConfigKey, ConfigTable, ConfigType, UpdateMode};
 use crate::model::{ErrorCode, validate_topic_name};
 
 /// `ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG` on the wire.
@@ -26,8 +28,26 @@ pub(super) struct Described {
     pub(super) sensitive: bool,
     pub(super) source: i8,
     pub(super) config_type: i8,
-    pub(super) synonyms: Vec<ConfigSynonym>,
+    pub(super) synonyms: Vec<Synonym>,
     pub(super) documentation: &'static str,
+}
+
+/// A [`ConfigSynonym`] whose name may have a listener prefix.
+#[derive(Debug)]
+pub(super) struct Synonym {
+    pub(super) name: Cow<'static, str>,
+    pub(super) value: String,
+    pub(super) source: ConfigSource,
+}
+
+impl From<ConfigSynonym> for Synonym {
+    fn from(synonym: ConfigSynonym) -> Synonym {
+        Synonym {
+            name: synonym.name.into(),
+            value: synonym.value,
+            source: synonym.source,
+        }
+    }
 }
 
 /// Every key of a resource, in order of name.
@@ -102,7 +122,7 @@ fn describe_topic(
         synonyms.extend(from_primary(below, primary));
         described(key, effective.value, synonyms, false)
     };
-    Ok(tables.topic.iter().map(describe).collect())
+    Ok(layers.described_topic_keys().map(describe).collect())
 }
 
 /// What stands before the key's own name in the list is dropped, as Kafka does.
@@ -131,24 +151,49 @@ fn describe_broker(
         let synonyms: Vec<_> = from_primary(all, key.name).collect();
         let value = synonyms.first().map(|first| first.value.clone());
         let value = value.or_else(|| key.default.map(str::to_owned));
-        let read_only = key.update_mode.is_fixed();
+        // Kafka does not mark a key as read-only if it can change for one listener.
+        let read_only = key.update_mode.is_fixed() && key.update_mode != UpdateMode::PerListener;
         described(key, value, synonyms, read_only)
     };
     let mut entries: Vec<Described> = tables.broker.iter().map(describe).collect();
     // Keys that no file may hold are described when they are set, as Kafka does.
     let dynamic = [name, ""].map(|name| image.config(ResourceKind::Broker, name));
+    let file = tables.static_broker.load();
     let others: BTreeSet<&String> = dynamic
         .into_iter()
         .flatten()
         .flat_map(|values| values.keys())
+        .chain(file.keys().filter(|key| key.starts_with(LISTENER_PREFIX)))
         .filter(|key| tables.broker.get(key).is_none())
         .collect();
     entries.extend(others.into_iter().map(|name| {
-        tables
-            .broker_key(name)
-            .map_or_else(|| unknown_key(name), describe)
+        match (tables.broker_key(name), tables.listener_key(name)) {
+            (Some(key), _) => describe(key),
+            (None, Some(key)) => for_listener(name, &layers, describe(key)),
+            (None, None) => unknown_key(name),
+        }
     }));
     Ok(entries)
+}
+
+/// Describes a key with a listener prefix. It has the type of the key `general` that it overrides, and that
+/// key's values follow its own as synonyms. Kafka marks all such names as read-only.
+fn for_listener(name: &str, layers: &ConfigLayers<'_>, general: Described) -> Described {
+    let own = layers.values_named(name);
+    let (value, source) = own.first().cloned().unzip();
+    let own = own.into_iter().map(|(value, source)| Synonym {
+        name: name.to_owned().into(),
+        value,
+        source,
+    });
+    Described {
+        name: name.to_owned(),
+        value,
+        read_only: true,
+        source: source.map_or(general.source, ConfigSource::wire),
+        synonyms: own.chain(general.synonyms).collect(),
+        ..general
+    }
 }
 
 /// The values set for all brokers: only those that are set.
@@ -266,7 +311,7 @@ fn described(
         sensitive: key.config_type == ConfigType::Password,
         source: source.wire(),
         config_type: key.config_type.wire(),
-        synonyms,
+        synonyms: synonyms.into_iter().map(Synonym::from).collect(),
         documentation: key.documentation,
     }
 }

@@ -307,11 +307,11 @@ impl Life {
             dirs: Arc::new(LogDirs::new(vec![dir], found.collect())),
             settings: settings(self.id),
             told: Arc::default(),
-            of_broker: BrokerRules {
+            of_broker: Arc::new(|_| BrokerRules {
                 producer_id_expiration_ms: 86_400_000,
                 transaction_timeout_max_ms: 900_000,
                 replica_lag_time_max: LAG_MAX,
-            },
+            }),
             isr_changes,
             verifier: None,
             throttles: Arc::clone(&self.throttles),
@@ -345,7 +345,7 @@ impl Life {
                 wait_max: Duration::from_millis(500),
                 backoff: Duration::from_millis(200),
             },
-            fetchers_per_leader: 2,
+            fetchers_per_leader: Arc::new(|_| 2),
             timeout: Duration::from_secs(2),
             listener: "PLAINTEXT".into(),
             places: vec![Placement::Here],

@@ -27,7 +27,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("Memory of all cleaner threads for remembering keys, more than 1 MiB for each. It is taken while a log is compacted, as far as its keys need it."),
     int("log.cleaner.io.buffer.size", "524288")
         .at_least(0)
-        .at_start_here()
+        .cluster_wide()
         .doc("Memory of all cleaner threads for reading and writing.")
         .deviates("Without effect: a thread reads and writes 1 MiB at a time, and a larger batch whole."),
     double("log.cleaner.io.buffer.load.factor", "0.9")

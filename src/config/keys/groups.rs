@@ -48,7 +48,7 @@ pub(super) const COORDINATOR: &[ConfigKey] = &[
         .deviates("Without effect: writes that come while one is under way go together, as by load."),
     int("group.coordinator.cached.buffer.max.bytes", "1048588")
         .at_least(524_288)
-        .at_start_here()
+        .cluster_wide()
         .doc("The largest write buffer the coordinator keeps for use again.")
         .deviates("Without effect: no buffer is kept."),
     list("group.coordinator.rebalance.protocols", "classic,consumer,streams")
@@ -88,7 +88,7 @@ pub(super) const CONSUMER: &[ConfigKey] = &[
         .doc("The longest `consumer.heartbeat.interval.ms` a group may set."),
     int("group.consumer.assignment.interval.ms", "1000")
         .at_least(0)
-        .at_start_here()
+        .cluster_wide()
         .doc("The shortest time between two assignments of a group."),
     int("group.consumer.min.assignment.interval.ms", "0")
         .at_least(0)
@@ -144,7 +144,7 @@ pub(super) const STREAMS: &[ConfigKey] = &[
         .deviates(NO_GROUPS),
     int("group.streams.assignment.interval.ms", "1000")
         .at_least(0)
-        .at_start_here()
+        .cluster_wide()
         .doc("The shortest time between two assignments of a streams group.")
         .deviates(NO_GROUPS),
     int("group.streams.min.assignment.interval.ms", "0")

@@ -49,23 +49,22 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("A connection without a request for this long is closed; negative is never."),
     int("max.connections", "100000")
         .at_least(0)
-        .at_start_here()
-        .doc("Connections this broker holds at once; further ones wait until one ends.")
-        .deviates("Default 100,000 where Kafka has no limit, and never more than leaves descriptors for logs under the limit of open files."),
+        .cluster_wide()
+        .doc("Connections this broker holds at once; further ones wait until one ends. `listener.name.NAME.max.connections` limits one listener.")
+        .deviates("Default 100,000 where Kafka has no limit, and never more than leaves descriptors for logs under the limit of open files. The inter-broker listener is not exempt, so a dynamic value of 0 is refused."),
     int("max.connections.per.ip", "50000")
         .at_least(0)
-        .at_start_here()
+        .cluster_wide()
         .doc("Connections one address may hold at once; 0 is allowed where `max.connections.per.ip.overrides` names who may.")
         .deviates("Default 50,000 where Kafka has no limit, so that one address cannot take every connection."),
     string("max.connections.per.ip.overrides", "")
-        .at_start_here()
+        .cluster_wide()
         .doc("Other limits for some addresses: `address:count`, comma-separated.")
         .deviates("Addresses only; Kafka also takes host names."),
     int("max.connection.creation.rate", "2147483647")
         .at_least(0)
-        .at_start_here()
-        .doc("New connections per second this broker takes.")
-        .deviates("Without effect until quotas are built."),
+        .cluster_wide()
+        .doc("New connections per second that this broker accepts; further ones wait. The inter-broker listener is exempt if there are others. `listener.name.NAME.max.connection.creation.rate` limits one listener."),
     int("connection.failed.authentication.delay.ms", "100")
         .at_least(0)
         .doc("How long a connection that failed to authenticate is left waiting before it is told and closed."),

@@ -14,7 +14,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "metric.reporters",
         "org.apache.kafka.common.metrics.JmxReporter",
     )
-    .at_start_here()
+    .cluster_wide()
     .doc("In Kafka, classes that are told of every metric.")
     .deviates(OWN_METRICS),
     int("metrics.num.samples", "2")

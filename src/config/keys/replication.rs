@@ -54,7 +54,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(SEVERAL_NODES),
     int("num.replica.fetchers", "1")
         .at_least(1)
-        .at_start_here()
+        .cluster_wide()
         .doc("Connections over which a follower fetches from each leader.")
         .deviates(SEVERAL_NODES),
     unset("num.replica.alter.log.dirs.threads", ConfigType::Int)
@@ -80,7 +80,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("How long a starting broker tries to register before it gives up.")
         .deviates("Only while its `node.id` is in use, and at most a second longer than `broker.session.timeout.ms`; it waits for a controller as long as it takes."),
     boolean("follower.fetch.last.tiered.offset.enable", "false")
-        .at_start_here()
+        .cluster_wide()
         .doc("Whether an empty follower begins behind what is in remote storage.")
         .deviates(NO_TIERING),
 ];

@@ -19,7 +19,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     boolean("allow.everyone.if.no.acl.found", "false")
         .doc("Whether everybody may do everything to a resource that no ACL is about."),
     unset("principal.builder.class", ConfigType::Class)
-        .at_start_here()
+        .per_listener()
         .doc("In Kafka, the class that makes a user name of a connection.")
         .only("", NO_CLASSES)
         .deviates("Java classes cannot be loaded; leave it out. Default null where Kafka names its own class."),
@@ -80,46 +80,46 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(NO_OAUTH),
     double("sasl.login.refresh.window.factor", "0.8")
         .fraction(0.5, 1.0)
-        .at_start_here()
+        .per_listener()
         .doc("The part of a credential's life after which it is renewed.")
         .deviates(NO_OAUTH),
     double("sasl.login.refresh.window.jitter", "0.05")
         .fraction(0.0, 0.25)
-        .at_start_here()
+        .per_listener()
         .doc("The random part of that time.")
         .deviates(NO_OAUTH),
     short("sasl.login.refresh.min.period.seconds", "60")
         .between(0, 900)
-        .at_start_here()
+        .per_listener()
         .doc("The shortest time between two renewals.")
         .deviates(NO_OAUTH),
     short("sasl.login.refresh.buffer.seconds", "300")
         .between(0, 3600)
-        .at_start_here()
+        .per_listener()
         .doc("How long before its end a credential is renewed at the latest.")
         .deviates(NO_OAUTH),
     unset("sasl.kerberos.service.name", ConfigType::String)
-        .at_start_here()
+        .per_listener()
         .doc("The Kerberos name of this service.")
         .deviates(NO_KERBEROS),
     string("sasl.kerberos.kinit.cmd", "/usr/bin/kinit")
-        .at_start_here()
+        .per_listener()
         .doc("The path of kinit.")
         .deviates(NO_KERBEROS),
     double("sasl.kerberos.ticket.renew.window.factor", "0.8")
-        .at_start_here()
+        .per_listener()
         .doc("The part of a ticket's life after which it is renewed.")
         .deviates(NO_KERBEROS),
     double("sasl.kerberos.ticket.renew.jitter", "0.05")
-        .at_start_here()
+        .per_listener()
         .doc("The random part of that time.")
         .deviates(NO_KERBEROS),
     long("sasl.kerberos.min.time.before.relogin", "60000")
-        .at_start_here()
+        .per_listener()
         .doc("The wait between two logins.")
         .deviates(NO_KERBEROS),
     list("sasl.kerberos.principal.to.local.rules", "DEFAULT")
-        .at_start_here()
+        .per_listener()
         .doc("How a Kerberos name becomes a user name.")
         .deviates(NO_KERBEROS),
 ];

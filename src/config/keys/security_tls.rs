@@ -69,22 +69,22 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .per_listener()
         .doc("Whether a replaced certificate may have other alternative names."),
     unset("ssl.provider", ConfigType::String)
-        .at_start_here()
+        .per_listener()
         .doc("In Kafka, the Java security provider.")
         .deviates(JAVA),
     string("ssl.keymanager.algorithm", "SunX509")
-        .at_start_here()
+        .per_listener()
         .doc("In Kafka, the Java key manager.")
         .deviates(JAVA),
     string("ssl.trustmanager.algorithm", "PKIX")
-        .at_start_here()
+        .per_listener()
         .doc("In Kafka, the Java trust manager.")
         .deviates(JAVA),
     unset("ssl.secure.random.implementation", ConfigType::String)
-        .at_start_here()
+        .per_listener()
         .doc("In Kafka, the Java source of randomness.")
         .deviates(JAVA),
     class("ssl.engine.factory.class")
-        .at_start_here()
+        .per_listener()
         .doc("In Kafka, a class that makes TLS engines."),
 ];

@@ -1,11 +1,12 @@
-//! The 37 keys of a topic. Handed to `metadata::controller`, which judges and resolves them.
+//! The keys of a topic. Handed to `metadata::controller`, which judges and resolves them.
 //!
 //! Invariant: each that has a broker default names it, with the same bounds.
 
 use super::entry::{
-    NO_GROUPS, NO_TIERING, PRODUCED_ONLY, TIERING_REFUSED, boolean, double, int, list, long, string,
+    NO_GROUPS, NO_TIERING, PRODUCED_ONLY, TIERING_REFUSED, boolean, double, int, list, long,
+    string, unset,
 };
-use crate::model::config_key::ConfigKey;
+use crate::model::config_key::{ConfigKey, ConfigType};
 
 /// The keys.
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -55,6 +56,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .synonym("log.index.interval.bytes")
         .doc("How many bytes of log lie between two entries of its offset index."),
+    unset("internal.segment.bytes", ConfigType::Int)
+        .at_least(1)
+        .doc("For tests: overrides `segment.bytes`, also below its minimum. Described only when it is set.")
+        .deviates("At least 1, where Kafka accepts any number."),
     list("leader.replication.throttled.replicas", "")
         .doc("Replicas whose serving is throttled: `partition:broker`, comma-separated, or `*`."),
     long("local.retention.bytes", "-2")

@@ -7,7 +7,7 @@ use crate::model::config_key::ConfigKey;
 pub(super) const KEYS: &[ConfigKey] = &[
     int("producer.id.expiration.ms", "86400000")
         .at_least(1)
-        .at_start_here()
+        .cluster_wide()
         .doc("How long a partition remembers an idle producer, to know its duplicates."),
     int("producer.id.expiration.check.interval.ms", "600000")
         .at_least(1)
@@ -49,7 +49,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     .at_least(1)
     .doc("How often transactional ids are looked through for expired ones."),
     boolean("transaction.partition.verification.enable", "true")
-        .at_start_here()
+        .cluster_wide()
         .doc(
             "Whether a partition asks the coordinator before it takes a transaction's first batch.",
         ),

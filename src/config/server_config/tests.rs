@@ -238,14 +238,14 @@ fn every_address_is_told_as_the_name_of_the_machine_but_0_0_0_0_wants_to_be_expl
 #[test]
 fn unknown_keys_are_warned_of_with_the_nearest_one() {
     let config = load(
-        "log.dris=/x\nzookeeper.connect=a:2181\nmy.own=1\nlistener.name.a.max.connections=1\n",
+        "log.dris=/x\nzookeeper.connect=a:2181\nmy.own=1\nlistener.name.a.max.connections.per.ip=1\n",
     )
     .unwrap();
     expect![[r#"
         warned: server.properties, line 1: no key is called log.dris, and it does nothing; was log.dirs meant?
         warned: server.properties, line 2: zookeeper.connect does nothing: Kafka 4 and Milena need no ZooKeeper
         warned: server.properties, line 3: no key is called my.own, and it does nothing; config/reference.md lists them all
-        warned: server.properties, line 4: listener.name.a.max.connections does nothing: a listener of its own has only keys that begin with ssl. or sasl., set others without the prefix
+        warned: server.properties, line 4: listener.name.a.max.connections.per.ip does nothing: only ssl.*, sasl.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix
     "#]]
     .assert_eq(&notices(&config));
 }
@@ -659,6 +659,7 @@ fn the_tables_have_as_many_keys_as_a_kafka_4_4_broker_describes() {
         name.starts_with("milena.")
             || name == "log.initial.task.delay.ms"
             || name == "producer.id.expiration.check.interval.ms"
+            || name == "internal.segment.bytes"
             || name == "super.users"
             || name == "allow.everyone.if.no.acl.found"
     };
@@ -668,7 +669,10 @@ fn the_tables_have_as_many_keys_as_a_kafka_4_4_broker_describes() {
         .count();
     let counts = (
         broker,
-        keys::topic_table().iter().count(),
+        keys::topic_table()
+            .iter()
+            .filter(|key| !ours(key.name))
+            .count(),
         keys::group_table().iter().count(),
     );
     assert_eq!(counts, (350, 37, 21));

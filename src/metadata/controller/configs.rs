@@ -14,6 +14,7 @@ use crate::metadata::config_check::{
     check_topic, check_value,
 };
 use crate::metadata::config_layers::ConfigLayers;
+use crate::metadata::dynamic_limits;
 use crate::metadata::effective_config::entries;
 use crate::metadata::image::ConfigValues;
 use crate::metadata::records::{ConfigResource, MetadataRecord, ResourceKind};
@@ -228,8 +229,9 @@ impl Planner<'_, '_> {
         };
         // Users of one listener are read from the file, at the start.
         let of_listener = after.keys().filter(|key| {
-            let is_login = key.contains(".sasl.") || key.ends_with(".connections.max.reauth.ms");
-            key.starts_with("listener.name.") && is_login && !before.contains_key(*key)
+            key.starts_with("listener.name.")
+                && dynamic_limits::is_fixed_for_listener(tables, key)
+                && !before.contains_key(*key)
         });
         let fixed = of_listener.map(String::as_str);
         let general = names(UpdateMode::is_fixed);
@@ -261,6 +263,9 @@ impl Planner<'_, '_> {
             true => now.clone().with_values_of_all_brokers(after),
             false => now.clone().with_broker_values(after),
         };
+        dynamic_limits::check_changed_values(tables, before, after)
+            .and_then(|()| dynamic_limits::check_effective_values(tables, &now, &then))
+            .map_err(|error| Refusal::InvalidRequest(error.0))?;
         check_broker(tables, &now, &then).map_err(|error| Refusal::InvalidRequest(error.0))
     }
 }

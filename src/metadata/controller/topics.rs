@@ -186,7 +186,7 @@ impl Planner<'_, '_> {
 
     fn effective_configs(&self, values: &ConfigValues) -> Vec<CreatedTopicConfig> {
         let layers = self.topic_layers("").with_topic_values(values);
-        let keys = self.config().tables.topic.iter();
+        let keys = layers.described_topic_keys();
         keys.map(|key| {
             let effective = layers.topic_value(key);
             CreatedTopicConfig {

@@ -113,8 +113,8 @@ with check("kafka-configs: topics, brokers, defaults of all brokers, loggers"):
 with check("kafka-configs: what Milena cannot change at run time is refused"):
     if SERVER != "milena":
         raise Skip("Kafka changes it")
-    has(configs("--alter", "--entity-type", "brokers", "--entity-default", "--add-config", "max.connections=10", status=1),
-        "Cannot update these configs dynamically: [max.connections]")
+    has(configs("--alter", "--entity-type", "brokers", "--entity-default", "--add-config", "sasl.enabled.mechanisms=PLAIN", status=1),
+        "Cannot update these configs dynamically: [sasl.enabled.mechanisms]")
 
 
 

@@ -267,7 +267,8 @@ fn what_a_broker_cannot_be_is_refused_when_it_is_altered() {
         ("log.cleaner.io.max.bytes.per.second", "0", "at least 1"),
         ("log.local.retention.ms", "-5", "at least -2"),
         ("cordoned.log.dirs", "*", "broker id must be specified"),
-        ("remote.log.reader.threads", "5", "Cannot update"),
+        ("remote.log.reader.threads", "0", "at least 1"),
+        ("num.recovery.threads.per.data.dir", "3", "Cannot update"),
     ] {
         let refusal = alter(&mut cluster, &all, false, &[(key, Set, Some(value))]);
         let Err(Refusal::InvalidRequest(sentence)) = refusal else {

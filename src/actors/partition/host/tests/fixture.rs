@@ -220,7 +220,7 @@ impl Fixture {
             dirs: Arc::clone(&dirs),
             settings: settings(Arc::clone(&settings_read)),
             told: Arc::clone(&told),
-            of_broker: OF_BROKER,
+            of_broker: Arc::new(|_| OF_BROKER),
             isr_changes: mpsc::unbounded_channel().0,
             verifier: None,
             throttles: Arc::default(),
