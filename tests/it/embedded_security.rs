@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena::broker::{Broker, BrokerHandle, EmbeddedCluster, Environment};
-use milena::client::{Admin, ClientError, NewTopic};
+use milena::client::{Admin, ClientError, ConfigResource, ConfigResourceType, NewTopic};
 use milena::config::ServerConfig;
 use milena::model::ErrorCode;
 use milena::security::{
@@ -177,5 +177,38 @@ async fn a_client_has_the_permissions_of_its_principal_on_every_broker() {
         }
         consumer.close().await.expect("it leaves");
     }
+    cluster.stop().await.expect("it stops");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_does_not_inherit_the_sasl_login_of_its_node() {
+    let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let jaas = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="node" password="secret" user_node="secret";"#;
+    let protocols = "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT";
+    let settings = [
+        ("authorizer.class.name", class),
+        ("super.users", "User:node;User:root"),
+        ("listener.security.protocol.map", protocols),
+        ("inter.broker.listener.name", "PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+        ("sasl.mechanism.controller.protocol", "PLAIN"),
+        ("listener.name.plaintext.plain.sasl.jaas.config", jaas),
+        ("listener.name.controller.plain.sasl.jaas.config", jaas),
+    ];
+    let cluster = EmbeddedCluster::spawn(2, &settings, Environment::in_memory).await;
+    let cluster = cluster.expect("it starts");
+    let broker = cluster.broker(1).expect("it runs");
+    let describe_other_broker = async |user| {
+        let resource = ConfigResource::new(ConfigResourceType::Broker, "2");
+        let admin = admin(broker, user);
+        let described = admin.describe_configs([resource.clone()].into()).await;
+        let described = described.expect("a response").remove(&resource);
+        let described = described.expect("a result");
+        described.map(|_| ()).map_err(|error| error.code())
+    };
+    assert_eq!(describe_other_broker("root").await, Ok(()));
+    let denied = Err(Some(ErrorCode::ClusterAuthorizationFailed));
+    assert_eq!(describe_other_broker("alice").await, denied);
     cluster.stop().await.expect("it stops");
 }

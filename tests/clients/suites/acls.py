@@ -7,7 +7,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, AclPermissionType, AdminClient, NewTopic,
                                    ResourcePatternType, ResourceType)
 
-from checks import BOOTSTRAP, check, equal, finish, true
+from checks import BOOTSTRAP, SERVER, check, equal, finish, true
 from kafka_tools import TOOLS, has, tool
 
 ME = "User:ANONYMOUS"
@@ -110,6 +110,25 @@ with check("what may not be described is not there for anybody who looks"):
             grant(ResourceType.TOPIC, topic, AclOperation.ALL, "User:alice")
         told = admin.list_topics(topic, timeout=20).topics[topic].error
         equal(told and told.code(), KafkaError.TOPIC_AUTHORIZATION_FAILED, topic)
+
+with check("a pattern subscriber of the consumer protocol receives a topic that it is allowed later"):
+    admin.create_topics([NewTopic("late-1", 1), NewTopic("late-2", 1)])["late-2"].result(20)
+    grant(ResourceType.TOPIC, "late-2", AclOperation.ALL, "User:alice")
+    subscriber = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "late", "group.protocol": "consumer"})
+    subscriber.subscribe(["^late-.*"])
+
+    def wait_for_topics(expected: set[str]) -> None:
+        deadline = time.monotonic() + 30
+        while {one.topic for one in subscriber.assignment()} != expected and time.monotonic() < deadline:
+            subscriber.poll(0.1)
+        equal({one.topic for one in subscriber.assignment()}, expected)
+
+    wait_for_topics({"late-1"})
+    grant(ResourceType.TOPIC, "late-2", AclOperation.READ)
+    # Kafka checks the permissions again only after ten minutes.
+    if SERVER != "kafka":
+        wait_for_topics({"late-1", "late-2"})
+    subscriber.close()
 
 with check("Kafka's Java clients hear the same"):
     told = tool(TOOLS + "ConsoleProducer", "--topic", "hidden", "--sync", stdin="v\n", status=None)
