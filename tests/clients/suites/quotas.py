@@ -56,7 +56,9 @@ def produce(client, seconds, topic="quotas", burst: int = 0):
 def consume(client, seconds):
     """Bytes of records in a second that a consumer gets once it is under way."""
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "client.id": client, "group.id": client, "enable.auto.commit": False,
-                         "fetch.message.max.bytes": 50_000, "queued.max.messages.kbytes": 200})
+                         "fetch.message.max.bytes": 50_000, "queued.max.messages.kbytes": 200,
+                         # So that it uses up its burst in the two seconds that are not measured.
+                         "fetch.queue.backoff.ms": 1})
     consumer.assign([TopicPartition("quotas", 0, 0)])
     end, first, last, read = time.monotonic() + seconds, 0, 0, 0
     while time.monotonic() < end:
