@@ -11,9 +11,14 @@ use crate::security::sasl::Mechanism;
 
 const PREFIX: &str = "listener.name.";
 /// What a listener can have for itself.
-const KINDS: &[&str] = &["ssl.", "sasl.", "connections.max.reauth.ms"];
 /// The connection limits that a listener can have.
 const LIMITS: &[&str] = &["max.connections", "max.connection.creation.rate"];
+const KINDS: &[&str] = &[
+    "ssl.",
+    "sasl.",
+    "connections.max.reauth.ms",
+    "milena.ssl.crl.location",
+];
 
 /// The part of a name that is the key: from the first dot behind which one begins.
 fn key_in(name: &str) -> Option<&str> {

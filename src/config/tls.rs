@@ -63,6 +63,10 @@ fn settings(
     let prefix = format!("listener.name.{}.", listener.to_ascii_lowercase());
     let has_login = protocol(values, listener, true).is_ok_and(SecurityProtocol::has_sasl);
     TlsSettings::read(|key| {
+        // SASL determines the principal, so a certificate that matches no rule is no reason to reject a client.
+        if has_login && key == "ssl.principal.mapping.rules" {
+            return None;
+        }
         let changed = changed.and_then(|changed| changed.get(&format!("{prefix}{key}")));
         changed
             .cloned()

@@ -10,6 +10,7 @@ use super::error::ConfigError;
 use crate::metadata::FileValues;
 use crate::metadata::config_layers::in_units;
 use crate::model::config_key::{ConfigKey, ConfigTable, ConfigType};
+use crate::security::redaction::redact_url;
 
 /// Where a value was set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,6 +121,7 @@ impl StaticValues {
         match self.text(key.name) {
             None => "null".to_owned(),
             Some(_) if key.config_type == ConfigType::Password => "[hidden]".to_owned(),
+            Some(text) if key.name.ends_with(".url") => redact_url(&text),
             Some(text) => text,
         }
     }

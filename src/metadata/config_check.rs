@@ -8,6 +8,7 @@ use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::entries;
 use super::image::ConfigValues;
 use crate::model::config_key::{Allowed, ConfigKey, ConfigTable, ConfigType, InvalidConfigValue};
+use crate::security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
 
 /// The longest value of a key, in bytes: what the versions of DescribeConfigs with two-byte lengths
 /// can tell. Kafka has no limit of its own, but a longer value cannot be shown by its tools.
@@ -53,6 +54,10 @@ pub fn check_value(key: &ConfigKey, text: &str) -> Result<(), InvalidConfigValue
             key.name
         ))
     };
+    let is_path = key.name.ends_with(".location") || key.name.ends_with(".file");
+    if is_path && is_key_material(text) {
+        return Err(invalid("[hidden]", KEY_INSTEAD_OF_PATH));
+    }
     check_type(key.config_type, text).map_err(|why| invalid(text, why))?;
     if key.name == GZIP_LEVEL && !matches!(text.parse(), Ok(-1 | 1..=9)) {
         let why = "Value must be between 1 and 9 or equal to -1";

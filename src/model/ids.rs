@@ -3,6 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use serde::{Deserialize, Serialize};
 
 /// The number of a broker in its cluster (`node.id`).
@@ -37,7 +40,9 @@ pub const LOST_DIRECTORY: DirectoryId = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0
 /// The identity of a cluster, as text: Kafka allows any string that clients may compare.
 pub type ClusterId = String;
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Like Java's decoder, this one ignores the unused bits of the last character.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 const TEXT_LENGTH: usize = 22;
 
 impl Uuid {
@@ -65,19 +70,7 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut text = String::with_capacity(TEXT_LENGTH);
-        for chunk in self.0.chunks(3) {
-            let word = chunk
-                .iter()
-                .chain(std::iter::repeat(&0))
-                .take(3)
-                .fold(0u32, |word, byte| word << 8 | u32::from(*byte));
-            for place in 0..=chunk.len() {
-                let index = (word >> (18 - 6 * place)) & 0x3f;
-                text.push(char::from(ALPHABET[index as usize]));
-            }
-        }
-        f.write_str(&text)
+        f.write_str(&BASE64.encode(self.0))
     }
 }
 
@@ -101,22 +94,8 @@ impl FromStr for Uuid {
         if trimmed.len() != TEXT_LENGTH {
             return Err(invalid());
         }
-        let mut bytes = [0u8; 16];
-        let (mut word, mut bits, mut filled) = (0u32, 0, 0);
-        for character in trimmed.bytes() {
-            let index = ALPHABET
-                .iter()
-                .position(|c| *c == character)
-                .ok_or_else(invalid)?;
-            word = word << 6 | u32::try_from(index).map_err(|_| invalid())?;
-            bits += 6;
-            if bits >= 8 && filled < bytes.len() {
-                bits -= 8;
-                bytes[filled] = (word >> bits & 0xff) as u8;
-                filled += 1;
-            }
-        }
-        Ok(Uuid(bytes))
+        let bytes = BASE64.decode(trimmed).map_err(|_| invalid())?;
+        bytes.try_into().map(Uuid).map_err(|_| invalid())
     }
 }
 

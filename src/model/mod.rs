@@ -5,6 +5,7 @@ pub mod config_key;
 mod error_code;
 mod explanation;
 mod ids;
+pub(crate) mod java_regex;
 mod log_values;
 mod recent;
 mod shown;

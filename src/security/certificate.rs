@@ -1,24 +1,36 @@
-//! What a certificate (X.509) says of whom it belongs to.
+//! Reads the fields of an X.509 certificate.
 //!
-//! Listeners read the subject, which becomes the user's name; whoever replaces a certificate compares it with
-//! the one before. Whether it is to be trusted is decided elsewhere.
+//! Listeners use the subject as the principal, and a reload compares the names of the old and the new certificate.
+//! No signature is verified here; that is the job of `net::tls`.
+
+use std::ops::RangeInclusive;
 
 use chrono::NaiveDate;
 
 use super::der::{Der, Element, NoDer, tag};
 use super::distinguished_name;
 
-/// The extension with other names of the subject.
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
 const SUBJECT_ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
+/// The `keyCertSign` bit in the first byte of a key usage.
+const KEY_CERT_SIGN: u8 = 0x04;
 
-/// See the module. The fields point into the certificate.
+/// A parsed certificate that borrows from its DER encoding.
 #[derive(Debug, Clone, Copy)]
 pub struct Certificate<'a> {
+    whole: Element<'a>,
+    /// The `TBSCertificate`.
+    signed: Element<'a>,
+    has_version: bool,
+    serial_number: &'a [u8],
+    signature_algorithm: Element<'a>,
     issuer: &'a [u8],
     subject: Element<'a>,
     public_key: &'a [u8],
     validity: Element<'a>,
-    /// The list of names in the extension, as it is written.
+    extensions: Option<Element<'a>>,
+    /// The sequence of subject alternative names.
     names: Option<Element<'a>>,
 }
 
@@ -33,28 +45,103 @@ impl<'a> Certificate<'a> {
     /// If the bytes are none.
     pub fn read(bytes: &'a [u8]) -> Result<Certificate<'a>, NoDer> {
         let whole = Der::new(bytes).expect(tag::SEQUENCE)?;
-        let mut fields = whole.elements().expect(tag::SEQUENCE)?.elements();
-        fields.optional(tag::context(0))?;
-        fields.expect(tag::INTEGER)?;
-        fields.expect(tag::SEQUENCE)?;
+        let signed = whole.elements().expect(tag::SEQUENCE)?;
+        let mut fields = signed.elements();
+        let has_version = fields.optional(tag::context(0))?.is_some();
+        let serial_number = fields.expect(tag::INTEGER)?.content;
+        let signature_algorithm = fields.expect(tag::SEQUENCE)?;
         let issuer = fields.expect(tag::SEQUENCE)?.whole;
         let validity = fields.expect(tag::SEQUENCE)?;
         let subject = fields.expect(tag::SEQUENCE)?;
         let public_key = fields.expect(tag::SEQUENCE)?.whole;
+        let mut extensions = None;
         let mut names = None;
         while !fields.is_empty() {
             let field = fields.read()?;
             if field.tag == tag::context(3) {
-                names = alternative_names(field)?;
+                let list = field.elements().expect(tag::SEQUENCE)?;
+                extensions = Some(list);
+                names = find_extension(list, SUBJECT_ALTERNATIVE_NAMES)?
+                    .map(|mut value| value.expect(tag::SEQUENCE))
+                    .transpose()?;
             }
         }
         Ok(Certificate {
+            whole,
+            signed,
+            has_version,
+            serial_number,
+            signature_algorithm,
             issuer,
             subject,
             public_key,
             validity,
+            extensions,
             names,
         })
+    }
+
+    /// The encoding, without any bytes that followed it in the input.
+    pub(crate) fn der(&self) -> &'a [u8] {
+        self.whole.whole
+    }
+
+    /// The signed part, and the encoded algorithm and signature that follow it.
+    pub(crate) fn signed_part(&self) -> (Element<'a>, &'a [u8]) {
+        (self.signed, &self.whole.content[self.signed.whole.len()..])
+    }
+
+    pub(crate) fn serial_number(&self) -> &'a [u8] {
+        self.serial_number
+    }
+
+    pub(crate) fn issuer_der(&self) -> &'a [u8] {
+        self.issuer
+    }
+
+    pub(crate) fn subject_der(&self) -> &'a [u8] {
+        self.subject.whole
+    }
+
+    pub(crate) fn is_version_1(&self) -> bool {
+        !self.has_version && self.extensions.is_none()
+    }
+
+    /// Whether it may issue certificates.
+    ///
+    /// Version 1 has no extension to state that, so only a root counts: a certificate that a CA issued is a leaf.
+    pub(crate) fn is_ca(&self) -> bool {
+        if self.is_version_1() {
+            return self.is_root();
+        }
+        self.has_ca_extensions().unwrap_or(false)
+    }
+
+    fn has_ca_extensions(&self) -> Result<bool, NoDer> {
+        let extensions = self.extensions.ok_or(NoDer)?;
+        let mut constraints = find_extension(extensions, BASIC_CONSTRAINTS)?.ok_or(NoDer)?;
+        let constraints = constraints.expect(tag::SEQUENCE)?;
+        let is_ca = matches!(
+            constraints.elements().expect(tag::BOOLEAN)?.content,
+            [1..=u8::MAX]
+        );
+        let Some(mut usage) = find_extension(extensions, KEY_USAGE)? else {
+            return Ok(is_ca);
+        };
+        let usage = usage.expect(tag::BIT_STRING)?.content;
+        Ok(is_ca && usage.get(1).is_some_and(|bits| bits & KEY_CERT_SIGN != 0))
+    }
+
+    /// The name of the digest in its signature, if that is SHA-1 or MD5.
+    pub(crate) fn weak_signature_digest(&self) -> Option<&'static str> {
+        match self.signature_algorithm.elements().read().ok()?.content {
+            [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 4] => Some("MD5"),
+            // With RSA, ECDSA and DSA.
+            [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 5]
+            | [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 1]
+            | [0x2a, 0x86, 0x48, 0xce, 0x38, 4, 3] => Some("SHA-1"),
+            _ => None,
+        }
     }
 
     /// Whom it belongs to, as Java writes it: `CN=alice,OU=x,O=y`.
@@ -100,17 +187,24 @@ impl<'a> Certificate<'a> {
 
     /// Whether it holds at this time, in seconds since 1970.
     pub fn is_valid_at(&self, seconds: i64) -> bool {
+        self.validity()
+            .is_some_and(|validity| validity.contains(&seconds))
+    }
+
+    /// The validity period in seconds since 1970, or `None` if it is malformed.
+    pub(crate) fn validity(&self) -> Option<RangeInclusive<i64>> {
         let mut times = self.validity.elements();
         let mut time = || times.read().ok().and_then(seconds_of);
-        let (Some(from), Some(until)) = (time(), time()) else {
-            return false;
-        };
-        (from..=until).contains(&seconds)
+        Some(time()?..=time()?)
     }
 }
 
-fn alternative_names(extensions: Element<'_>) -> Result<Option<Element<'_>>, NoDer> {
-    let mut extensions = extensions.elements().expect(tag::SEQUENCE)?.elements();
+/// Returns the value of the extension `wanted` in a sequence of extensions.
+pub(super) fn find_extension<'a>(
+    extensions: Element<'a>,
+    wanted: &[u8],
+) -> Result<Option<Der<'a>>, NoDer> {
+    let mut extensions = extensions.elements();
     while !extensions.is_empty() {
         let mut extension = extensions.expect(tag::SEQUENCE)?.elements();
         let id = extension.expect(tag::OBJECT_IDENTIFIER)?;
@@ -119,8 +213,8 @@ fn alternative_names(extensions: Element<'_>) -> Result<Option<Element<'_>>, NoD
             // It was whether the extension is critical.
             value = extension.expect(tag::OCTET_STRING)?;
         }
-        if id.content == SUBJECT_ALTERNATIVE_NAMES {
-            return value.elements().expect(tag::SEQUENCE).map(Some);
+        if id.content == wanted {
+            return Ok(Some(value.elements()));
         }
     }
     Ok(None)

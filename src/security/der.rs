@@ -4,8 +4,12 @@
 
 /// Tags by their names in X.690.
 pub mod tag {
+    /// A boolean.
+    pub const BOOLEAN: u8 = 0x01;
     /// A whole number.
     pub const INTEGER: u8 = 0x02;
+    /// A bit string; its first byte is the number of unused bits.
+    pub const BIT_STRING: u8 = 0x03;
     /// Bytes.
     pub const OCTET_STRING: u8 = 0x04;
     /// The name of a thing.
@@ -133,6 +137,22 @@ impl<'a> Der<'a> {
             _ => Ok(None),
         }
     }
+}
+
+/// Encodes one element.
+pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
+    let mut element = vec![tag];
+    match u8::try_from(content.len()) {
+        Ok(length @ 0..=0x7f) => element.push(length),
+        _ => {
+            let length = content.len().to_be_bytes();
+            let digits = &length[content.len().leading_zeros() as usize / 8..];
+            element.push(0x80 | digits.len() as u8);
+            element.extend_from_slice(digits);
+        }
+    }
+    element.extend_from_slice(content);
+    element
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 pub mod acl;
 pub mod acl_index;
 pub mod authorizer;
+mod ber;
 pub mod certificate;
 pub mod delegation_token;
 pub mod der;
@@ -14,7 +15,10 @@ pub mod distinguished_name;
 pub mod keystore;
 pub mod principal;
 pub mod principal_mapping;
+pub(crate) mod public_key;
 pub mod quota;
+pub(crate) mod redaction;
+pub(crate) mod revocation;
 pub mod sasl;
 pub mod scram_credential;
 

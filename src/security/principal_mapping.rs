@@ -1,14 +1,19 @@
-//! How the name in a client's certificate becomes a user's: `ssl.principal.mapping.rules`
-//! (Kafka's `SslPrincipalMapper`, KIP-371).
+//! Maps the subject of a client certificate to a principal: `ssl.principal.mapping.rules` (KIP-371).
 //!
-//! Rules stand in a line with commas between them, `DEFAULT` or `RULE:pattern/replacement/` with an `L` or `U`
-//! behind it for small or capital letters. The first whose pattern is the whole name counts.
+//! Rules are separated by commas. Each is `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by `L` or `U`
+//! for lower or upper case. The first rule whose pattern matches the whole subject applies. Patterns and replacements
+//! have Java's syntax. Invariant: a replacement whose group references cannot be resolved is rejected when it is
+//! read, because it would give all clients the same name.
+
+use std::iter::Peekable;
+use std::str::Chars;
 
 use regex::{Captures, Regex};
 
 use super::Principal;
+use crate::model::java_regex;
 
-/// See the module.
+/// An ordered list of mapping rules.
 #[derive(Debug, Clone)]
 pub struct PrincipalMapping {
     rules: Vec<Rule>,
@@ -23,9 +28,16 @@ enum Rule {
         whole: Regex,
         /// The same for whatever part of it.
         part: Regex,
-        replacement: String,
+        replacement: Vec<Piece>,
         letters: Letters,
     },
+}
+
+/// A part of a replacement.
+#[derive(Debug, Clone, Copy)]
+enum Piece {
+    Literal(char),
+    Group(usize),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -121,18 +133,28 @@ fn read_rule(text: &str) -> Result<(Rule, &str), InvalidRule> {
         Some(b'U') => (Letters::Capital, &rest[1..]),
         _ => (Letters::AsTheyAre, rest),
     };
-    let pattern_of = |pattern: &str| {
-        Regex::new(pattern).map_err(|_| {
-            InvalidRule(format!(
-                "`{pattern}` is no pattern that can be used here; patterns that look ahead or back, or refer to groups, cannot"
-            ))
+    let invalid_pattern =
+        |why: &str| InvalidRule(format!("`{pattern}` is not a usable pattern: {why}"));
+    let translated =
+        java_regex::translate(pattern).map_err(|error| invalid_pattern(&error.to_string()))?;
+    let compile = |translated: &str| {
+        Regex::new(translated).map_err(|error| {
+            // The other lines quote the translated pattern, which the user did not write.
+            let message = error.to_string();
+            let summary = message.lines().last().unwrap_or_default();
+            invalid_pattern(summary.trim_start_matches("error: "))
         })
     };
-    let part = pattern_of(pattern)?;
+    let part = compile(&translated)?;
+    let replacement = parse_replacement(replacement, &part).map_err(|why| {
+        InvalidRule(format!(
+            "`{replacement}` is not a usable replacement: {why}"
+        ))
+    })?;
     let rule = Rule::Replace {
-        whole: pattern_of(&format!("^(?:{pattern})$"))?,
+        whole: compile(&format!("^(?:{translated})$"))?,
         part,
-        replacement: replacement.to_owned(),
+        replacement,
         letters,
     };
     Ok((rule, rest))
@@ -152,30 +174,63 @@ fn to_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// A replacement with what was found for `$1`, as Java's `Matcher` fills it in. The number of a group ends
-/// where no group has a longer one; what is no group stays as it is.
-fn fill(replacement: &str, found: &Captures<'_>) -> String {
-    let mut filled = String::new();
-    let mut letters = replacement.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' => filled.extend(letters.next()),
+/// Parses a replacement as Java's `Matcher` does. As in Kafka, `$2` is literal text if there is no such group.
+fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Piece>, &'static str> {
+    let mut pieces = Vec::new();
+    let mut has_reference = false;
+    let mut input = text.chars().peekable();
+    while let Some(next) = input.next() {
+        match next {
+            '\\' => pieces.extend(input.next().map(Piece::Literal)),
             '$' => {
-                let mut group = None;
-                while let Some(digit) = letters.peek().and_then(|next| next.to_digit(10)) {
-                    let longer = group.unwrap_or(0_usize) * 10 + digit as usize;
-                    if longer >= found.len() {
-                        break;
-                    }
-                    group = Some(longer);
-                    letters.next();
-                }
-                match group {
-                    Some(group) => filled.push_str(found.get(group).map_or("", |it| it.as_str())),
-                    None => filled.push('$'),
-                }
+                has_reference = true;
+                let group = read_group(&mut input, pattern)?;
+                pieces.push(group.map_or(Piece::Literal('$'), Piece::Group));
             }
-            other => filled.push(other),
+            literal => pieces.push(Piece::Literal(literal)),
+        }
+    }
+    if has_reference && !pieces.iter().any(|piece| matches!(piece, Piece::Group(_))) {
+        return Err("the pattern has no group with that number");
+    }
+    Ok(pieces)
+}
+
+/// Reads the group reference after a `$`. A number extends as far as the pattern has such a group.
+fn read_group(
+    input: &mut Peekable<Chars<'_>>,
+    pattern: &Regex,
+) -> Result<Option<usize>, &'static str> {
+    if input.next_if_eq(&'{').is_some() {
+        let name: String = std::iter::from_fn(|| input.next_if(|next| *next != '}')).collect();
+        input.next().ok_or("`${` is not closed")?;
+        return pattern
+            .capture_names()
+            .position(|group| group == Some(name.as_str()))
+            .map(Some)
+            .ok_or("the pattern has no group with that name; define it as (?<name>...)");
+    }
+    if !input.peek().is_some_and(char::is_ascii_digit) {
+        return Err("write a group as $1 or ${name}, and a dollar sign as \\$");
+    }
+    let mut group = None;
+    while let Some(digit) = input.peek().and_then(|next| next.to_digit(10)) {
+        let longer = group.unwrap_or(0_usize) * 10 + digit as usize;
+        if longer >= pattern.captures_len() {
+            break;
+        }
+        group = Some(longer);
+        input.next();
+    }
+    Ok(group)
+}
+
+fn fill(replacement: &[Piece], found: &Captures<'_>) -> String {
+    let mut filled = String::new();
+    for piece in replacement {
+        match *piece {
+            Piece::Literal(literal) => filled.push(literal),
+            Piece::Group(group) => filled.push_str(found.get(group).map_or("", |it| it.as_str())),
         }
     }
     filled
@@ -226,6 +281,32 @@ mod tests {
             mapped(r"RULE:^CN=(.*)$/a\/\$1/", "CN=a").as_deref(),
             Some("a/$1")
         );
+    }
+
+    #[test]
+    fn named_groups_and_character_classes_work_as_in_java() {
+        for rules in [
+            r"RULE:^CN=(?<name>[^,]+).*$/${name}/",
+            r"RULE:^CN=(\w+),\s*O=.*$/$1/,DEFAULT",
+            r"RULE:(?i)^cn=([A-Z]+)\d?,.*$/$1/",
+        ] {
+            for user in ["alice", "bob"] {
+                let subject = format!("CN={user},O=shop");
+                assert_eq!(mapped(rules, &subject).as_deref(), Some(user), "{rules}");
+            }
+        }
+        assert_eq!(mapped(r"RULE:^CN=(\w+)$/$1/", "CN=Zoë"), None);
+    }
+
+    #[test]
+    fn a_replacement_that_would_name_all_clients_alike_is_rejected() {
+        for replacement in ["${other}", "${name", "${1}", "$name", "$2", "$"] {
+            let rule = format!("RULE:^CN=(?<name>.*)$/{replacement}/");
+            let error = PrincipalMapping::read(&rule).unwrap_err().to_string();
+            assert!(error.contains("not a usable replacement"), "{error}");
+        }
+        assert!(PrincipalMapping::read("RULE:^CN=.*$/$1/").is_err());
+        assert_eq!(mapped("RULE:^CN=.*$/app/", "CN=a").as_deref(), Some("app"));
     }
 
     #[test]

@@ -43,6 +43,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     password("ssl.truststore.certificates")
         .per_listener()
         .doc("The trusted certificates themselves, in PEM."),
+    unset("milena.ssl.crl.location", ConfigType::String)
+        .doc("A file of certificate revocation lists in PEM or DER format. Peers with a listed certificate are rejected. The file is reloaded when it changes."),
     string("ssl.client.auth", "none")
         .one_of(&["required", "requested", "none"])
         .per_listener()

@@ -35,7 +35,9 @@ impl Filter {
         if text.is_empty() {
             return Ok(None);
         }
-        let whole = format!("^(?:{text})$");
+        // Without the translation, `\w`, `\d` and `(?i)` need Unicode tables that are not compiled in.
+        let translated = crate::model::java_regex::translate(text);
+        let whole = format!("^(?:{})$", translated.as_deref().unwrap_or(text));
         let mut builder = RegexBuilder::new(&whole);
         builder.size_limit(PATTERN_BYTES_MAX);
         builder.dfa_size_limit(PATTERN_BYTES_MAX);

@@ -8,15 +8,19 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::sign::SingleCertAndKey;
-use rustls::{AlertDescription, Error, InvalidMessage, ServerConfig, ServerConnection};
+use rustls::{Error, InvalidMessage, ServerConfig, ServerConnection};
 use tokio::time::timeout;
 
 use super::error::TlsError;
+use super::rejection::{
+    alert_name, describe_certificate_error, describe_handshake_error, is_certificate_alert,
+};
 use super::settings::{ClientAuth, KEYSTORE, TRUSTSTORE, TlsSettings};
 use super::stores::{CertificateChange, LastRead, own_key, trusted};
 use super::stream::{Below, TlsStream};
 use super::verifying::ClientVerifier;
 use super::{provider, versions};
+use crate::model::shown;
 use crate::net::connection::ConnectionContext;
 use crate::net::transport::Transport;
 use crate::security::Principal;
@@ -63,9 +67,9 @@ impl Current {
                         "ssl.client.auth asks clients for certificates, and none is trusted; set {TRUSTSTORE}"
                     ))
                 })?;
-                let may_be_anonymous = auth == ClientAuth::Requested;
-                let verifier = ClientVerifier::new(trusted, may_be_anonymous, provider)?;
-                builder.with_client_cert_verifier(verifier)
+                let verifier =
+                    ClientVerifier::new(trusted, auth == ClientAuth::Required, &provider);
+                builder.with_client_cert_verifier(Arc::new(verifier))
             }
         };
         let owner = CertificateChange::of(&key);
@@ -89,7 +93,12 @@ impl Current {
         let name = certificate.and_then(|certificate| certificate.subject());
         let name = name.map_err(|_| "its certificate has no readable subject".to_owned())?;
         let principal = self.mapping.principal(&name);
-        principal.ok_or_else(|| format!("ssl.principal.mapping.rules has no rule for {name}"))
+        principal.ok_or_else(|| {
+            format!(
+                "ssl.principal.mapping.rules has no rule for {}",
+                shown(&name)
+            )
+        })
     }
 }
 
@@ -176,7 +185,6 @@ impl TlsAcceptor {
 
 /// What is wrong with a client, and what helps.
 fn reason(error: &std::io::Error) -> String {
-    use AlertDescription as Alert;
     let cause = error
         .get_ref()
         .and_then(|cause| cause.downcast_ref::<Error>());
@@ -186,18 +194,18 @@ fn reason(error: &std::io::Error) -> String {
                 .to_owned()
         }
         Some(Error::NoCertificatesPresented) => {
-            "it shows no certificate, and ssl.client.auth=required; it needs a keystore of its own"
+            "it shows no certificate, and ssl.client.auth=required; it needs a keystore whose certificate is issued by a trusted CA and whose key is RSA, EC P-256, EC P-384 or Ed25519"
                 .to_owned()
         }
-        Some(Error::AlertReceived(
-            alert @ (Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown),
-        )) => format!(
-            "it does not take this broker's certificate ({alert:?}); its truststore needs the one that signed it, and the certificate the name that the client calls"
+        Some(Error::AlertReceived(alert)) if is_certificate_alert(*alert) => format!(
+            "the client rejected this broker's certificate (alert \"{}\"); check that it trusts the issuer, and that the certificate is valid and contains the host name that it connects to",
+            alert_name(*alert)
         ),
-        Some(Error::InvalidCertificate(error)) => {
-            format!("its certificate is not taken: {error}")
-        }
-        Some(error) => format!("the TLS handshake failed: {error}"),
+        Some(Error::InvalidCertificate(error)) => format!(
+            "the client's certificate was rejected: {}",
+            describe_certificate_error(error)
+        ),
+        Some(error) => describe_handshake_error(error),
         None if error.kind() == std::io::ErrorKind::UnexpectedEof => {
             "it left during the TLS handshake".to_owned()
         }

@@ -10,12 +10,16 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{AlertDescription, CertificateError, ClientConfig, Error, InvalidMessage};
+use rustls::{ClientConfig, Error, InvalidMessage};
 
 use super::error::TlsError;
+use super::rejection::{
+    alert_name, describe_certificate_error, describe_handshake_error, is_certificate_alert,
+};
 use super::settings::TlsSettings;
-use super::stores::{LastRead, Trusted, own_key, trusted, trusted_by_system};
+use super::stores::{LastRead, own_key, trusted, trusted_by_system};
 use super::stream::{Below, TlsStream};
+use super::trust::TrustStore;
 use super::verifying::ServerVerifier;
 use super::{provider, versions};
 use crate::net::error::NetError;
@@ -48,7 +52,7 @@ impl Current {
         let key = own_key(&settings)?;
         let trusted = match trusted(&settings)? {
             Some(trusted) => Ok(trusted),
-            None => trusted_by_system(),
+            None => trusted_by_system(&settings),
         };
         let config = match trusted {
             Ok(trusted) => Ok(Arc::new(client_config(&settings, key, trusted)?)),
@@ -61,10 +65,14 @@ impl Current {
 fn client_config(
     settings: &TlsSettings,
     key: Option<Arc<CertifiedKey>>,
-    trusted: Trusted,
+    trusted: TrustStore,
 ) -> Result<ClientConfig, TlsError> {
     let provider = provider(settings);
-    let verifier = ServerVerifier::new(trusted, settings.checks_names, Arc::clone(&provider))?;
+    let verifier = Arc::new(ServerVerifier::new(
+        trusted,
+        settings.checks_names,
+        &provider,
+    ));
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder
         .with_protocol_versions(&versions(settings))
@@ -136,7 +144,6 @@ impl Network for TlsNetwork {
 
 /// What is wrong with a server, and what helps.
 fn reason(error: &io::Error) -> String {
-    use AlertDescription as Alert;
     let cause = error
         .get_ref()
         .and_then(|cause| cause.downcast_ref::<Error>());
@@ -144,29 +151,15 @@ fn reason(error: &io::Error) -> String {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             "it speaks without TLS there; security.protocol=PLAINTEXT, or another port".to_owned()
         }
-        // The last is one that is signed by itself.
-        Some(Error::InvalidCertificate(
-            CertificateError::UnknownIssuer
-            | CertificateError::BadSignature
-            | CertificateError::Other(_),
-        )) => "its certificate is signed by nobody that is trusted (ssl.truststore.location)"
-            .to_owned(),
-        Some(Error::InvalidCertificate(
-            error @ (CertificateError::NotValidForName
-            | CertificateError::NotValidForNameContext { .. }),
-        )) => format!("its certificate is for another name: {error}"),
-        Some(Error::InvalidCertificate(error)) => {
-            format!("its certificate is not taken: {error}")
-        }
-        Some(Error::AlertReceived(
-            alert @ (Alert::CertificateRequired
-            | Alert::UnknownCA
-            | Alert::BadCertificate
-            | Alert::CertificateUnknown),
-        )) => format!(
-            "it does not take the certificate of this client ({alert:?}); ssl.keystore.location names it"
+        Some(Error::InvalidCertificate(error)) => format!(
+            "the server's certificate was rejected: {}",
+            describe_certificate_error(error)
         ),
-        Some(error) => format!("the TLS handshake failed: {error}"),
+        Some(Error::AlertReceived(alert)) if is_certificate_alert(*alert) => format!(
+            "the server rejected this client's certificate (alert \"{}\"); check ssl.keystore.location and the server's log",
+            alert_name(*alert)
+        ),
+        Some(error) => describe_handshake_error(error),
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
             "it left during the TLS handshake; perhaps it speaks without TLS there".to_owned()
         }

@@ -8,12 +8,17 @@
 mod accepting;
 mod connecting;
 mod error;
+mod rejection;
 mod settings;
 mod stores;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod trust;
+#[cfg(test)]
+mod trust_tests;
 mod verifying;
+mod version1;
 
 use std::sync::Arc;
 

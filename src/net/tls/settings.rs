@@ -10,6 +10,7 @@ use rustls::crypto::ring::ALL_CIPHER_SUITES;
 
 use super::TlsError;
 use crate::security::principal_mapping::PrincipalMapping;
+use crate::security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
 
 /// Whether clients show a certificate, `ssl.client.auth`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub struct TlsSettings {
     pub(super) key_password: Option<String>,
     pub(super) truststore: Source,
     pub(super) truststore_password: Option<String>,
+    /// Certificate revocation lists.
+    pub(super) crl: Source,
     pub(super) client_auth: ClientAuth,
     pub(super) allows_tls12: bool,
     pub(super) allows_tls13: bool,
@@ -97,7 +100,7 @@ impl TlsSettings {
         let truststore = match (text("ssl.truststore.certificates"), text(TRUSTSTORE)) {
             (Some(_), Some(_)) => return Err(twice("ssl.truststore.certificates", TRUSTSTORE)),
             (Some(text), None) => Source::Text(text),
-            (None, Some(file)) => Source::File(file.trim().into()),
+            (None, Some(path)) => file(TRUSTSTORE, &path)?,
             (None, None) => Source::Nowhere,
         };
         let is = |key: &str| text(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
@@ -107,6 +110,7 @@ impl TlsSettings {
             key_password: value("ssl.key.password"),
             truststore,
             truststore_password: value("ssl.truststore.password"),
+            crl: text(CRL).map_or(Ok(Source::Nowhere), |path| file(CRL, &path))?,
             client_auth: client_auth(text)?,
             allows_tls12,
             allows_tls13,
@@ -120,7 +124,7 @@ impl TlsSettings {
 
     /// The files they name.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let sources = [&self.keystore, &self.truststore];
+        let sources = [&self.keystore, &self.truststore, &self.crl];
         sources.into_iter().filter_map(|source| match source {
             Source::File(path) => Some(path),
             Source::Nowhere | Source::Text(_) => None,
@@ -130,12 +134,21 @@ impl TlsSettings {
 
 pub(super) const KEYSTORE: &str = "ssl.keystore.location";
 pub(super) const TRUSTSTORE: &str = "ssl.truststore.location";
+pub(super) const CRL: &str = "milena.ssl.crl.location";
+
+/// Rejects a key that was given in place of a path, because paths appear in error messages.
+fn file(key: &str, path: &str) -> Result<Source, TlsError> {
+    if is_key_material(path) {
+        return Err(TlsError::setting(format!("{key}: {KEY_INSTEAD_OF_PATH}")));
+    }
+    Ok(Source::File(path.trim().into()))
+}
 
 fn keystore(text: impl Fn(&str) -> Option<String>) -> Result<Source, TlsError> {
     let (key, chain) = ("ssl.keystore.key", "ssl.keystore.certificate.chain");
     match (text(key), text(chain), text(KEYSTORE)) {
         (None, None, None) => Ok(Source::Nowhere),
-        (None, None, Some(file)) => Ok(Source::File(file.trim().into())),
+        (None, None, Some(path)) => file(KEYSTORE, &path),
         (Some(_), _, Some(_)) => Err(twice(key, KEYSTORE)),
         (_, Some(_), Some(_)) => Err(twice(chain, KEYSTORE)),
         (Some(key), Some(chain), None) => Ok(Source::Text(format!("{key}\n{chain}"))),
@@ -284,6 +297,14 @@ mod tests {
         ] {
             let error = read(pairs).unwrap_err();
             assert!(error.contains(said), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_key_given_as_a_location_is_not_repeated() {
+        for key in [KEYSTORE, TRUSTSTORE, CRL] {
+            let error = read(&[(key, "-----BEGIN PRIVATE KEY----- hush")]).unwrap_err();
+            assert!(error.contains(key) && !error.contains("hush"), "{error}");
         }
     }
 

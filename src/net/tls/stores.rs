@@ -7,16 +7,20 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
-use rustls::RootCertStore;
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use super::TlsError;
-use super::settings::{KEYSTORE, Source, TRUSTSTORE, TlsSettings};
+use super::rejection::{SUPPORTED_KEYS, unsupported_key};
+use super::settings::{CRL, KEYSTORE, Source, TRUSTSTORE, TlsSettings};
+use super::trust::TrustStore;
 use crate::security::certificate::Certificate;
 use crate::security::keystore::{KeyEntry, Keystore, Passwords, PrivateKey};
+use crate::security::public_key::{KeyType, PublicKey};
+use crate::security::revocation::RevokedCertificates;
 
+const KEY_MISMATCH: &str = "its first certificate does not belong to its private key";
 /// More is no keystore.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Where systems have the certificates that everybody trusts.
@@ -54,15 +58,6 @@ impl LastRead {
         *last = now;
         is_new
     }
-}
-
-/// The certificates that are trusted.
-#[derive(Debug)]
-pub(super) struct Trusted {
-    /// Whose signatures count.
-    pub(super) roots: Arc<RootCertStore>,
-    /// Each of them whole, because Java trusts them also as what somebody shows.
-    pub(super) certificates: Vec<Vec<u8>>,
 }
 
 /// What a certificate says of its owner, to be compared with the one that takes its place.
@@ -128,19 +123,27 @@ fn certified(entry: KeyEntry) -> Result<Arc<CertifiedKey>, String> {
         .first()
         .ok_or("it has no certificate for its key")?;
     let certificate = Certificate::read(first).map_err(|_| "its certificate is damaged")?;
-    let key = match entry.key {
-        PrivateKey::Pkcs8(key) => PrivateKeyDer::Pkcs8(key.into()),
-        PrivateKey::Pkcs1(key) => PrivateKeyDer::Pkcs1(key.into()),
-        PrivateKey::Sec1(key) => PrivateKeyDer::Sec1(key.into()),
+    if let Some(problem) = unsupported_key(&certificate) {
+        return Err(problem);
+    }
+    let public_key = PublicKey::parse(certificate.public_key());
+    let public_key = public_key.map_err(|_| "its certificate is damaged")?;
+    let key = match (public_key.complete_ec_key(&entry.key), entry.key) {
+        (Some(key), _) | (None, PrivateKey::Sec1(key)) => PrivateKeyDer::Sec1(key.into()),
+        (None, PrivateKey::Pkcs8(key)) => PrivateKeyDer::Pkcs8(key.into()),
+        (None, PrivateKey::Pkcs1(key)) => PrivateKeyDer::Pkcs1(key.into()),
     };
-    let key = ring::sign::any_supported_type(&key).map_err(|_| {
-        "its key is of a kind that is not used here; RSA from 2048 bits, P-256, P-384 and Ed25519 are"
+    let key = ring::sign::any_supported_type(&key).map_err(|_| match public_key.key_type {
+        key_type @ KeyType::Rsa { .. } => format!(
+            "its private key cannot be used for the certificate's {key_type} key; {SUPPORTED_KEYS}"
+        ),
+        _ => KEY_MISMATCH.to_owned(),
     })?;
     if key
         .public_key()
         .is_some_and(|public| *public != *certificate.public_key())
     {
-        return Err("its certificate is that of another key".to_owned());
+        return Err(KEY_MISMATCH.to_owned());
     }
     let chain = entry
         .chain
@@ -149,50 +152,44 @@ fn certified(entry: KeyEntry) -> Result<Arc<CertifiedKey>, String> {
     Ok(Arc::new(CertifiedKey::new(chain.collect(), key)))
 }
 
-/// Whom the settings trust; `None` if they name nobody.
-pub(super) fn trusted(settings: &TlsSettings) -> Result<Option<Trusted>, TlsError> {
+/// Loads the configured truststore; `None` if there is none.
+pub(super) fn trusted(settings: &TlsSettings) -> Result<Option<TrustStore>, TlsError> {
     let passwords = Passwords {
         store: settings.truststore_password.as_deref(),
         key: None,
     };
-    let store = open(TRUSTSTORE, &settings.truststore, passwords)?;
-    let Some(store) = store else {
+    let revoked = revoked(settings)?;
+    let Some(store) = open(TRUSTSTORE, &settings.truststore, passwords)? else {
         return Ok(None);
     };
-    let trusted = trusted_of(&store);
-    match trusted.roots.is_empty() {
-        true => Err(refused(
-            TRUSTSTORE,
-            &settings.truststore,
-            "it has no certificate to trust".to_owned(),
-        )),
-        false => Ok(Some(trusted)),
+    let trusted = TrustStore::new(store.anchors(), revoked);
+    if trusted.is_empty() {
+        let reason = "it has no certificate to trust".to_owned();
+        return Err(refused(TRUSTSTORE, &settings.truststore, reason));
     }
+    Ok(Some(trusted))
 }
 
-fn trusted_of(store: &Keystore) -> Trusted {
-    let (mut roots, mut certificates) = (RootCertStore::empty(), Vec::new());
-    for certificate in store.anchors() {
-        // One of an odd kind does not make the others useless.
-        if roots.add(CertificateDer::from(certificate)).is_ok() {
-            certificates.push(certificate.to_vec());
-        }
-    }
-    Trusted {
-        roots: Arc::new(roots),
-        certificates,
-    }
+fn revoked(settings: &TlsSettings) -> Result<Arc<RevokedCertificates>, TlsError> {
+    let Source::File(path) = &settings.crl else {
+        return Ok(Arc::default());
+    };
+    let refuse = |reason: String| refused(CRL, &settings.crl, reason);
+    let file = read_file(path).map_err(|error| refuse(error.to_string()))?;
+    RevokedCertificates::parse(&file)
+        .map(Arc::new)
+        .map_err(|error| refuse(error.to_string()))
 }
 
-/// Whom this machine trusts, for clients that name nobody.
-pub(super) fn trusted_by_system() -> Result<Trusted, TlsError> {
-    let stores = OF_THE_SYSTEM.iter().filter_map(|path| {
-        let bytes = read_file(Path::new(path)).ok()?;
-        Keystore::open(&bytes, Passwords::default()).ok()
-    });
-    let mut trusted = stores.map(|store| trusted_of(&store));
-    trusted
-        .find(|trusted| !trusted.roots.is_empty())
+/// Loads the operating system's CA certificates, for clients without a truststore.
+pub(super) fn trusted_by_system(settings: &TlsSettings) -> Result<TrustStore, TlsError> {
+    let revoked = revoked(settings)?;
+    OF_THE_SYSTEM
+        .iter()
+        .filter_map(|path| read_file(Path::new(path)).ok())
+        .filter_map(|bytes| Keystore::open(&bytes, Passwords::default()).ok())
+        .map(|store| TrustStore::new(store.anchors(), Arc::clone(&revoked)))
+        .find(|trusted| !trusted.is_empty())
         .ok_or_else(|| {
             TlsError::setting(format!(
                 "this machine has no certificates to trust; set {TRUSTSTORE}"

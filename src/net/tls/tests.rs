@@ -17,27 +17,27 @@ use crate::net::{
 use crate::security::Principal;
 use crate::telemetry::warnings::RateLimitedWarnings;
 
-const HOST: &str = "broker.example.org";
+pub(super) const HOST: &str = "broker.example.org";
 
 /// A key with its certificate, in PEM.
 #[derive(Clone)]
-struct Identity {
-    key: String,
-    chain: String,
+pub(super) struct Identity {
+    pub(super) key: String,
+    pub(super) chain: String,
 }
 
 /// Who signs certificates.
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub(super) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    fn new() -> Authority {
+    pub(super) fn new() -> Authority {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
         Authority(CertifiedIssuer::self_signed(params, key).expect("a certificate"))
     }
 
-    fn sign(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
+    pub(super) fn sign(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
         let mut params = CertificateParams::new(vec![HOST.to_owned()]).expect("a name");
         params.distinguished_name = rcgen::DistinguishedName::new();
         params
@@ -53,12 +53,16 @@ impl Authority {
         }
     }
 
-    fn pem(&self) -> String {
+    pub(super) fn pem(&self) -> String {
         self.0.pem()
     }
 }
 
-fn settings(own: Option<&Identity>, trusted: Option<String>, more: &[(&str, &str)]) -> TlsSettings {
+pub(super) fn settings(
+    own: Option<&Identity>,
+    trusted: Option<String>,
+    more: &[(&str, &str)],
+) -> TlsSettings {
     let read = TlsSettings::read(|key| match key {
         "ssl.keystore.key" => own.map(|own| own.key.clone()),
         "ssl.keystore.certificate.chain" => own.map(|own| own.chain.clone()),
@@ -72,7 +76,7 @@ fn settings(own: Option<&Identity>, trusted: Option<String>, more: &[(&str, &str
 }
 
 /// A network with a single connection.
-struct OnePipe(Mutex<Option<DuplexStream>>);
+pub(super) struct OnePipe(pub(super) Mutex<Option<DuplexStream>>);
 
 impl Network for OnePipe {
     fn resolve(&self, _: &str, _: u16) -> std::io::Result<std::net::SocketAddr> {
@@ -204,7 +208,12 @@ async fn a_broker_that_cannot_be_trusted_is_not_spoken_with_and_the_reason_is_sa
     let stranger = foreign.sign("broker", |_| {});
     for (broker, host, more, said) in [
         (&fine, HOST, &[][..], None),
-        (&fine, "other.example.org", &[], Some("for another name")),
+        (
+            &fine,
+            "other.example.org",
+            &[],
+            Some("not valid for the host"),
+        ),
         (
             &fine,
             "other.example.org",
@@ -212,12 +221,7 @@ async fn a_broker_that_cannot_be_trusted_is_not_spoken_with_and_the_reason_is_sa
             None,
         ),
         (&expired, HOST, &[], Some("expired")),
-        (
-            &stranger,
-            HOST,
-            &[],
-            Some("signed by nobody that is trusted"),
-        ),
+        (&stranger, HOST, &[], Some("a signature is invalid")),
     ] {
         let acceptor = TlsAcceptor::new(settings(Some(broker), None, &[])).unwrap();
         let (connected, accepted) = meet(&acceptor, settings(None, trusted(), more), host).await;
@@ -277,7 +281,7 @@ async fn a_certificate_that_is_trusted_itself_needs_no_authority_and_no_alternat
     connected.unwrap();
     assert!(accepted.is_some());
     let (connected, _) = meet(&acceptor, client(), "other.example.org").await;
-    assert!(connected.unwrap_err().contains("for another name"));
+    assert!(connected.unwrap_err().contains("not valid for the host"));
 }
 
 #[tokio::test]
@@ -356,7 +360,10 @@ fn a_listener_without_a_key_or_with_the_wrong_one_is_refused() {
     let required = [("ssl.client.auth", "required")];
     for (settings, said) in [
         (settings(None, None, &[]), "set ssl.keystore.location"),
-        (settings(Some(&mixed), None, &[]), "that of another key"),
+        (
+            settings(Some(&mixed), None, &[]),
+            "does not belong to its private key",
+        ),
         (
             settings(Some(&one), None, &required),
             "set ssl.truststore.location",

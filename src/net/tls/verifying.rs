@@ -1,136 +1,126 @@
-//! Whose certificate is taken: rustls's rules, and two of Java's that are older than those.
+//! The certificate verifiers that rustls calls. [`TrustStore`] validates the chain; host names are checked here.
 //!
-//! Java also takes a certificate that is in the truststore itself, such as one that signed itself; and it looks
-//! for a machine's name in the subject where the certificate has no alternative names. Much of what `keytool`
-//! and old scripts have made for Kafka is like that.
+//! As in Java, the subject's common name counts as the host name of a certificate without alternative names.
 
-use std::sync::Arc;
-
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use webpki::KeyUsage;
 
-use super::TlsError;
-use super::stores::Trusted;
+use super::rejection::{reject, subject};
+use super::trust::{PeerChain, TrustStore};
+use super::version1::parseable;
 use crate::security::certificate::Certificate;
 
-/// Whether the certificate that somebody shows is one of those that are trusted, and holds now.
-fn is_trusted_itself(trusted: &[Vec<u8>], shown: &CertificateDer<'_>, now: UnixTime) -> bool {
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    trusted.iter().any(|one| one == shown.as_ref())
-        && Certificate::read(shown).is_ok_and(|shown| shown.is_valid_at(now))
-}
-
-/// Judges clients.
+/// Verifies client certificates.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    inner: Arc<dyn ClientCertVerifier>,
-    trusted: Vec<Vec<u8>>,
+    trust: TrustStore,
+    is_required: bool,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientVerifier {
-    /// Who shows no certificate is let in only if `may_be_anonymous`.
-    pub(super) fn new(
-        trusted: Trusted,
-        may_be_anonymous: bool,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Arc<ClientVerifier>, TlsError> {
-        let builder = WebPkiClientVerifier::builder_with_provider(trusted.roots, provider);
-        let builder = match may_be_anonymous {
-            true => builder.allow_unauthenticated(),
-            false => builder,
-        };
-        let inner = builder.build();
-        let inner = inner.map_err(|error| TlsError::setting(error.to_string()))?;
-        Ok(Arc::new(ClientVerifier {
-            inner,
-            trusted: trusted.certificates,
-        }))
+    /// Unless `is_required`, a client may connect without a certificate.
+    pub(super) fn new(trust: TrustStore, is_required: bool, provider: &CryptoProvider) -> Self {
+        ClientVerifier {
+            trust,
+            is_required,
+            algorithms: provider.signature_verification_algorithms,
+        }
     }
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.inner.client_auth_mandatory()
+        self.is_required
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
+        self.trust.subjects()
     }
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if is_trusted_itself(&self.trusted, shown, now) {
-            return Ok(ClientCertVerified::assertion());
-        }
-        self.inner.verify_client_cert(shown, intermediates, now)
+        let chain = PeerChain {
+            leaf,
+            intermediates,
+        };
+        self.trust
+            .verify(chain, KeyUsage::client_auth(), self.algorithms.all, now)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, shown, signed)
+        verify_tls12_signature(message, &parseable(leaf), signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, shown, signed)
+        verify_tls13_signature(message, &parseable(leaf), signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
-/// Judges servers.
+/// Verifies server certificates.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
-    inner: Arc<WebPkiServerVerifier>,
-    trusted: Vec<Vec<u8>>,
+    trust: TrustStore,
     checks_names: bool,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerVerifier {
-    pub(super) fn new(
-        trusted: Trusted,
-        checks_names: bool,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Arc<ServerVerifier>, TlsError> {
-        let inner = WebPkiServerVerifier::builder_with_provider(trusted.roots, provider).build();
-        let inner = inner.map_err(|error| TlsError::setting(error.to_string()))?;
-        Ok(Arc::new(ServerVerifier {
-            inner,
-            trusted: trusted.certificates,
+    pub(super) fn new(trust: TrustStore, checks_names: bool, provider: &CryptoProvider) -> Self {
+        ServerVerifier {
+            trust,
             checks_names,
-        }))
-    }
-
-    /// Whether a certificate that lacks a name is taken for that name all the same.
-    fn takes_name(&self, shown: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
-        let common_name = || match name {
-            ServerName::DnsName(_) => Certificate::read(shown).ok()?.common_name_of_host(),
-            _ => None,
-        };
-        !self.checks_names || common_name().is_some_and(|common| has_name(&common, &name.to_str()))
+            algorithms: provider.signature_verification_algorithms,
+        }
     }
 }
 
-/// Whether a name with a star for its first part, if it has one, is this host's.
+fn verify_host_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
+    let der = parseable(leaf);
+    if rustls::client::verify_server_name(&ParsedCertificate::try_from(&der)?, name).is_ok() {
+        return Ok(());
+    }
+    let host = name.to_str();
+    let certificate = Certificate::read(leaf).ok();
+    let common_name = certificate.and_then(|certificate| certificate.common_name_of_host());
+    if matches!(name, ServerName::DnsName(_))
+        && common_name.is_some_and(|common_name| has_name(&common_name, &host))
+    {
+        return Ok(());
+    }
+    Err(reject(format!(
+        "\"{}\" is not valid for the host {host}; connect by a name that it contains, or add the host to its subjectAltName",
+        certificate.as_ref().map(subject).unwrap_or_default()
+    )))
+}
+
+/// Whether `pattern` matches `host`. A leading `*.` stands for exactly one label.
 fn has_name(pattern: &str, host: &str) -> bool {
     let host = host.trim_end_matches('.');
     let of_domain = || {
@@ -144,49 +134,44 @@ fn has_name(pattern: &str, host: &str) -> bool {
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let judged = if is_trusted_itself(&self.trusted, shown, now) {
-            let shown = rustls::server::ParsedCertificate::try_from(shown)?;
-            rustls::client::verify_server_name(&shown, name)
-                .map(|()| ServerCertVerified::assertion())
-        } else {
-            let inner = &self.inner;
-            inner.verify_server_cert(shown, intermediates, name, ocsp_response, now)
+        let chain = PeerChain {
+            leaf,
+            intermediates,
         };
-        match judged {
-            // The name is looked at last: everything else is as it has to be.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if self.takes_name(shown, name) => Ok(ServerCertVerified::assertion()),
-            judged => judged,
+        self.trust
+            .verify(chain, KeyUsage::server_auth(), self.algorithms.all, now)?;
+        if self.checks_names {
+            verify_host_name(leaf, name)?;
         }
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, shown, signed)
+        verify_tls12_signature(message, &parseable(leaf), signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, shown, signed)
+        verify_tls13_signature(message, &parseable(leaf), signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
@@ -195,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_is_for_one_part_of_a_domain() {
+    fn a_wildcard_matches_one_label() {
         assert!(has_name("Broker.example.org", "broker.example.org."));
         assert!(has_name("*.example.org", "broker.example.org"));
         assert!(!has_name("*.example.org", "a.broker.example.org"));

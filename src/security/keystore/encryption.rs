@@ -13,7 +13,9 @@ use super::KeystoreError;
 use crate::security::der::{Der, Element, tag};
 
 /// Some seconds of work; tools write 2,048 to 600,000.
-const ITERATIONS_MAX: u32 = 10_000_000;
+const ITERATIONS_MAX: u32 = if cfg!(fuzzing) { 16 } else { 10_000_000 };
+/// Stands for an empty password that is encoded without its terminator, as BouncyCastle does.
+pub(super) const NO_PASSWORD: &str = "\0";
 
 const PBES2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 5, 13];
 const PBKDF2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 5, 12];
@@ -51,11 +53,13 @@ enum Cipher {
 pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, KeystoreError> {
     let mut parts = Der::new(encrypted).expect(tag::SEQUENCE)?.elements();
     let algorithm = parts.expect(tag::SEQUENCE)?;
-    decrypt(
-        algorithm,
-        parts.expect(tag::OCTET_STRING)?.content,
-        password,
-    )
+    let data = parts.expect(tag::OCTET_STRING)?.content;
+    let key = decrypt(algorithm, data, password)?;
+    // One wrong password in 256 yields valid padding by chance.
+    match Der::new(&key).expect(tag::SEQUENCE) {
+        Ok(element) if element.whole.len() == key.len() => Ok(key),
+        _ => Err(KeystoreError::Password),
+    }
 }
 
 /// Decrypts as `algorithm` (an AlgorithmIdentifier) says.
@@ -134,6 +138,11 @@ fn derive(
             }
         }
     };
+    let password = if password == NO_PASSWORD {
+        ""
+    } else {
+        password
+    };
     let mut key = vec![0; key_bytes];
     pbkdf2::derive(algorithm, rounds, salt, password.as_bytes(), &mut key);
     Ok(key)
@@ -149,7 +158,13 @@ fn pkcs12_derive(
     wanted: usize,
 ) -> Vec<u8> {
     let block = algorithm.block_len();
-    let units = password.encode_utf16().chain([0]);
+    let terminator = (password != NO_PASSWORD).then_some(0);
+    let password = if password == NO_PASSWORD {
+        ""
+    } else {
+        password
+    };
+    let units = password.encode_utf16().chain(terminator);
     let password: Vec<u8> = units.flat_map(u16::to_be_bytes).collect();
     let fill = |bytes: &[u8]| -> Vec<u8> {
         let length = bytes.len().div_ceil(block) * block;

@@ -15,6 +15,7 @@ use std::fmt;
 
 use super::certificate::Certificate;
 use super::der::NoDer;
+pub(super) use pem::blocks as pem_blocks;
 
 /// What a file has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

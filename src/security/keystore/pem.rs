@@ -2,15 +2,22 @@
 //!
 //! In a setting all of it may stand in one line, as Kafka allows. What stands between the parts is ignored.
 
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+
 use super::encryption::decrypt_key;
 use super::{KeyEntry, Keystore, KeystoreError, Passwords, PrivateKey, chain_of};
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 
 pub(super) fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Keystore, KeystoreError> {
-    let mut text = std::str::from_utf8(bytes).map_err(|_| KeystoreError::Damaged)?;
+    let text = without_comments(bytes);
+    let mut text = text.as_str();
     let (mut keys, mut certificates) = (Vec::new(), Vec::new());
     while let Some((label, content, rest)) = part(text)? {
         text = rest;
@@ -58,6 +65,33 @@ pub(super) fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Keystore, K
     })
 }
 
+/// Returns the decoded content of every block with this label.
+pub(in crate::security) fn blocks(
+    bytes: &[u8],
+    wanted: &str,
+) -> Result<Vec<Vec<u8>>, KeystoreError> {
+    let text = without_comments(bytes);
+    let mut text = text.as_str();
+    let mut blocks = Vec::new();
+    while let Some((label, content, rest)) = part(text)? {
+        text = rest;
+        if label == wanted {
+            blocks.push(decode(content)?);
+        }
+    }
+    Ok(blocks)
+}
+
+/// Removes lines that start with `#`, which may mention a block marker. Text outside blocks may have any encoding.
+fn without_comments(bytes: &[u8]) -> String {
+    // A setting may hold a whole file in one line, starting with its comment.
+    let is_whole_file = |line: &str| line.contains(BEGIN) && line.contains(END);
+    String::from_utf8_lossy(bytes)
+        .split_inclusive(['\n', '\r'])
+        .filter(|line| !line.trim_start().starts_with('#') || is_whole_file(line))
+        .collect()
+}
+
 /// The label of the next part, what is in it, and what follows.
 fn part(text: &str) -> Result<Option<(&str, &str, &str)>, KeystoreError> {
     let Some((_, rest)) = text.split_once(BEGIN) else {
@@ -71,27 +105,11 @@ fn part(text: &str) -> Result<Option<(&str, &str, &str)>, KeystoreError> {
     part.map(Some).ok_or(KeystoreError::Damaged)
 }
 
-/// Base64, with blanks anywhere.
+/// Decodes Base64 with whitespace anywhere and with or without padding.
 fn decode(text: &str) -> Result<Vec<u8>, KeystoreError> {
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
-    let (mut held, mut bits) = (0_u32, 0);
-    for letter in text.bytes().filter(|byte| !byte.is_ascii_whitespace()) {
-        let value = match letter {
-            b'A'..=b'Z' => letter - b'A',
-            b'a'..=b'z' => letter - b'a' + 26,
-            b'0'..=b'9' => letter - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            b'=' => continue,
-            _ => return Err(KeystoreError::Damaged),
-        };
-        held = held << 6 | u32::from(value);
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((held >> bits) as u8);
-            held &= (1 << bits) - 1;
-        }
-    }
-    Ok(bytes)
+    let digits: Vec<u8> = text
+        .bytes()
+        .filter(|byte| !byte.is_ascii_whitespace() && *byte != b'=')
+        .collect();
+    BASE64.decode(digits).map_err(|_| KeystoreError::Damaged)
 }

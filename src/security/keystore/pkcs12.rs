@@ -1,11 +1,12 @@
-//! PKCS #12 files (RFC 7292), as `keytool` and `openssl` write them.
+//! PKCS #12 files (RFC 7292), as `keytool`, `openssl` and BouncyCastle write them.
 //!
 //! A file has bags with keys and certificates, in a few packages that may be encrypted. A certificate belongs
 //! to a key by an id that both have; one that Java trusts is marked. Files without keys are there to be
 //! trusted, whoever wrote them.
 
-use super::encryption::{decrypt, decrypt_key, is_intact};
+use super::encryption::{NO_PASSWORD, decrypt, decrypt_key, is_intact};
 use super::{KeyEntry, Keystore, KeystoreError, Passwords, PrivateKey, chain_of};
+use crate::security::ber;
 use crate::security::der::{Der, Element, NoDer, tag};
 
 /// Packages, but for the last number: 1 is open, 6 is encrypted.
@@ -37,21 +38,22 @@ struct FoundCertificate {
 }
 
 pub(super) fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Keystore, KeystoreError> {
-    let mut file = Der::new(bytes).expect(tag::SEQUENCE)?.elements();
+    let bytes = ber::to_der(bytes)?;
+    let mut file = Der::new(&bytes).expect(tag::SEQUENCE)?.elements();
     file.expect(tag::INTEGER)?;
     let (kind, content) = package(file.expect(tag::SEQUENCE)?)?;
     if kind != 1 {
         return Err(WITHOUT_PASSWORD);
     }
     let content = content.is(tag::OCTET_STRING)?.content;
-    let password = passwords.store.unwrap_or_default();
-    if let Some(code) = file.optional(tag::SEQUENCE)?
-        && !is_intact(code, content, password)?
-    {
-        return Err(KeystoreError::Password);
+    let mut passwords = passwords;
+    if let Some(code) = file.optional(tag::SEQUENCE)? {
+        passwords.store = Some(verified_password(code, content, passwords)?);
     }
+    let password = passwords.store.unwrap_or_default();
     let mut found = Found::default();
-    let mut packages = Der::new(content).expect(tag::SEQUENCE)?.elements();
+    let content = ber::to_der(content)?;
+    let mut packages = Der::new(&content).expect(tag::SEQUENCE)?.elements();
     while !packages.is_empty() {
         let (kind, content) = package(packages.expect(tag::SEQUENCE)?)?;
         match kind {
@@ -61,6 +63,22 @@ pub(super) fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Keystore, K
         }
     }
     Ok(found.sorted())
+}
+
+/// Checks the file's MAC and returns the store password in the encoding that the file uses.
+fn verified_password<'a>(
+    code: Element<'_>,
+    content: &[u8],
+    passwords: Passwords<'a>,
+) -> Result<&'a str, KeystoreError> {
+    let password = passwords.store.unwrap_or_default();
+    if is_intact(code, content, password)? {
+        Ok(password)
+    } else if password.is_empty() && is_intact(code, content, NO_PASSWORD)? {
+        Ok(NO_PASSWORD)
+    } else {
+        Err(KeystoreError::Password)
+    }
 }
 
 /// The last number of a package's kind, and what is in it.
@@ -80,13 +98,22 @@ fn decrypt_package(content: Element<'_>, password: &str) -> Result<Vec<u8>, Keys
     let mut encrypted = parts.expect(tag::SEQUENCE)?.elements();
     encrypted.expect(tag::OBJECT_IDENTIFIER)?;
     let algorithm = encrypted.expect(tag::SEQUENCE)?;
-    let data = encrypted.expect(tag::implicit(0))?.content;
-    decrypt(algorithm, data, password)
+    if let Some(data) = encrypted.optional(tag::implicit(0))? {
+        return decrypt(algorithm, data.content, password);
+    }
+    // BER may split the data into chunks.
+    let mut chunks = encrypted.expect(tag::context(0))?.elements();
+    let mut data = Vec::new();
+    while !chunks.is_empty() {
+        data.extend_from_slice(chunks.expect(tag::OCTET_STRING)?.content);
+    }
+    decrypt(algorithm, &data, password)
 }
 
 impl Found {
     fn add_bags(&mut self, bags: &[u8], passwords: Passwords<'_>) -> Result<(), KeystoreError> {
-        let mut bags = Der::new(bags).expect(tag::SEQUENCE)?.elements();
+        let bags = ber::to_der(bags)?;
+        let mut bags = Der::new(&bags).expect(tag::SEQUENCE)?.elements();
         while !bags.is_empty() {
             let mut bag = bags.expect(tag::SEQUENCE)?.elements();
             let kind = bag.expect(tag::OBJECT_IDENTIFIER)?.content;

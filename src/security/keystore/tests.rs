@@ -29,6 +29,12 @@ fn every_tool_writes_the_same_key_with_its_certificate() {
         ("keytool.jks", file!("keytool.jks"), of_key),
         ("openssl.p12", file!("openssl.p12"), PASSWORD),
         ("openssl-legacy.p12", file!("openssl-legacy.p12"), PASSWORD),
+        ("bouncycastle.p12", file!("bouncycastle.p12"), PASSWORD),
+        (
+            "bouncycastle-no-password.p12",
+            file!("bouncycastle-no-password.p12"),
+            Passwords::default(),
+        ),
         ("encrypted.pem", file!("encrypted.pem"), PASSWORD),
     ] {
         let store = Keystore::open(bytes, passwords);
@@ -88,6 +94,20 @@ fn pem_may_stand_in_one_line() {
     let store = lines.expect("a key");
     assert!(matches!(store.keys[0].key, PrivateKey::Sec1(_)));
     assert_eq!(format!("{:?}", store.keys[0].key), "PrivateKey");
+}
+
+#[test]
+fn comments_in_pem_files_are_ignored() {
+    for comment in [
+        &b"Zertifikat f\xfcr den Broker\n"[..],
+        b"# Paste everything from -----BEGIN CERTIFICATE----- on\n",
+        b"# -----BEGIN CERTIFICATE-----\n# AAAA\n# -----END CERTIFICATE-----\n",
+        b"\xef\xbb\xbf",
+    ] {
+        let file = [comment, file!("certificate.pem"), comment].concat();
+        let store = Keystore::open(&file, Passwords::default()).unwrap();
+        assert_eq!(store.trusted, [certificate()]);
+    }
 }
 
 #[test]
