@@ -379,7 +379,14 @@ impl Running {
     ) -> Begun {
         let mut parts = self.acceptor_parts(config, environment, world.clock, settings.clone());
         let (disk, network) = (&environment.disk, &world.outside);
-        parts.token_keys = jwks::begin(&config.sasl, disk, network, &self.shutdown);
+        parts.token_keys = jwks::begin(
+            &config.sasl,
+            &config.listeners.open,
+            disk,
+            network,
+            &self.shutdown,
+        );
+        self.monitoring.require_token_keys(&parts.token_keys);
         self.quota.be_admitted_by(Arrivals {
             quotas: Arc::clone(&parts.quotas),
             image: Arc::clone(&self.image),

@@ -266,6 +266,7 @@ impl Running {
             log_dirs: Arc::clone(&self.disks.log_dirs),
             tables: config.tables(),
             quorum: self.quorum.own_status(),
+            token_keys: Default::default(),
         };
         let groups = self.groups.clone();
         self.monitoring

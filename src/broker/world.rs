@@ -70,7 +70,8 @@ impl World {
         match login {
             Some(login) => {
                 let random = Arc::clone(&environment.random);
-                Arc::new(LoggingIn::over(network, login, random))
+                let network = LoggingIn::over(network, login, random);
+                Arc::new(network.with_issuer_network(Arc::clone(&self.outside)))
             }
             None => network,
         }

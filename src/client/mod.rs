@@ -68,6 +68,8 @@ pub struct Client {
 pub(crate) struct Place {
     pub(crate) thread: Arc<ClientThread>,
     pub(crate) network: Arc<dyn Network>,
+    /// The network without the TLS of the brokers, for OAuth token requests.
+    pub(crate) issuer_network: Arc<dyn Network>,
     pub(crate) random: Random,
 }
 
@@ -96,6 +98,7 @@ impl Client {
     ) -> Result<Client, ClientError> {
         let settings = Settings::new(settings);
         settings.common()?;
+        let issuer_network = Arc::clone(&network);
         let network = tls::protected(network, &settings)?;
         let random: Random = Arc::new(|| {
             let mut bytes = [0; 16];
@@ -105,6 +108,7 @@ impl Client {
         let place = Place {
             thread: Arc::new(ClientThread::start()?),
             network,
+            issuer_network,
             random,
         };
         Ok(Client { settings, place })

@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::ClientError;
+use crate::net::issuer_tls_settings;
 use crate::security::sasl::{ClientLogin, Jaas, Mechanism};
 
 /// See the module. The later of two values counts.
@@ -161,9 +162,9 @@ impl Settings {
 
     /// As whom a client logs in (`sasl.mechanism`, `sasl.jaas.config`).
     fn login(&self) -> Result<ClientLogin, ClientError> {
-        let mechanisms = Mechanism::WITH_PASSWORD.map(|mechanism| (mechanism.name(), mechanism));
+        let mechanisms = Mechanism::ALL.map(|mechanism| (mechanism.name(), mechanism));
         let invalid = |sentence: String| ClientError::Invalid(sentence);
-        let names = Mechanism::WITH_PASSWORD.map(Mechanism::name).join(", ");
+        let names = Mechanism::ALL.map(Mechanism::name).join(", ");
         if self.text("sasl.mechanism").is_none() {
             return Err(invalid(format!(
                 "security.protocol asks for SASL, and sasl.mechanism is missing: set it to one of {names}"
@@ -173,7 +174,13 @@ impl Settings {
         let jaas = self.text("sasl.jaas.config").unwrap_or_default();
         let jaas = Jaas::parse(jaas)
             .map_err(|error| invalid(format!("sasl.jaas.config cannot be used: {error}")))?;
-        ClientLogin::of(mechanism, &jaas).map_err(invalid)
+        let setting = |key: &str| self.text(key).map(str::to_owned);
+        let login = ClientLogin::configure(mechanism, &jaas, setting).map_err(invalid)?;
+        if let Some(credentials) = login.credentials() {
+            issuer_tls_settings(credentials)
+                .map_err(|error| invalid(format!("sasl.jaas.config: {error}")))?;
+        }
+        Ok(login)
     }
 }
 

@@ -12,6 +12,7 @@ use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol, protocol};
 use super::values::StaticValues;
 use crate::net::tls::TlsSettings;
+use crate::security::redaction::redact_url;
 use crate::security::sasl::{BearerRules, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
@@ -37,7 +38,7 @@ pub struct SaslConfig {
 pub struct JwksSource {
     /// `sasl.oauthbearer.jwks.endpoint.url`: `file://`, `http://` or `https://`.
     pub url: String,
-    /// How `https://` is spoken.
+    /// The TLS settings for the URL or for a redirect to `https://`; `None` for a file.
     pub tls: Option<TlsSettings>,
     /// `sasl.oauthbearer.jwks.endpoint.refresh.ms`.
     pub refresh_ms: u64,
@@ -151,7 +152,7 @@ fn rules(values: &StaticValues, listener: &str, is_controller: bool) -> Result<R
     };
     for name in names.filter(|name| !name.is_empty()) {
         let mechanism = mechanism(listener, MECHANISMS, name)?;
-        if is_controller && mechanism != Mechanism::Plain {
+        if is_controller && matches!(mechanism, Mechanism::Scram(_)) {
             return refused(format!(
                 "controller listener {listener} has {mechanism} in {MECHANISMS}, and controllers know only the users of their own files; set listener.name.{}.{MECHANISMS}=PLAIN",
                 listener.to_ascii_lowercase()
@@ -188,6 +189,37 @@ fn plain_users(values: &StaticValues, listener: &str) -> Result<PlainUsers, Conf
     Ok(users)
 }
 
+/// The value of a key for one mechanism of a listener: its own, else the listener's, else the broker's.
+fn setting(
+    values: &StaticValues,
+    listener: &str,
+    mechanism: Mechanism,
+    key: &str,
+) -> Option<String> {
+    values
+        .text_for_mechanism(listener, mechanism.name(), key)
+        .or_else(|| values.text_for(listener, key))
+        .filter(|text| !text.trim().is_empty())
+}
+
+/// The TLS settings for the connection to a listener's OAuth issuer.
+///
+/// As in Kafka they are JAAS options, and the listener's own keystore and truststore do not apply. Keys with the
+/// prefix of the mechanism are the fallback.
+fn issuer_tls(values: &StaticValues, listener: &str) -> Result<TlsSettings, ConfigError> {
+    let bearer = Mechanism::OauthBearer;
+    let jaas = jaas(values, listener, bearer)?.unwrap_or_default();
+    TlsSettings::read(|key| {
+        let option = jaas.option(key).map(str::to_owned);
+        option.or_else(|| values.text_for_mechanism(listener, bearer.name(), key))
+    })
+    .map_err(|error| {
+        ConfigError::combination(format!(
+            "TLS to the OAuth issuer of listener {listener}: {error}"
+        ))
+    })
+}
+
 /// Kafka's class that takes tokens without a signature.
 const UNSECURED: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 
@@ -197,11 +229,7 @@ fn bearer(
     listener: &str,
 ) -> Result<(BearerRules, Option<JwksSource>), ConfigError> {
     let bearer = Mechanism::OauthBearer;
-    let text = |key: &str| {
-        let own = values.text_for_mechanism(listener, bearer.name(), key);
-        let text = own.or_else(|| values.text_for(listener, key));
-        text.filter(|text| !text.trim().is_empty())
-    };
+    let text = |key: &str| setting(values, listener, bearer, key);
     let number = |key: &str| text(key).and_then(|text| text.trim().parse::<u64>().ok());
     let number = |key: &str| number(key).unwrap_or_default();
     let audiences = text("sasl.oauthbearer.expected.audience").unwrap_or_default();
@@ -225,12 +253,13 @@ fn bearer(
             "listener {listener} has {bearer}, and nobody's tokens count; set sasl.oauthbearer.jwks.endpoint.url to where the keys of their issuer are"
         ));
     };
-    if !["file://", "http://", "https://"]
+    if !["file:/", "http://", "https://"]
         .iter()
         .any(|scheme| url.starts_with(scheme))
     {
         return refused(format!(
-            "sasl.oauthbearer.jwks.endpoint.url={url} is no URL of a file; begin it with https://, http:// or file://"
+            "sasl.oauthbearer.jwks.endpoint.url={} is no URL of a file; begin it with https://, http:// or file://",
+            redact_url(&url)
         ));
     }
     for (is_there, what) in [
@@ -244,17 +273,11 @@ fn bearer(
             ));
         }
     }
-    // The certificates of the listener itself are for clients and other nodes.
-    let of_tls = |key: &str| {
-        let own = values.text_for_mechanism(listener, bearer.name(), key);
-        own.or_else(|| Some(values.table().get(key)?.default?.to_owned()))
-    };
     let tls = url
-        .starts_with("https://")
-        .then(|| TlsSettings::read(of_tls));
-    let tls = tls.transpose();
+        .starts_with("http")
+        .then(|| issuer_tls(values, listener));
     let source = JwksSource {
-        tls: tls.map_err(|error| ConfigError::combination(error.to_string()))?,
+        tls: tls.transpose()?,
         url,
         refresh_ms: number("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
         backoff_ms: (
@@ -276,14 +299,30 @@ fn login(values: &StaticValues, listener: &str, key: &str) -> Result<ClientLogin
             "{key}={mechanism} is not among {MECHANISMS}={enabled} of listener {listener}; add it there"
         ));
     }
-    let jaas = jaas(values, listener, mechanism)?.unwrap_or_default();
+    let mut jaas = jaas(values, listener, mechanism)?.unwrap_or_default();
     let name = key_name(listener, mechanism, JAAS);
     if jaas == Jaas::default() {
+        let options = match mechanism {
+            Mechanism::OauthBearer => "clientId and clientSecret",
+            _ => "username and password",
+        };
         return refused(format!(
-            "this node has to log in to others at listener {listener}, and nothing says as whom; set username and password in {name}"
+            "this node has to log in to others at listener {listener}, and nothing says as whom; set {options} in {name}"
         ));
     }
-    let login = ClientLogin::of(mechanism, &jaas);
+    // Token requests go to the same issuer as key requests, so they have the same fallback.
+    for key in values
+        .table()
+        .iter()
+        .filter(|key| key.name.contains("ssl."))
+    {
+        if let Some(value) = values.text_for_mechanism(listener, mechanism.name(), key.name) {
+            jaas.options.entry(key.name.to_owned()).or_insert(value);
+        }
+    }
+    let login = ClientLogin::configure(mechanism, &jaas, |key| {
+        setting(values, listener, mechanism, key)
+    });
     login.map_err(|error| ConfigError::combination(format!("{name} cannot be used: {error}")))
 }
 

@@ -146,3 +146,22 @@ fn nodes_of_a_cluster_know_as_whom_they_log_in() {
     let names: Vec<&str> = config.listeners.keys().map(String::as_str).collect();
     assert_eq!(names, ["CONTROLLER", "SASL_PLAINTEXT"]);
 }
+
+#[test]
+fn secrets_in_urls_and_locations_are_not_shown() {
+    let bearer = ("sasl.enabled.mechanisms", "OAUTHBEARER");
+    let pasted = "-----BEGIN PRIVATE KEY----- hush";
+    for pairs in [
+        &[bearer, (URL, "htps://me:hush@issuer.test/keys")][..],
+        &[("ssl.keystore.location", pasted)],
+        &[("listener.name.other.ssl.truststore.location", pasted)],
+    ] {
+        let error = config(pairs).unwrap_err();
+        assert!(
+            error.contains("[hidden]") && !error.contains("hush"),
+            "{error}"
+        );
+    }
+    let config = ServerConfig::of(&[(URL, "https://me:hush@issuer.test/keys")]).unwrap();
+    assert!(!config.values.listing().any(|line| line.contains("hush")));
+}

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use super::access_token::TokenCache;
 use super::connector::Random;
 use super::error::NetError;
 use super::listener::{ListenOptions, Listener};
@@ -34,6 +35,9 @@ pub struct LoggingIn {
     login: Arc<ClientLogin>,
     random: Random,
     lifetimes: Arc<Mutex<Lifetimes>>,
+    /// The network to the OAuth issuer.
+    issuer_network: Arc<dyn Network>,
+    tokens: Arc<TokenCache>,
 }
 
 /// How long each peer let the last connection be used.
@@ -43,10 +47,20 @@ impl LoggingIn {
     /// Logs in on each connection of this network.
     pub fn over(network: Arc<dyn Network>, login: ClientLogin, random: Random) -> LoggingIn {
         LoggingIn {
+            issuer_network: Arc::clone(&network),
+            tokens: Arc::default(),
             network,
             login: Arc::new(login),
             random,
             lifetimes: Arc::default(),
+        }
+    }
+
+    /// Requests OAUTHBEARER tokens over this network, which must not add the TLS of the brokers.
+    pub(crate) fn with_issuer_network(self, issuer_network: Arc<dyn Network>) -> LoggingIn {
+        LoggingIn {
+            issuer_network,
+            ..self
         }
     }
 }
@@ -64,11 +78,28 @@ impl Network for LoggingIn {
         let connecting = self.network.connect(host, port);
         let (login, random) = (Arc::clone(&self.login), (self.random)());
         let (lifetimes, peer) = (Arc::clone(&self.lifetimes), (host.to_owned(), port));
+        let issuer_network = Arc::clone(&self.issuer_network);
+        let tokens = Arc::clone(&self.tokens);
         Box::pin(async move {
+            let mut is_cached_token = false;
+            let begun = match login.credentials() {
+                Some(credentials) => {
+                    let token = tokens.get(credentials, issuer_network).await?;
+                    is_cached_token = !token.is_new;
+                    ClientExchange::begin_with_token(credentials, &token.value)
+                }
+                None => ClientExchange::begin(&login, random),
+            };
             let mut transport = connecting.await?;
-            let lifetime = log_in(&mut transport, &login, random).await;
+            let lifetime = log_in(&mut transport, &login, begun).await;
             let lifetime = lifetime.map_err(|reason| {
-                let kind = io::ErrorKind::PermissionDenied;
+                tokens.discard();
+                // A cached token may have expired, so the next attempt can succeed with a new one.
+                let kind = if is_cached_token {
+                    io::ErrorKind::Other
+                } else {
+                    io::ErrorKind::PermissionDenied
+                };
                 io::Error::new(kind, format!("the login as {login:?} failed: {reason}"))
             })?;
             let mut lifetimes = lifetimes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -91,7 +122,7 @@ impl Network for LoggingIn {
 async fn log_in(
     transport: &mut Transport,
     login: &ClientLogin,
-    random: [u8; 16],
+    (mut client, mut said): (ClientExchange, Vec<u8>),
 ) -> Result<Option<Duration>, String> {
     let mechanism = login.mechanism.name();
     let handshake = message!(SaslHandshakeRequest {
@@ -103,7 +134,6 @@ async fn log_in(
         let enabled = enabled.join(", ");
         return Err(format!("the broker has only {enabled}"));
     }
-    let (mut client, mut said) = ClientExchange::begin(login, random);
     loop {
         let token = message!(SaslAuthenticateRequest {
             auth_bytes: said.into(),

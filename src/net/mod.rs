@@ -9,13 +9,14 @@
 //! ([`ConnectionLimits`]), and what all of them can hold has one too ([`Credits`] for requests that
 //! arrive or are answered, [`WaitingBytes`] for what waits).
 
+mod access_token;
 pub mod connection;
 pub mod connector;
 mod credits;
 mod error;
 mod frame;
 pub mod http;
-pub mod http_get;
+pub(crate) mod http_client;
 mod limits;
 pub mod listener;
 mod login;
@@ -38,6 +39,7 @@ use bytes::Bytes;
 use crate::protocol::Response;
 use crate::telemetry::request_metrics::RequestTimes;
 
+pub(crate) use access_token::issuer_tls_settings;
 pub use connection::{CloseReason, ConnectionContext, serve};
 pub use credits::{Charge, Credits};
 pub use error::NetError;

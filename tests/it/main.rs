@@ -27,6 +27,7 @@ mod kill;
 mod kill_client;
 mod metrics;
 mod monitoring;
+mod oauth;
 mod old_data;
 mod retention;
 mod server;

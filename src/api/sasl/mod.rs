@@ -17,6 +17,7 @@ use bytes::Bytes;
 pub use self::session::{Authenticator, Entered};
 use self::session::{Session, Taken};
 pub use self::token_keys::TokenKeys;
+pub(crate) use self::users::ControllerUsers;
 pub use self::users::{ClusterUsers, NoUsers};
 use super::gateway::Gateway;
 use super::request_context::RequestContext;

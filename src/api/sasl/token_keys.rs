@@ -29,6 +29,11 @@ impl TokenKeys {
         self.keys.store(Arc::new(keys));
     }
 
+    /// Whether tokens can be validated: the keys have been fetched, or none are needed.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.rules.is_unsecured || **self.keys.load() != Jwks::default()
+    }
+
     /// Waits until a token was signed by a key that is not there.
     pub async fn missed(&self) {
         self.missed.notified().await;

@@ -89,6 +89,29 @@ fn owner(token: &DelegationToken, now: i64) -> Option<Login> {
     })
 }
 
+/// The users of a controller listener: the bearers of valid tokens, and no SCRAM users.
+pub(crate) struct ControllerUsers {
+    pub(crate) bearers: Option<Arc<TokenKeys>>,
+    pub(crate) clock: Clock,
+}
+
+impl Users for ControllerUsers {
+    fn find(&self, mechanism: ScramMechanism, user: &str, by_token: bool) -> Account {
+        NoUsers.find(mechanism, user, by_token)
+    }
+
+    fn judge_token(&self, token: &str) -> Result<Login, Denied> {
+        let Some(keys) = &self.bearers else {
+            return NoUsers.judge_token(token);
+        };
+        // The session outlives the token, because the controller fences a broker whose connection closes.
+        Ok(Login {
+            expires_ms: None,
+            ..keys.judge(token, self.clock.wall().0)?
+        })
+    }
+}
+
 /// Nobody, for listeners without SCRAM.
 pub struct NoUsers;
 

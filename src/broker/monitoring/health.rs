@@ -51,6 +51,12 @@ fn is_in(watched: &Watched) -> Result<(), String> {
     if !watched.is_broker {
         return Ok(());
     }
+    let mut token_keys = watched.token_keys.get().into_iter().flatten();
+    if let Some((listener, _)) = token_keys.find(|(_, keys)| !keys.is_ready()) {
+        return Err(format!(
+            "listener {listener} has not fetched its OAUTHBEARER keys from sasl.oauthbearer.jwks.endpoint.url"
+        ));
+    }
     let image = watched.image.load();
     match image.brokers.get(&watched.broker) {
         None => Err("the broker was taken out of the cluster".to_owned()),

@@ -13,6 +13,7 @@ mod partition_families;
 mod scrape;
 mod site;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
@@ -31,6 +32,7 @@ use super::world::World;
 use crate::actors::groups::router::GroupRouter;
 use crate::actors::log_dir::assignment::LogDirs;
 use crate::actors::quorum::QuorumStatus;
+use crate::api::sasl::TokenKeys;
 use crate::config::{Address, ServerConfig};
 use crate::metadata::{ConfigTables, Image};
 use crate::model::{BrokerId, ClusterId, Uuid};
@@ -54,6 +56,8 @@ pub(super) struct Watched {
     pub(super) tables: ConfigTables,
     /// The quorum as this node sees it.
     pub(super) quorum: Recipient<QuorumStatus>,
+    /// The OAUTHBEARER keys of each listener that accepts tokens.
+    pub(super) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
 }
 
 /// See the module.
@@ -136,6 +140,13 @@ impl Monitoring {
                 () = watch.run(shown) => {}
             }
         }));
+    }
+
+    /// Makes readiness depend on these OAUTHBEARER keys.
+    pub(super) fn require_token_keys(&self, keys: &BTreeMap<String, Arc<TokenKeys>>) {
+        if let Some(watched) = &*self.watched.load() {
+            let _ = watched.token_keys.set(keys.clone());
+        }
     }
 
     /// Closes the port, and lets go of what was watched.

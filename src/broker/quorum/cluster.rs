@@ -20,7 +20,8 @@ use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use crate::api::authorization::Authorization;
 use crate::api::controller_listener::ControllerDispatcher;
 use crate::api::request_context::Connection;
-use crate::api::sasl::{Authenticated, Authenticator, NoUsers};
+use crate::api::sasl::{Authenticated, Authenticator, ControllerUsers};
+use crate::broker::jwks;
 use crate::broker::tls::Tls;
 use crate::broker::{Environment, StartError, World, connection_acceptor, listeners};
 use crate::config::{Listener as ListenerConfig, QuorumNodes, ServerConfig};
@@ -201,6 +202,14 @@ fn listen(
         connection_acceptor::context(config, shutdown.clone(), metrics.connections.clone());
     let quota = connection_acceptor::quota(config, &metrics);
     let on_panic: OnPanic = Arc::new(move |_| metrics.actor_panicked("connection"));
+    let listeners = &config.listeners.controller;
+    let token_keys = jwks::begin(
+        &config.sasl,
+        listeners,
+        &environment.disk,
+        &world.outside,
+        &shutdown,
+    );
     let accept = |(named, listener): (&ListenerConfig, Listener)| {
         let tls = tls.acceptor(&named.name);
         let (node, clock) = (Arc::clone(node), world.clock);
@@ -208,7 +217,10 @@ fn listen(
         let authenticator = rules.map(|rules| {
             Rc::new(Authenticator {
                 rules,
-                users: Box::new(NoUsers),
+                users: Box::new(ControllerUsers {
+                    bearers: token_keys.get(&named.name).cloned(),
+                    clock,
+                }),
                 clock,
                 random: Arc::clone(&environment.random),
             })

@@ -92,7 +92,9 @@ impl Cluster {
     pub(crate) fn new(mut place: Place, settings: CommonSettings) -> Cluster {
         if let Some(login) = settings.login.clone() {
             let random = Arc::clone(&place.random);
-            place.network = Arc::new(LoggingIn::over(place.network, login, random));
+            let network = LoggingIn::over(place.network, login, random);
+            place.network =
+                Arc::new(network.with_issuer_network(Arc::clone(&place.issuer_network)));
         }
         Cluster(Rc::new(Shared {
             place,

@@ -9,7 +9,7 @@ pub(super) const NO_CLASSES: &str = "Java classes cannot be loaded; leave it out
 /// Keys of share and streams groups.
 pub(super) const NO_GROUPS: &str = "Without effect until share and streams groups are built.";
 /// Keys of OAUTHBEARER.
-pub(super) const NO_OAUTH: &str = "Without effect: listeners take tokens, and nodes ask for none.";
+pub(super) const NO_OAUTH: &str = "Without effect: nodes request tokens with a client secret only, with fixed timeouts, and replace them after 80% of their lifetime.";
 /// Keys of tiered storage.
 pub(super) const NO_TIERING: &str = "Without effect until tiered storage is built.";
 /// Keys that would only look as if there were tiered storage.

@@ -63,8 +63,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates("Other classes cannot be loaded. Without one, tokens have to be signed."),
     class("sasl.client.callback.handler.class")
         .doc("In Kafka, a class that provides credentials."),
-    class("sasl.login.callback.handler.class")
-        .doc("In Kafka, a class that provides credentials for a login."),
+    unset("sasl.login.callback.handler.class", ConfigType::Class)
+        .one_of(&[
+            "",
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
+        ])
+        .doc("The class that provides credentials for a login.")
+        .deviates("Other classes cannot be loaded. With or without it, OAUTHBEARER requests its token from the issuer."),
     class("sasl.login.class").doc("In Kafka, a class that logs in."),
     unset("sasl.login.connect.timeout.ms", ConfigType::Int)
         .doc("How long a connection to a login service may take.")

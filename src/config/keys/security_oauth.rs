@@ -1,15 +1,14 @@
 //! Keys of the SASL mechanism OAUTHBEARER.
 //!
-//! Listeners take tokens; this node and clients of this library ask for none, so the keys about that do nothing.
+//! Listeners validate tokens, and nodes request them with the client credentials grant. Assertions are not supported.
 
-use super::entry::{NO_OAUTH, boolean, class, int, list, long, password, string, unset};
+use super::entry::{NO_OAUTH, boolean, int, list, long, password, string, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
 /// The keys.
 pub(super) const KEYS: &[ConfigKey] = &[
     unset("sasl.oauthbearer.token.endpoint.url", ConfigType::String)
-        .doc("Where a token is asked for.")
-        .deviates(NO_OAUTH),
+        .doc("The URL from which this node requests its token."),
     unset("sasl.oauthbearer.jwks.endpoint.url", ConfigType::String)
         .doc("Where the keys that sign tokens are found."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms", "3600000")
@@ -20,8 +19,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
         "10000",
     )
-    .doc("The longest wait between two tries to fetch them.")
-    .deviates(NO_OAUTH),
+    .doc("The longest wait between two tries to fetch them."),
     list("sasl.oauthbearer.expected.audience", "")
         .doc("The audiences of which a token must name one."),
     unset("sasl.oauthbearer.expected.issuer", ConfigType::String)
@@ -36,22 +34,29 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The claim that holds a token's scope."),
     string("sasl.oauthbearer.sub.claim.name", "sub").doc("The claim that holds a token's user."),
     unset("sasl.oauthbearer.scope", ConfigType::String)
-        .doc("The scope a token is asked for with.")
-        .deviates(NO_OAUTH),
+        .doc("The scope of this node's token request."),
     unset(
         "sasl.oauthbearer.client.credentials.client.id",
         ConfigType::String,
     )
-    .doc("The client id a token is asked for with.")
-    .deviates(NO_OAUTH),
+    .doc("The client id of this node's token request."),
     password("sasl.oauthbearer.client.credentials.client.secret")
-        .doc("The secret a token is asked for with.")
-        .deviates(NO_OAUTH),
-    class("sasl.oauthbearer.jwt.retriever.class")
-        .doc("In Kafka, the class that asks for tokens.")
+        .doc("The client secret of this node's token request."),
+    unset("sasl.oauthbearer.jwt.retriever.class", ConfigType::Class)
+        .one_of(&[
+            "",
+            "org.apache.kafka.common.security.oauthbearer.ClientCredentialsJwtRetriever",
+            "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
+        ])
+        .doc("The class that requests tokens.")
         .deviates(OWN_CLASS),
-    class("sasl.oauthbearer.jwt.validator.class")
-        .doc("In Kafka, the class that checks tokens.")
+    unset("sasl.oauthbearer.jwt.validator.class", ConfigType::Class)
+        .one_of(&[
+            "",
+            "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
+            "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
+        ])
+        .doc("The class that validates tokens.")
         .deviates(OWN_CLASS),
     unset("sasl.oauthbearer.assertion.file", ConfigType::String)
         .doc("A file with a ready assertion to ask for tokens with.")
@@ -98,4 +103,4 @@ pub(super) const KEYS: &[ConfigKey] = &[
 ];
 
 const OWN_CLASS: &str =
-    "Java classes cannot be loaded; leave it out. Default null where Kafka names its own class.";
+    "Other classes cannot be loaded. Default null where Kafka names its own class.";

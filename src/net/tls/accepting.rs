@@ -20,7 +20,6 @@ use super::stores::{CertificateChange, LastRead, own_key, trusted};
 use super::stream::{Below, TlsStream};
 use super::verifying::ClientVerifier;
 use super::{provider, versions};
-use crate::model::shown;
 use crate::net::connection::ConnectionContext;
 use crate::net::transport::Transport;
 use crate::security::Principal;
@@ -96,7 +95,7 @@ impl Current {
         principal.ok_or_else(|| {
             format!(
                 "ssl.principal.mapping.rules has no rule for {}",
-                shown(&name)
+                crate::model::shown(&name)
             )
         })
     }

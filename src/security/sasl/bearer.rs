@@ -65,7 +65,8 @@ pub(super) fn read(message: &[u8]) -> Result<(&str, Option<&str>), Refused> {
     }
 }
 
-fn json(part: &str) -> Option<Value> {
+/// Decodes the header or the claims of a JWT.
+pub(super) fn json(part: &str) -> Option<Value> {
     serde_json::from_slice(&decode_url(part.as_bytes())?).ok()
 }
 

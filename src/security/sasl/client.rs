@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::scram::{ScramClient, ScramProof, new_nonce};
-use super::{Jaas, Mechanism, plain};
+use super::{ClientCredentials, Jaas, Mechanism, plain};
 
 /// As whom a client logs in, and how.
 #[derive(Clone, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub struct ClientLogin {
     password: String,
     /// User and password are a delegation token.
     by_token: bool,
+    /// How the token of OAUTHBEARER is obtained.
+    credentials: Option<ClientCredentials>,
 }
 
 impl fmt::Debug for ClientLogin {
@@ -30,7 +32,32 @@ impl ClientLogin {
             user: user.to_owned(),
             password: password.to_owned(),
             by_token,
+            credentials: None,
         }
+    }
+
+    /// As [`ClientLogin::of`], but also for OAUTHBEARER, which has settings outside the JAAS configuration.
+    pub(crate) fn configure(
+        mechanism: Mechanism,
+        jaas: &Jaas,
+        setting: impl Fn(&str) -> Option<String>,
+    ) -> Result<ClientLogin, String> {
+        if mechanism != Mechanism::OauthBearer {
+            return ClientLogin::of(mechanism, jaas);
+        }
+        mechanism.judge(jaas)?;
+        let credentials =
+            ClientCredentials::read(jaas, setting).map_err(|error| error.to_string())?;
+        let login = ClientLogin::new(mechanism, &credentials.client_id, "", false);
+        Ok(ClientLogin {
+            credentials: Some(credentials),
+            ..login
+        })
+    }
+
+    /// The OAuth client credentials, if the mechanism is OAUTHBEARER.
+    pub(crate) fn credentials(&self) -> Option<&ClientCredentials> {
+        self.credentials.as_ref()
     }
 
     /// What `sasl.jaas.config` says. The error is a sentence without secrets.
@@ -40,7 +67,7 @@ impl ClientLogin {
     pub fn of(mechanism: Mechanism, jaas: &Jaas) -> Result<ClientLogin, String> {
         if !Mechanism::WITH_PASSWORD.contains(&mechanism) {
             return Err(format!(
-                "{mechanism} is there for listeners, not to log in elsewhere"
+                "{mechanism} needs a token endpoint in addition to sasl.jaas.config"
             ));
         }
         mechanism.judge(jaas)?;
@@ -87,6 +114,8 @@ enum State {
     Said,
     Named(ScramClient),
     Proved(ScramProof),
+    /// An OAUTHBEARER token was sent.
+    SentToken,
     Over,
 }
 
@@ -96,7 +125,7 @@ impl ClientExchange {
         let (user, password) = (&login.user, login.password.clone());
         let (state, message) = match login.mechanism {
             Mechanism::Plain => (State::Said, plain::message(user, &password)),
-            // [`ClientLogin::of`] makes none.
+            // It needs a token; see `begin_with_token`.
             Mechanism::OauthBearer => (State::Over, Vec::new()),
             Mechanism::Scram(mechanism) => {
                 let nonce = new_nonce(random);
@@ -107,6 +136,18 @@ impl ClientExchange {
         (ClientExchange { password, state }, message)
     }
 
+    /// Begins an OAUTHBEARER exchange and returns the first message.
+    pub(crate) fn begin_with_token(
+        credentials: &ClientCredentials,
+        token: &str,
+    ) -> (ClientExchange, Vec<u8>) {
+        let exchange = ClientExchange {
+            password: String::new(),
+            state: State::SentToken,
+        };
+        (exchange, credentials.initial_response(token))
+    }
+
     /// What to answer the broker; nothing when the login is done. The error is a sentence.
     ///
     /// # Errors
@@ -114,6 +155,8 @@ impl ClientExchange {
     pub fn answer(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match std::mem::replace(&mut self.state, State::Over) {
             State::Said => Ok(None),
+            // A challenge is an error report. The broker fails the login once it is acknowledged (RFC 7628, 3.2.3).
+            State::SentToken => Ok((!challenge.is_empty()).then(|| vec![1])),
             State::Named(client) => {
                 let (proof, message) = client.prove(challenge, &self.password)?;
                 self.state = State::Proved(proof);

@@ -8,6 +8,7 @@
 mod base64;
 mod bearer;
 mod client;
+mod client_credentials;
 mod exchange;
 mod jaas;
 mod jwks;
@@ -26,6 +27,7 @@ pub(crate) use base64::decode as decode_base64;
 pub use base64::encode as encode_base64;
 pub use bearer::{BearerRules, Denied};
 pub use client::{ClientExchange, ClientLogin};
+pub(crate) use client_credentials::{AccessToken, ClientCredentials, token_error_code};
 pub use exchange::{Exchange, Rules, Step, Users};
 pub use jaas::{InvalidJaas, Jaas};
 pub use jwks::Jwks;
@@ -53,7 +55,7 @@ impl Mechanism {
         Mechanism::OauthBearer,
     ];
 
-    /// Those by which nodes and clients of this library log in: with a password.
+    /// The mechanisms that authenticate with a user name and a password.
     pub const WITH_PASSWORD: [Mechanism; 3] = [
         Mechanism::Plain,
         Mechanism::Scram(ScramMechanism::Sha256),
