@@ -7,7 +7,7 @@
 pub mod acl;
 pub mod acl_index;
 pub mod authorizer;
-mod ber;
+pub(crate) mod ber;
 pub mod certificate;
 pub mod delegation_token;
 pub mod der;
@@ -21,6 +21,8 @@ pub(crate) mod redaction;
 pub(crate) mod revocation;
 pub mod sasl;
 pub mod scram_credential;
+#[cfg(test)]
+mod tests;
 
 pub use acl::{
     Acl, AclFilter, AclOperation, AclPattern, Action, NameFilter, Permission, ResourceType,
