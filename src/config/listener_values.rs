@@ -10,9 +10,9 @@ use crate::model::config_key::ConfigKey;
 use crate::security::sasl::Mechanism;
 
 const PREFIX: &str = "listener.name.";
-/// What a listener can have for itself.
 /// The connection limits that a listener can have.
 const LIMITS: &[&str] = &["max.connections", "max.connection.creation.rate"];
+/// What a listener can have for itself.
 const KINDS: &[&str] = &[
     "ssl.",
     "sasl.",

@@ -5,6 +5,7 @@
 //! cannot log in to each other.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use super::cluster::{Roles, is_one_node};
@@ -34,7 +35,7 @@ pub struct SaslConfig {
 }
 
 /// Where the keys are that sign tokens.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct JwksSource {
     /// `sasl.oauthbearer.jwks.endpoint.url`: `file://`, `http://` or `https://`.
     pub url: String,
@@ -44,6 +45,15 @@ pub struct JwksSource {
     pub refresh_ms: u64,
     /// The first and the longest pause between two tries.
     pub backoff_ms: (u64, u64),
+}
+
+/// Hides any credentials in the URL.
+impl fmt::Debug for JwksSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JwksSource")
+            .field("url", &redact_url(&self.url))
+            .finish_non_exhaustive()
+    }
 }
 
 impl SecurityProtocol {
