@@ -50,6 +50,7 @@
 //! ```
 
 mod cleaner;
+mod cluster_min_isr;
 mod connection_acceptor;
 pub(crate) mod connection_limits;
 mod directories;
@@ -358,6 +359,7 @@ impl Running {
                     self.look_after_directories(config.node.id, deleted);
                 }
                 first_users::take_over(&self, config, environment).await;
+                cluster_min_isr::start(&self, config.tables()).await;
                 Ok(self)
             }
             Err(reason) => {

@@ -12,6 +12,7 @@ pub mod dynamic_limits;
 pub mod effective_config;
 pub mod image;
 pub mod listener_keys;
+pub mod min_isr;
 pub mod partition_history;
 pub mod partition_present;
 pub mod records;

@@ -13,7 +13,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("min.insync.replicas", "1")
         .at_least(1)
         .cluster_wide()
-        .doc("How many replicas must be in sync for a produce with acks=all to be taken."),
+        .doc("How many replicas must be in sync for a produce with acks=all to be accepted. A cluster stores the first value above 1 as the dynamic default of all brokers, which then overrides every file."),
     boolean("unclean.leader.election.enable", "false")
         .cluster_wide()
         .doc("Whether a replica that is behind may lead when no other is left, losing what it does not have.")

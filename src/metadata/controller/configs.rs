@@ -17,6 +17,7 @@ use crate::metadata::config_layers::ConfigLayers;
 use crate::metadata::dynamic_limits;
 use crate::metadata::effective_config::entries;
 use crate::metadata::image::ConfigValues;
+use crate::metadata::min_isr::{self, MIN_ISR};
 use crate::metadata::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::metadata::refusal::Refusal;
 use crate::model::config_key::{ConfigKey, ConfigType, UpdateMode};
@@ -88,6 +89,9 @@ impl Planner<'_, '_> {
                 None => after.remove(&operation.key),
             };
         }
+        if resource.kind == ResourceKind::Broker {
+            self.keep_min_isr_cluster_wide(&resource.name, &before, &mut after)?;
+        }
         self.judge_values_of(resource, &before, &after)?;
         if resource.kind == ResourceKind::Topic && self.image().topic(&resource.name).is_none() {
             return Err(Refusal::UnknownTopicOrPartition(format!(
@@ -96,6 +100,35 @@ impl Planner<'_, '_> {
             )));
         }
         Ok(after)
+    }
+
+    /// Rejects `min.insync.replicas` for a single broker. Replaces a deleted cluster-wide value with
+    /// the one in this node's file, so that a broker without the key never falls back to 1.
+    fn keep_min_isr_cluster_wide(
+        &self,
+        broker: &str,
+        before: &ConfigValues,
+        after: &mut ConfigValues,
+    ) -> Result<(), Refusal> {
+        let value = after.get(MIN_ISR);
+        if value == before.get(MIN_ISR) {
+            return Ok(());
+        }
+        if value.is_some() && !broker.is_empty() {
+            return Err(Refusal::InvalidConfig(format!(
+                "{MIN_ISR} cannot be set for a single broker. Set it on a topic, or as the \
+                 default of all brokers."
+            )));
+        }
+        if value.is_none()
+            && broker.is_empty()
+            && self.controller.can_be_replaced()
+            && let Some(initial) =
+                min_isr::initial_value(min_isr::file_value(&self.config().tables))
+        {
+            after.insert(MIN_ISR.to_owned(), initial.to_string());
+        }
+        Ok(())
     }
 
     /// What an operation makes of its key's value; `None` is the default.
