@@ -10,6 +10,7 @@ use super::request_context::{Operation, RequestContext, Resource, authorize, may
 use super::{repeated, timeout};
 use crate::message;
 use crate::metadata::controller::{CreatedTopic, NewTopic, Reply, Request};
+use crate::metadata::topic_defaults::TopicDefaults;
 use crate::model::{BrokerId, ErrorCode};
 use crate::protocol::messages::create_topics_request::CreatableTopic;
 use crate::protocol::messages::create_topics_response::{
@@ -120,19 +121,27 @@ async fn ask(
     if count == 0 {
         return Vec::new();
     }
-    let names: Vec<StrBytes> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let defaults = TopicDefaults::of_file(&gateway.facts.tables);
+    let topics: Vec<NewTopic> = topics.into_iter().map(new_topic).collect();
+    let requested: Vec<(String, TopicDefaults)> = topics
+        .iter()
+        .map(|topic| (topic.name.clone(), defaults.left_open_by(topic)))
+        .collect();
     let request = Request::CreateTopics {
-        topics: topics.into_iter().map(new_topic).collect(),
+        topics,
         validate_only,
     };
     match gateway.controller.ask(request, timeout(timeout_ms)).await {
         Ok(Reply::CreateTopics(results)) => results
             .into_iter()
-            .zip(names)
-            .map(|(result, name)| match result {
+            .zip(requested)
+            .map(|(result, (name, defaults))| match result {
                 Ok(created) => {
                     if !validate_only {
                         warn_of_collisions(&name);
+                        for warning in defaults.disagreements(&name, &created) {
+                            gateway.warnings.warn(format_args!("{warning}"));
+                        }
                     }
                     Ok(created)
                 }

@@ -13,6 +13,7 @@ use super::request_context::{
 };
 use crate::message;
 use crate::metadata::controller::{NewTopic, Reply, Request};
+use crate::metadata::topic_defaults::TopicDefaults;
 use crate::metadata::{Image, TopicImage};
 use crate::model::{ErrorCode, is_internal, validate_topic_name};
 use crate::net::in_turns;
@@ -224,12 +225,7 @@ fn new_topic(gateway: &Gateway, name: &str) -> NewTopic {
     if is_internal(name) {
         return internal_topics::definition(name, &gateway.facts);
     }
-    NewTopic {
-        name: name.to_owned(),
-        partitions: -1,
-        replication_factor: -1,
-        ..NewTopic::default()
-    }
+    TopicDefaults::of_file(&gateway.facts.tables).automatic_topic(name)
 }
 
 fn cluster(gateway: &Gateway, listener: &str) -> MetadataResponse {

@@ -15,6 +15,7 @@ use crate::actors::quorum::controller::ControllerUnavailable;
 use crate::metadata::controller::{
     ConfigOperation, NewPartitions, NewTopic, Operation, Reply, Request, TopicRef,
 };
+use crate::metadata::topic_defaults::TopicDefaults;
 use crate::metadata::{
     ConfigLayers, ConfigResource, ConfigSource, EffectiveConfig, Image, Refusal, ResourceKind,
     TopicImage,
@@ -159,14 +160,16 @@ impl BrokerHandle {
         let configs = configs
             .iter()
             .map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned())));
+        let topic = NewTopic {
+            name: name.clone(),
+            partitions,
+            replication_factor: -1,
+            assignments: Vec::new(),
+            configs: configs.collect(),
+        };
+        let defaults = TopicDefaults::of_file(&self.tables).left_open_by(&topic);
         let request = Request::CreateTopics {
-            topics: vec![NewTopic {
-                name: name.clone(),
-                partitions,
-                replication_factor: -1,
-                assignments: Vec::new(),
-                configs: configs.collect(),
-            }],
+            topics: vec![topic],
             validate_only: false,
         };
         let created = match self.ask_controller(request).await {
@@ -178,7 +181,12 @@ impl BrokerHandle {
             }
         };
         match created {
-            Some(Ok(topic)) => Ok(topic.id),
+            Some(Ok(topic)) => {
+                for warning in defaults.disagreements(&name, &topic) {
+                    log::warn!("{warning}");
+                }
+                Ok(topic.id)
+            }
             Some(Err(Refusal::TopicAlreadyExists(_))) => Err(CreateTopicError::Exists(name)),
             Some(Err(refusal)) => Err(CreateTopicError::Refused { name, refusal }),
             None => {

@@ -19,6 +19,7 @@ pub mod records;
 pub mod refusal;
 pub mod security_image;
 pub mod special_replicas;
+pub mod topic_defaults;
 pub mod topic_settings;
 
 pub use config_layers::{
