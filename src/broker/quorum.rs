@@ -392,6 +392,7 @@ fn controller(
     let (quorum_in, metadata_in) = (quorum.clone().recipient(), metadata.clone().recipient());
     let random = Box::new(move || random());
     ControllerActor::new(machine, quorum_in, metadata_in, random, watch)
+        .counting_unclean_elections(environment.metrics.unclean_elections.clone())
 }
 
 fn start_controller(

@@ -60,6 +60,8 @@ pub struct Metrics {
     pub damaged_ranges: Gauge,
     /// Records of `__consumer_offsets` that could not be read when groups were loaded.
     pub group_records_skipped: Counter,
+    /// Unclean leader elections committed while this node was the active controller.
+    pub unclean_elections: Counter,
     /// The cleaner's.
     pub cleaner: CleanerMetrics,
     /// Of replicas.
@@ -84,6 +86,7 @@ impl Default for Metrics {
             scrubbed_bytes: Counter::default(),
             damaged_ranges: Gauge::default(),
             group_records_skipped: Counter::default(),
+            unclean_elections: Counter::default(),
             cleaner: CleanerMetrics::default(),
             replication: ReplicationMetrics::default(),
         }
@@ -118,6 +121,11 @@ impl Metrics {
         self.register_broker(&mut registry);
         self.cleaner.register(&mut registry);
         self.replication.register(&mut registry);
+        registry.register(
+            "unclean_leader_elections",
+            "Elections of a leader that may lack acknowledged records",
+            self.unclean_elections.clone(),
+        );
         let mut text = String::new();
         match encode(&mut text, &registry) {
             Ok(()) => text,

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix::prelude::*;
+use prometheus_client::metrics::counter::Counter;
 use tokio::sync::oneshot;
 
 use super::messages::{
@@ -108,6 +109,7 @@ pub struct ControllerActor {
     liveness: Option<Liveness>,
     /// What it asks itself while it leads, and how often.
     periodic: Vec<(Duration, fn() -> Request)>,
+    unclean_elections: Counter,
     _watch: PanicWatch,
 }
 
@@ -115,6 +117,12 @@ impl ControllerActor {
     /// With a disk that can be full: then nothing is begun that asks for more metadata.
     pub fn on_a_disk(mut self, space: Space) -> ControllerActor {
         self.space = Some(space);
+        self
+    }
+
+    /// Sets the counter of the unclean elections that are committed while this node leads.
+    pub fn counting_unclean_elections(mut self, counter: Counter) -> ControllerActor {
+        self.unclean_elections = counter;
         self
     }
 
@@ -143,6 +151,7 @@ impl ControllerActor {
             heard: 0,
             liveness: None,
             periodic: Vec::new(),
+            unclean_elections: Counter::default(),
             _watch: watch,
         }
     }
@@ -173,6 +182,10 @@ impl ControllerActor {
                     if !here.is_empty() {
                         self.answer_when_published(version, here, ctx);
                     }
+                }
+                Step::Report(election) => {
+                    log::warn!("{election}");
+                    self.unclean_elections.inc();
                 }
                 Step::Refuse(askers, why) => {
                     for asker in askers {

@@ -127,6 +127,12 @@ pub(super) fn of_replicas(text: &mut Exposition, metrics: &Metrics, led: usize) 
         text.family(&name, Kind::Counter, help);
         text.value("", counter.get());
     }
+    text.family(
+        "kafka_controller_controllerstats_uncleanleaderelections",
+        Kind::Counter,
+        "Elections of a leader that may lack acknowledged records",
+    );
+    text.value("", metrics.unclean_elections.get());
 }
 
 fn name_of(count: TopicCount) -> (&'static str, &'static str) {

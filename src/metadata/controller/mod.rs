@@ -23,6 +23,7 @@ mod requests;
 mod security;
 mod sessions;
 mod topics;
+mod unclean_elections;
 
 pub use directories::Assignments;
 pub use features::{
@@ -38,6 +39,7 @@ pub use requests::{
 };
 pub use security::ACLS_PER_REQUEST_MAX;
 pub use sessions::{Heard, Sessions};
+pub use unclean_elections::UncleanElection;
 
 use names::CollidingNames;
 

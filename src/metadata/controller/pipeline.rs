@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Controller, Plan, Random, Reply, Request};
+use super::{Controller, Plan, Random, Reply, Request, UncleanElection};
 use crate::metadata::image::Image;
 use crate::metadata::records::MetadataRecord;
 use crate::model::BrokerId;
@@ -72,6 +72,8 @@ pub enum Step<A> {
     Answer(Option<u64>, Vec<(A, Reply)>),
     /// Refuse.
     Refuse(Vec<A>, ControllerUnavailable),
+    /// Log and count a committed unclean election. Only the active controller does.
+    Report(UncleanElection),
 }
 
 /// Whether plans may be made.
@@ -217,10 +219,16 @@ impl<A> Pipeline<A> {
         if index <= self.replayed {
             return Vec::new();
         }
+        let mut steps = Vec::new();
         for record in records {
+            if self.leads() {
+                let election = UncleanElection::of(self.controller.committed(), record);
+                steps.extend(election.map(Step::Report));
+            }
             self.controller.replay(record);
         }
-        self.replayed_to(index)
+        steps.extend(self.replayed_to(index));
+        steps
     }
 
     /// The state up to an index was read from a snapshot.

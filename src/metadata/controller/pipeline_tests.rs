@@ -78,6 +78,7 @@ impl Node {
                     self.told
                         .push(format!("{askers:?} answered at {version:?}"));
                 }
+                Step::Report(election) => self.told.push(election.to_string()),
                 Step::Refuse(askers, why) => self.told.push(format!("{askers:?} {why:?}")),
             }
         }
