@@ -106,6 +106,8 @@ pub struct Fetcher {
     session: FetchSession,
     /// Partitions that the leader remembers, and that may have to be left out of the next fetch.
     left: BTreeSet<PartitionKey>,
+    /// Partitions whose log start offset has moved since their position was read.
+    stale: BTreeSet<PartitionKey>,
     under_way: Option<UnderWay>,
     /// Of fetches, since one was answered.
     failures: u32,
@@ -124,6 +126,7 @@ impl Fetcher {
             queues: Queues::default(),
             session: FetchSession::default(),
             left: BTreeSet::new(),
+            stale: BTreeSet::new(),
             under_way: None,
             failures: 0,
             quiet_until: None,
@@ -159,6 +162,7 @@ impl Fetcher {
 
     /// Follows it no more.
     pub fn unfollow(&mut self, key: &PartitionKey) {
+        self.stale.remove(key);
         if let Some(followed) = self.followed.remove(key) {
             self.queues.leave(*key, &followed);
             if followed.remembered.is_some() {
@@ -196,12 +200,40 @@ impl Fetcher {
         }
     }
 
-    /// The tasks of partitions that were left alone long enough.
+    /// Notes that retention has moved the start of the local log. The leader must learn of it even if
+    /// the partition is idle, because it chooses the read replica of consumers by that offset.
+    pub fn handle_log_start_moved(&mut self, key: PartitionKey) {
+        if self.followed.contains_key(&key) {
+            self.stale.insert(key);
+        }
+    }
+
+    /// Begins to read stale positions again. This waits for the fetch in flight, because the response
+    /// for a busy partition would be dropped.
+    fn refresh_stale(&mut self, now: Moment) -> Vec<Task> {
+        if self.under_way.is_some() {
+            return Vec::new();
+        }
+        let mut tasks = Vec::new();
+        for key in std::mem::take(&mut self.stale) {
+            match self.followed.get(&key).map(|followed| followed.state) {
+                Some(State::Ready(_) | State::Told(_)) => {
+                    tasks.extend(self.begin(key, Step::Look, None, now));
+                }
+                _ => {
+                    self.stale.insert(key);
+                }
+            }
+        }
+        tasks
+    }
+
+    /// Returns the tasks of partitions whose backoff has ended, or whose position is stale.
     pub fn due(&mut self, now: Moment) -> Vec<Task> {
         let left_alone = self.queues.left_alone.iter();
         let due = left_alone.take_while(|(until, _)| *until <= now);
         let due: Vec<PartitionKey> = due.map(|(_, key)| *key).collect();
-        let mut looks = Vec::new();
+        let mut looks = self.refresh_stale(now);
         for key in due {
             match self.followed.get(&key).map(|followed| followed.state) {
                 Some(State::LeftAlone {

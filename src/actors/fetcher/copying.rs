@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use actix::WeakRecipient;
 use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
@@ -13,7 +14,7 @@ use crate::actors::log::following::{FollowerReply, Truncate, Truncation};
 use crate::actors::partition::PartitionActor;
 use crate::actors::partition::host::PartitionRouter;
 use crate::actors::partition::host::questions::Question;
-use crate::actors::partition::messages::{FetchingReplica, Look, View};
+use crate::actors::partition::messages::{FetchedBy, FetchingReplica, LogStartMoved, Look, View};
 use crate::actors::runtime::gather::{Slot, gather};
 use crate::net::connector::Connector;
 use crate::replication::fetcher::{Position, Step, Task};
@@ -25,6 +26,7 @@ pub(super) struct FollowedLog {
     pub(super) router: PartitionRouter,
     pub(super) leader: Connector,
     pub(super) replica: FetchingReplica,
+    pub(super) fetcher: WeakRecipient<LogStartMoved>,
 }
 
 impl FollowedLog {
@@ -36,7 +38,11 @@ impl FollowedLog {
         match task.step {
             Step::Look | Step::Append { .. } => {
                 self.router.opened(task.key).await;
-                self.look(task).await.map(|view| position(&view))
+                // A fetcher that follows an outdated epoch must not replace the current one.
+                let view = self.look(task).await?;
+                let fetched_by = FetchedBy(self.fetcher.clone());
+                self.router.send(vec![(task.key, fetched_by)]);
+                Ok(position(&view))
             }
             Step::Truncate(diverging) => {
                 let View {

@@ -18,7 +18,7 @@ use super::lags::Lags;
 use super::requests::Answers;
 use super::{Address, FetcherParts, requests};
 use crate::actors::log::following::Replicate;
-use crate::actors::partition::messages::{FetchingReplica, PartitionKey};
+use crate::actors::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
 use crate::actors::runtime::gather::Slot;
 use crate::actors::runtime::panic_watch::PanicWatch;
 use crate::model::{BrokerId, LeaderEpoch, Moment};
@@ -173,6 +173,7 @@ impl ReplicaFetcher {
             router: self.parts.router.clone(),
             leader: self.connector.clone(),
             replica: self.replica(),
+            fetcher: ctx.address().downgrade().recipient(),
         };
         let fetcher = ctx.address();
         let slot = Slot::calling(move |position: Option<_>| {
@@ -324,6 +325,15 @@ impl Handler<Done> for ReplicaFetcher {
                 .set(task.key, high_watermark.0 - position.log_end.0);
             self.obey_throttle(&task.key, now);
         }
+        self.go_on(ctx);
+    }
+}
+
+impl Handler<LogStartMoved> for ReplicaFetcher {
+    type Result = ();
+
+    fn handle(&mut self, LogStartMoved(key): LogStartMoved, ctx: &mut Context<Self>) {
+        self.fetcher.handle_log_start_moved(key);
         self.go_on(ctx);
     }
 }

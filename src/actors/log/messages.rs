@@ -105,6 +105,8 @@ pub enum FromLog {
         /// Who waits for it.
         caller: Deleter,
     },
+    /// Retention has deleted segments, which moves the log start offset.
+    SegmentsDeleted,
     /// The log lives in another log directory now.
     Moved {
         /// Reads it there.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
+use super::messages::FromLog;
 use super::{LogActor, show};
 use crate::actors::log_dir::device::Device;
 use crate::model::{Offset, Uuid};
@@ -112,9 +113,13 @@ impl Handler<ApplyRetention> for LogActor {
             ctx,
         );
         let (delay, device) = (self.file_delete_delay(), Arc::clone(&self.device));
+        let partition = self.partition.clone();
         Box::pin(async move {
             let deleted = deleted.await.unwrap_or_default();
             if !deleted.is_empty() {
+                if let Some(partition) = partition {
+                    partition.do_send(FromLog::SegmentsDeleted);
+                }
                 device
                     .metrics()
                     .segments_deleted

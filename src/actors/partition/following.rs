@@ -8,6 +8,7 @@ use actix::prelude::*;
 
 use super::PartitionActor;
 use super::host::questions::Question;
+use super::messages::{FetchedBy, LogStartMoved};
 use crate::actors::log::following::{FollowerReply, NotFollowed, Replicate, Truncate};
 use crate::actors::log::messages::{MoveLogStart, Replicated};
 use crate::actors::runtime::gather::Slot;
@@ -42,6 +43,18 @@ impl Question for Replicate {
 impl Question for Truncate {
     fn refuse(self) {
         self.slot.answer(Err(NotFollowed::OtherEpoch));
+    }
+}
+
+impl Question for FetchedBy {
+    fn refuse(self) {}
+}
+
+impl Handler<FetchedBy> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, FetchedBy(fetcher): FetchedBy, _: &mut Context<Self>) {
+        self.fetcher = Some(fetcher);
     }
 }
 
@@ -105,6 +118,22 @@ impl PartitionActor {
         // Else a recovery would believe what the leader sends now without looking at it.
         self.answer_checkpointed(self.position(end), slot);
         self.carry_out(ctx);
+    }
+
+    /// Notifies the fetcher of a new log start offset, once the checkpoints contain it: the leader
+    /// relies on the reported offset to complete DeleteRecords.
+    pub(super) fn report_log_start(&mut self) {
+        let is_leader = self.partition.check_leader(None).is_ok();
+        let Some(fetcher) = self.fetcher.clone().filter(|_| !is_leader) else {
+            return;
+        };
+        let key = self.key;
+        let notify = Slot::calling(move |_| {
+            if let Some(fetcher) = fetcher.upgrade() {
+                fetcher.do_send(LogStartMoved(key));
+            }
+        });
+        self.answer_checkpointed(self.position(self.partition.log_end_offset()), notify);
     }
 
     /// Answers when the checkpoints have the bounds of the log.

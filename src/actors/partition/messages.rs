@@ -251,6 +251,16 @@ pub struct Listen {
     pub listener: Recipient<HighWatermarkMoved>,
 }
 
+/// Registers the replica fetcher of a follower, replacing the previous one.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct FetchedBy(pub actix::WeakRecipient<LogStartMoved>);
+
+/// Retention has moved the log start offset of this follower.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub struct LogStartMoved(pub PartitionKey);
+
 /// The high watermark rose to here.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]

@@ -26,6 +26,7 @@ pub mod verifying;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use actix::WeakRecipient;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 
@@ -96,6 +97,8 @@ pub struct PartitionActor {
     unanswered: Unanswered,
     /// Of a follower: the log start offset for which a checkpoint was asked last.
     checkpointed_start: Offset,
+    /// The fetcher that followed this partition most recently.
+    fetcher: Option<WeakRecipient<messages::LogStartMoved>>,
     /// Questions that wait until the log is led in this epoch.
     looks: Vec<Look>,
     isr_changes: IsrChanges,
@@ -162,6 +165,7 @@ impl PartitionActor {
             bytes_uncommitted: 0,
             effects: Vec::new(),
             unanswered: Unanswered::default(),
+            fetcher: None,
             looks: Vec::new(),
             isr_changes: parts.isr_changes,
             throttles: parts.throttles,
@@ -379,6 +383,7 @@ impl Handler<FromLog> for PartitionActor {
                 self.watches.wake_all(self.key);
                 self.carry_out(ctx);
             }
+            FromLog::SegmentsDeleted => self.report_log_start(),
             FromLog::Moved { reader, threads } => {
                 self.reader = reader;
                 self.threads = threads;
