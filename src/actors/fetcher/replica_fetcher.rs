@@ -82,6 +82,8 @@ pub(super) struct ReplicaFetcher {
     /// The names of the topics that are followed, for what Kafka asks by name.
     topics: BTreeMap<PartitionKey, Arc<str>>,
     lags: Lags,
+    /// The last logged error of each partition that has not been appended to since.
+    logged_errors: BTreeMap<PartitionKey, String>,
     /// Until when throttled partitions are held back.
     held: BTreeSet<(Moment, PartitionKey)>,
     /// The one real timer of this actor and the moment it fires.
@@ -114,6 +116,7 @@ impl ReplicaFetcher {
             parts,
             broker_epoch,
             topics: BTreeMap::new(),
+            logged_errors: BTreeMap::new(),
             held: BTreeSet::new(),
             timer: None,
             _watch: watch,
@@ -205,6 +208,19 @@ impl ReplicaFetcher {
         })
     }
 
+    /// Logs an error of a partition once, although the partition is retried every second.
+    fn log_error(&mut self, key: PartitionKey, error: String) {
+        if let Some(topic) = self.topics.get(&key)
+            && self.logged_errors.get(&key) != Some(&error)
+        {
+            self.parts.warnings.warn(format_args!(
+                "replication of {topic}-{} failed and will be retried: {error}",
+                key.1
+            ));
+            self.logged_errors.insert(key, error);
+        }
+    }
+
     fn is_throttled(&self, (topic, partition): &PartitionKey) -> bool {
         let name = self.topics.get(&(*topic, *partition));
         let (throttles, _) = &self.parts.throttles;
@@ -255,6 +271,7 @@ impl Handler<Change> for ReplicaFetcher {
         for key in &change.unfollow {
             self.fetcher.unfollow(key);
             self.topics.remove(key);
+            self.logged_errors.remove(key);
             self.lags.set(*key, 0);
         }
         let now = self.parts.clock.now();
@@ -310,17 +327,14 @@ impl Handler<Done> for ReplicaFetcher {
 
     fn handle(&mut self, Done { task, position }: Done, ctx: &mut Context<Self>) {
         let now = self.parts.clock.now();
-        let position = position.inspect_err(|why| {
-            if let Some(topic) = self.topics.get(&task.key) {
-                let (warnings, (_, index)) = (&self.parts.warnings, task.key);
-                warnings.warn(format_args!("{topic}-{index} is not copied for now: {why}"));
-            }
-        });
-        let position = position.ok();
+        let position = position
+            .map_err(|error| self.log_error(task.key, error))
+            .ok();
         self.fetcher.handle_done(&task, position, now);
         if let (Step::Append { high_watermark, .. }, Some(position)) = (task.step, position)
             && self.topics.contains_key(&task.key)
         {
+            self.logged_errors.remove(&task.key);
             self.lags
                 .set(task.key, high_watermark.0 - position.log_end.0);
             self.obey_throttle(&task.key, now);
