@@ -18,20 +18,35 @@ const LOOK: Duration = Duration::from_secs(1);
 /// The largest piece.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// See the module.
+/// Limits the combined rate of all moves.
 pub(super) struct Pace {
     clock: Clock,
     rate: RateSource,
-    /// When what was copied until now has been paid for.
-    free_at: Cell<Moment>,
+    debt: Cell<Debt>,
+}
+
+/// The data that was copied ahead of the rate. It is kept as a size rather than a time, so that a new
+/// rate also applies to it.
+#[derive(Clone, Copy)]
+struct Debt {
+    /// In thousandths of a byte: a rate in bytes per second repays that many each millisecond.
+    millibytes: u64,
+    updated: Moment,
+    /// The rate at that time.
+    rate: u64,
 }
 
 impl Pace {
     pub(super) fn new(clock: Clock, rate: RateSource) -> Pace {
+        let debt = Debt {
+            millibytes: 0,
+            updated: clock.now(),
+            rate: 0,
+        };
         Pace {
             clock,
             rate,
-            free_at: Cell::new(Moment(0)),
+            debt: Cell::new(debt),
         }
     }
 
@@ -41,29 +56,39 @@ impl Pace {
         rate.clamp(1, PIECE_BYTES_MAX)
     }
 
-    /// Takes note of a piece.
+    /// Accounts for a copied piece.
     pub(super) fn pay(&self, bytes: usize) {
-        let (rate, now) = ((self.rate)(), self.clock.now());
-        if rate == u64::MAX || rate == 0 {
-            return;
-        }
-        let owed = u128::from(bytes as u64) * 1000 / u128::from(rate);
-        let owed = Duration::from_millis(u64::try_from(owed).unwrap_or(u64::MAX));
-        self.free_at.set(self.free_at.get().max(now) + owed);
+        self.update(bytes as u64);
     }
 
-    /// How long to wait before the next piece; nothing when there is no need to. Asked again after
-    /// that time.
+    /// Returns how long to wait before calling this again, or `None` if the next piece may be copied.
     pub(super) fn wait(&self) -> Option<Duration> {
-        let rate = (self.rate)();
-        if rate == 0 {
+        let debt = self.update(0);
+        let Some(millis) = debt.millibytes.checked_div(debt.rate) else {
             return Some(LOOK);
-        }
-        let left = self.clock.until(self.free_at.get());
-        if rate == u64::MAX || left.is_zero() {
-            return None;
-        }
-        Some(left.min(LOOK))
+        };
+        (millis > 0).then(|| Duration::from_millis(millis).min(LOOK))
+    }
+
+    /// Subtracts what has been repaid since the last update, and adds `bytes`.
+    fn update(&self, bytes: u64) -> Debt {
+        let before = self.debt.get();
+        let now = self.clock.now();
+        let elapsed_ms = now.0.saturating_sub(before.updated.0);
+        let repaid = before.rate.saturating_mul(elapsed_ms);
+        let left = before.millibytes.saturating_sub(repaid);
+        let rate = (self.rate)();
+        let millibytes = match rate {
+            u64::MAX => 0,
+            _ => left.saturating_add(bytes.saturating_mul(1000)),
+        };
+        let debt = Debt {
+            millibytes,
+            updated: now,
+            rate,
+        };
+        self.debt.set(debt);
+        debt
     }
 }
 
