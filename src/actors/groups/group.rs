@@ -289,7 +289,9 @@ impl Actor for GroupActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         let count = self.context.settings.quota.decisions().clone();
         self.group.count_decisions_in(count);
-        let step = self.group.handle_loaded(self.context.now());
+        let now = self.context.now();
+        self.group.find_deleted_topics(now, &self.context.topics());
+        let step = self.group.handle_loaded(now);
         self.carry_out(step, ctx);
     }
 }

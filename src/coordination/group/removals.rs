@@ -1,8 +1,8 @@
 //! Taking away over several steps: a deleted group, deleted topics, what has expired.
 //!
 //! A group may have more offsets than one batch takes tombstones. What is left over is kept here and
-//! is due at once, so that the next timeout goes on. Soft: a new leader of the partition begins with
-//! nothing to do.
+//! is due at once, so that the next timeout goes on. This state is not stored: a new coordinator finds
+//! deleted topics by comparing the offsets with the metadata.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -169,6 +169,14 @@ impl Group {
             records: removal.records,
             ..Step::default()
         }
+    }
+
+    /// Schedules the removal of offsets whose topic was deleted while no coordinator had the group
+    /// loaded. `topics` must be at least as new as this coordinator's election.
+    pub fn find_deleted_topics(&mut self, now: Now, topics: &dyn Topics) {
+        let id_now = |topic: &str| topics.by_name(topic).map(|facts| facts.id);
+        let deleted = self.offsets.deleted_topics(&id_now);
+        self.remember_deleted_topics(now, &deleted);
     }
 
     pub(super) fn remember_deleted_topics(&mut self, now: Now, deleted: &[Arc<str>]) {

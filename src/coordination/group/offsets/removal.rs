@@ -3,6 +3,7 @@
 //! Tombstones of a large group can be more than a batch takes. Each plan stops when its [`BatchSpace`] is
 //! used up and says so; whoever asked comes again once those have been replayed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,6 +148,24 @@ impl CommittedOffsets {
         });
         removal.keeps_some |= !self.pending.is_empty();
         removal
+    }
+
+    /// Returns the topics with offsets from before a deletion. `id_now` returns the current id of a
+    /// topic. A topic that exists is skipped if any offset lacks an id, because that one may be valid.
+    pub fn deleted_topics(&self, id_now: &dyn Fn(&str) -> Option<TopicId>) -> Vec<Arc<str>> {
+        let mut ids = BTreeMap::<&Arc<str>, BTreeSet<TopicId>>::new();
+        for (topic, offsets) in &self.topics {
+            let of_topic = offsets.iter().map(|(_, value)| value.topic_id);
+            ids.entry(topic).or_default().extend(of_topic);
+        }
+        for (topic, _, value) in self.pending.iter() {
+            ids.entry(topic).or_default().insert(value.topic_id);
+        }
+        ids.retain(|topic, ids| {
+            id_now(topic)
+                .is_none_or(|now| !ids.contains(&TopicId::ZERO) && ids.iter().any(|id| *id != now))
+        });
+        ids.into_keys().cloned().collect()
     }
 
     /// Removes the offsets of topics that were deleted. `id_now` tells the id of the topic that has
