@@ -150,6 +150,7 @@ struct Begun {
     handle: BrokerHandle,
     running: Running,
     orders: mpsc::UnboundedReceiver<Order>,
+    fatal: watch::Receiver<Option<Fatal>>,
     tell_end: TellEnd,
 }
 
@@ -184,7 +185,7 @@ impl Broker {
         }
         let begun = Broker::begin(World::system(), config, environment).await?;
         actix_rt::spawn(async move {
-            let outcome = keep(begun.running, begun.orders).await;
+            let outcome = keep(begun.running, begun.orders, begun.fatal).await;
             begun.tell_end.tell(outcome);
         });
         Ok(begun.handle)
@@ -456,7 +457,7 @@ impl Running {
         let handle = BrokerHandle {
             cluster_id: self.disks.cluster_id.clone(),
             image: Arc::clone(&self.image),
-            fatal,
+            fatal: fatal.clone(),
             shutdown: self.shutdown.clone(),
             listening: listening.unwrap_or_default(),
             http: Arc::clone(&self.monitoring.address),
@@ -471,6 +472,7 @@ impl Running {
             handle,
             running: self,
             orders: to_come,
+            fatal,
             tell_end,
         }
     }

@@ -170,7 +170,8 @@ impl BrokerHandle {
         added.await.unwrap_or(Err(AddListenerError::Stopped))
     }
 
-    /// Waits until the broker cannot go on; for ever, if that does not happen.
+    /// Waits for a fatal error, such as a failed metadata log. The broker then stops by itself, and
+    /// [`BrokerHandle::shutdown`] waits until it has released its files and ports.
     pub async fn failed(&self) -> Fatal {
         let mut fatal = self.fatal.clone();
         let found = fatal.wait_for(Option::is_some).await;

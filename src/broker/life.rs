@@ -29,7 +29,7 @@ pub(crate) async fn live(
         Ok(begun) => {
             // An owner that does not wait any more has dropped the handle: the broker stops.
             let _ = tell.send(Ok(begun.handle));
-            let outcome = keep(begun.running, begun.orders).await;
+            let outcome = keep(begun.running, begun.orders, begun.fatal).await;
             Box::new(|| begun.tell_end.tell(outcome))
         }
     }

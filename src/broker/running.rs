@@ -12,7 +12,7 @@ use std::time::Duration;
 use actix::Addr;
 use actix_rt::Arbiter;
 use arc_swap::ArcSwap;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::connection_acceptor::{self, AcceptorParts};
 use super::directories::DirectoryServices;
@@ -21,7 +21,7 @@ use super::listeners::{AddListenerError, Listeners};
 use super::monitoring::{Monitoring, Stage, Watched};
 use super::quorum::Quorum;
 use super::tls::Tls;
-use super::{Environment, StopError, World};
+use super::{Environment, Fatal, StopError, World};
 use crate::actors::cleaner::{CleanerActor, StopCleaning};
 use crate::actors::fetcher::{ReplicaFetchers, StopFetching};
 use crate::actors::groups::router::GroupRouter;
@@ -175,11 +175,38 @@ impl Drop for Running {
     }
 }
 
-/// Carries out orders until the last one, which is to stop, and stops.
+/// Why the broker ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Stop,
+    Kill,
+    /// It cannot continue safely, for example because its metadata log has failed.
+    Failure,
+}
+
+/// Serves the owner's orders until the broker is stopped or fails, and then ends it.
 pub(super) async fn keep(
     mut running: Running,
-    mut orders: mpsc::UnboundedReceiver<Order>,
+    orders: mpsc::UnboundedReceiver<Order>,
+    mut fatal: watch::Receiver<Option<Fatal>>,
 ) -> Result<(), StopError> {
+    let failure = async { fatal.wait_for(Option::is_some).await.ok()?.clone() };
+    let ending = tokio::select! {
+        biased;
+        Some(Fatal(reason)) = failure => {
+            log::warn!("stopping the broker after a fatal error: {reason}");
+            Ending::Failure
+        }
+        ending = serve_orders(&mut running, orders) => ending,
+    };
+    if ending == Ending::Kill {
+        running.kill().await;
+        return Ok(());
+    }
+    running.stop(ending).await
+}
+
+async fn serve_orders(running: &mut Running, mut orders: mpsc::UnboundedReceiver<Order>) -> Ending {
     loop {
         match orders.recv().await {
             Some(Order::Ask { request, told }) => {
@@ -194,12 +221,9 @@ pub(super) async fn keep(
                 let _ = told.send(running.add_listener(&address).await);
             }
             Some(Order::TellReloaded) => running.metadata.do_send(FileReloaded),
-            Some(Order::Kill) => {
-                running.kill().await;
-                return Ok(());
-            }
+            Some(Order::Kill) => return Ending::Kill,
             // An owner who is gone wants it stopped, too.
-            Some(Order::Stop) | None => return running.stop().await,
+            Some(Order::Stop) | None => return Ending::Stop,
         }
     }
 }
@@ -321,8 +345,12 @@ impl Running {
         }
     }
 
-    async fn stop(self) -> Result<(), StopError> {
+    async fn stop(self, ending: Ending) -> Result<(), StopError> {
         self.monitoring.health.enter(Stage::Stopping);
+        if ending == Ending::Failure {
+            // Its metadata may be stale, so it serves no requests during the handover.
+            self.shutdown.begin();
+        }
         if let Some(heartbeats) = &self.quorum.heartbeats {
             heartbeats.leave().await;
         }
@@ -345,7 +373,11 @@ impl Running {
         }
         self.quorum.stop().await;
         // A log that could not be closed has marked its directory; the others are left cleanly.
-        let left = closed.and(self.disks.leave_cleanly(self.broker_epoch).await);
+        // After a failure none is, so that the next start recovers every log.
+        let left = match ending {
+            Ending::Failure => closed,
+            _ => closed.and(self.disks.leave_cleanly(self.broker_epoch).await),
+        };
         self.give_back().await;
         left.map_err(StopError::NotFlushed)
     }
