@@ -97,6 +97,7 @@ impl Throttle {
             ThrottledReplicas::All => ThrottledReplicas::All,
             ThrottledReplicas::Listed(mut listed) => {
                 listed.retain(|(_, replica)| *replica == broker);
+                listed.sort_unstable();
                 ThrottledReplicas::Listed(listed)
             }
         });
@@ -118,7 +119,8 @@ impl Throttle {
             && match self.state().replicas.get(topic) {
                 Some(ThrottledReplicas::All) => true,
                 Some(ThrottledReplicas::Listed(listed)) => {
-                    listed.iter().any(|(listed, _)| *listed == partition)
+                    let found = listed.binary_search_by_key(&partition, |(listed, _)| *listed);
+                    found.is_ok()
                 }
                 None => false,
             }

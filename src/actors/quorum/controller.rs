@@ -4,6 +4,7 @@
 //! given once this node's readers see what it tells of, or have had the time.
 
 mod liveness;
+mod sliced_requests;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -110,6 +111,8 @@ pub struct ControllerActor {
     /// What it asks itself while it leads, and how often.
     periodic: Vec<(Duration, fn() -> Request)>,
     unclean_elections: Counter,
+    /// How many large requests are in progress.
+    sliced_requests: usize,
     _watch: PanicWatch,
 }
 
@@ -152,6 +155,7 @@ impl ControllerActor {
             liveness: None,
             periodic: Vec::new(),
             unclean_elections: Counter::default(),
+            sliced_requests: 0,
             _watch: watch,
         }
     }
@@ -237,7 +241,7 @@ impl ControllerActor {
         for (request, asker) in std::mem::take(&mut self.awaiting_space) {
             match is_short {
                 true => asker.tell(Err(ControllerUnavailable::Full)),
-                false => self.plan(request, asker, ctx),
+                false => self.plan_in_slices(request, asker, ctx),
             }
         }
     }
@@ -275,7 +279,7 @@ impl ControllerActor {
                 if let Request::RegisterBroker(registration) = &request {
                     self.suspect_earlier_run(registration, ctx);
                 }
-                self.plan(request, asker, ctx);
+                self.plan_in_slices(request, asker, ctx);
             }
         }
     }

@@ -10,8 +10,8 @@ use super::Planner;
 use super::requests::{ConfigOperation, Operation};
 use super::topics::invalid_name;
 use crate::metadata::config_check::{
-    CORDONED_LOG_DIRS, check_amount, check_broker, check_cordoned, check_group, check_known,
-    check_topic, check_value,
+    CORDONED_LOG_DIRS, VALUE_BYTES_MAX, VALUES_PER_RESOURCE_MAX, check_amount, check_broker,
+    check_cordoned, check_group, check_known, check_topic, check_value,
 };
 use crate::metadata::config_layers::ConfigLayers;
 use crate::metadata::dynamic_limits;
@@ -21,7 +21,7 @@ use crate::metadata::min_isr::{self, MIN_ISR};
 use crate::metadata::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::metadata::refusal::Refusal;
 use crate::model::config_key::{ConfigKey, ConfigType, UpdateMode};
-use crate::model::{BrokerId, validate_topic_name};
+use crate::model::{BrokerId, shown, validate_topic_name};
 
 impl Planner<'_, '_> {
     pub(super) fn alter_configs(
@@ -157,15 +157,12 @@ impl Planner<'_, '_> {
             None => self.value_unset(resource, known),
         };
         let mut list: Vec<&str> = entries(&current).collect();
-        for entry in entries(asked) {
-            let place = list.iter().position(|other| *other == entry);
-            match (operation.operation, place) {
-                (Operation::Append, None) => list.push(entry),
-                (Operation::Subtract, Some(place)) => {
-                    list.remove(place);
-                }
-                _ => {}
-            }
+        if operation.operation == Operation::Append {
+            let mut present: BTreeSet<&str> = list.iter().copied().collect();
+            list.extend(entries(asked).filter(|entry| present.insert(entry)));
+        } else {
+            let removed: BTreeSet<&str> = entries(asked).collect();
+            list.retain(|entry| !removed.contains(entry));
         }
         Ok(Some(list.join(",")))
     }
@@ -305,6 +302,23 @@ impl Planner<'_, '_> {
 
 /// Judges what is asked, whatever the resource.
 fn judge_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
+    // These bound the work for one resource. A request may delete every key and set as many others.
+    if operations.len() > 2 * VALUES_PER_RESOURCE_MAX {
+        return Err(Refusal::InvalidConfig(format!(
+            "{} keys are more than the {VALUES_PER_RESOURCE_MAX} that may be set on one resource",
+            operations.len()
+        )));
+    }
+    let is_long_list = |one: &&ConfigOperation| {
+        matches!(one.operation, Operation::Append | Operation::Subtract)
+            && one.value.as_ref().map_or(0, String::len) > VALUE_BYTES_MAX
+    };
+    if let Some(one) = operations.iter().find(is_long_list) {
+        return Err(Refusal::InvalidConfig(format!(
+            "The list for {} exceeds the maximum of {VALUE_BYTES_MAX} bytes",
+            shown(&one.key)
+        )));
+    }
     let keys: BTreeSet<&str> = operations.iter().map(|one| one.key.as_str()).collect();
     if keys.len() != operations.len() {
         return Err(Refusal::InvalidRequest(

@@ -6,9 +6,9 @@
 use super::Planner;
 use super::partition_changes::{Draft, ElectionRules, Loss};
 use crate::metadata::config_layers::ConfigLayers;
+use crate::metadata::effective_config::EffectiveConfig;
 use crate::metadata::image::{Image, PartitionImage, TopicImage};
 use crate::metadata::records::{ConfigResource, ResourceKind};
-use crate::metadata::topic_settings::TopicSettings;
 use crate::model::BrokerId;
 
 impl Planner<'_, '_> {
@@ -73,13 +73,14 @@ impl Planner<'_, '_> {
         }
     }
 
-    /// What the settings of a topic say about its leaders.
+    /// Returns the topic's settings for elections. This runs for each partition of a request, so it
+    /// reads only these keys: the lists of throttled replicas grow with the number of partitions.
     pub(super) fn election_rules(&self, topic: &TopicImage) -> ElectionRules {
         let layers: ConfigLayers<'_> = self.topic_layers(&topic.name);
-        let settings = TopicSettings::from_layers(&layers, &self.config().tables);
+        let settings = EffectiveConfig::of_topic(&layers, &self.config().tables);
         ElectionRules {
-            unclean: settings.unclean_leader_election_enable,
-            min_isr: usize::try_from(settings.min_insync_replicas).unwrap_or(1),
+            unclean: settings.read("unclean.leader.election.enable"),
+            min_isr: settings.read("min.insync.replicas"),
         }
     }
 

@@ -22,6 +22,7 @@ mod requested_elections;
 mod requests;
 mod security;
 mod sessions;
+mod slices;
 mod topics;
 mod unclean_elections;
 

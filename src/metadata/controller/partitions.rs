@@ -141,7 +141,9 @@ impl Planner<'_, '_> {
                 "The manual partition assignment includes an empty replica list.".to_owned(),
             );
         }
-        let mut sorted = replicas.to_vec();
+        // A list with more entries than there are brokers is invalid within that many, however long it is.
+        let checked = replicas.iter().take(self.image().brokers.len() + 1);
+        let mut sorted: Vec<BrokerId> = checked.copied().collect();
         sorted.sort();
         for (place, broker) in sorted.iter().enumerate() {
             if !self.image().brokers.contains_key(broker) {

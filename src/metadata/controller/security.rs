@@ -16,6 +16,9 @@ const LEVEL: i16 = 2;
 /// How many ACLs one request creates or deletes at most (Kafka's `MAX_RECORDS_PER_USER_OP`).
 pub const ACLS_PER_REQUEST_MAX: usize = 10_000;
 
+/// How many times one request may compare a filter with an ACL.
+const ACL_COMPARISONS_MAX: usize = 10_000_000;
+
 impl Planner<'_, '_> {
     /// Whether every node reads records about users.
     fn judge_level(&self) -> Result<(), Refusal> {
@@ -49,7 +52,14 @@ impl Planner<'_, '_> {
     pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Vec<Result<Vec<Acl>, Refusal>> {
         let (mut gone, mut told) = (BTreeSet::new(), 0);
         let acls = &self.image().security.acls;
-        let mut find = |filter: &AclFilter| {
+        let filters_max = (ACL_COMPARISONS_MAX / acls.size().max(1)).max(1);
+        let mut find = |(index, filter): (usize, &AclFilter)| {
+            if index >= filters_max {
+                return Err(Refusal::PolicyViolation(format!(
+                    "With {} ACLs, one request may have at most {filters_max} filters; send the others in another request.",
+                    acls.size()
+                )));
+            }
             let found = acls.iter().filter(|acl| filter.matches(acl));
             let found: Vec<Acl> = found.take(ACLS_PER_REQUEST_MAX + 1).cloned().collect();
             if told + found.len() > ACLS_PER_REQUEST_MAX {
@@ -61,7 +71,7 @@ impl Planner<'_, '_> {
             gone.extend(found.iter().cloned());
             Ok(found)
         };
-        let found = filters.iter().map(&mut find).collect();
+        let found = filters.iter().enumerate().map(&mut find).collect();
         for acl in gone {
             self.write(MetadataRecord::RemoveAcl { acl });
         }

@@ -5,6 +5,7 @@ mod configs_tests;
 mod directories_tests;
 mod elections_tests;
 mod history_tests;
+mod large_requests_tests;
 mod placement_property_tests;
 mod property_tests;
 mod reassignments_tests;

@@ -21,7 +21,10 @@ impl Planner<'_, '_> {
         topics: Vec<NewTopic>,
         validate_only: bool,
     ) -> Vec<Result<CreatedTopic, Refusal>> {
-        let asked = topics.iter().map(|topic| self.partitions_asked(topic));
+        // An invalid topic counts as one partition, because checking it takes time too.
+        let asked = topics
+            .iter()
+            .map(|topic| self.partitions_asked(topic).max(1));
         let asked = asked.fold(0usize, usize::saturating_add);
         if asked > PARTITIONS_PER_REQUEST_MAX {
             return topics.iter().map(|_| Err(too_many_partitions())).collect();
