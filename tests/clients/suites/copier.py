@@ -14,25 +14,29 @@ STUCK_SECONDS = 20
 
 
 class Watch(threading.Thread):
-    """Begins the program anew when it is stuck: librdkafka 2.16 can wait for ever for a group's coordinator that has left."""
+    """Restarts the program when a call does not return, and logs which call it was. `copiers.py` counts those lines."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         super().__init__(daemon=True)
-        self.last = time.monotonic()
+        self.enter("start")
 
-    def run(self):
+    def enter(self, call: str) -> None:
+        self.call, self.last = call, time.monotonic()
+
+    def run(self) -> None:
         while time.monotonic() - self.last < STUCK_SECONDS:
             time.sleep(1)
-        print("begun anew: stuck", file=sys.stderr, flush=True)
+        print(f"stalled in {self.call}", file=sys.stderr, flush=True)
         faulthandler.dump_traceback()
         os.execv(sys.executable, [sys.executable, *sys.argv])
 
 
 def copy(consumer, producer, to):
     """Returns only by an error, after which everything is begun anew."""
+    watch.enter("init_transactions")
     producer.init_transactions(10)
     while True:
-        watch.last = time.monotonic()
+        watch.enter("consume")
         messages = [message for message in consumer.consume(100, 0.1) if message.error() is None]
         if not messages:
             continue
@@ -41,7 +45,9 @@ def copy(consumer, producer, to):
         for message in messages:
             producer.produce(to, message.value(), message.key(), partition=message.partition())
             offsets[message.partition()] = TopicPartition(message.topic(), message.partition(), message.offset() + 1)
+        watch.enter("send_offsets_to_transaction")
         producer.send_offsets_to_transaction(list(offsets.values()), consumer.consumer_group_metadata(), 10)
+        watch.enter("commit_transaction")
         producer.commit_transaction(10)
 
 
@@ -56,4 +62,5 @@ while True:
         copy(consumer, Producer({**COMMON, "transactional.id": to, "linger.ms": 2}), to)
     except KafkaException as error:
         print(f"begun anew: {error}", file=sys.stderr, flush=True)
+    watch.enter("close")
     consumer.close()

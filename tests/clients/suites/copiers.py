@@ -6,6 +6,7 @@ Each copy is the original, record by record. `FAULTS` says how many times somebo
 import os
 import pathlib
 import random
+import re
 import sys
 import time
 
@@ -88,5 +89,12 @@ for copy, copier in COPIES.items():
                 missing, doubled = set(original) - set(copied), len(copied) - len(set(copied))
                 equal((len(missing), doubled), (0, 0), f"missing and doubled in partition {partition}")
                 true(copied == original, f"partition {partition} has another order")
+
+with check("librdkafka: its copier stalls only where the client is known to"):
+    stalls = re.findall(r"^stalled in (\w+)$", pathlib.Path("librdkafka.log").read_text(errors="replace"), re.MULTILINE)
+    print(f"librdkafka's copier was restarted {len(stalls)} times after a stall: {stalls}", flush=True)
+    # librdkafka 2.16 keeps a cached group coordinator that has left the cluster, and waits for it without a timeout.
+    known = {"send_offsets_to_transaction"} if IS_CLUSTER else set()
+    equal([call for call in stalls if call not in known], [], "the list of unexplained stalls")
 
 finish()
