@@ -109,6 +109,10 @@ async fn kafkas_names_tell_what_clients_did() {
         ),
         ("kafka_server_kafkaserver_brokerstate", 3.0),
         ("milena_metrics_left_out{what=\"partitions\"}", 0.0),
+        (
+            "kafka_controller_controllerstats_uncleanleaderelections_total",
+            0.0,
+        ),
         ("milena_partitions", 2.0),
     ] {
         assert_eq!(value(&text, name), expected, "{name}");

@@ -3,11 +3,16 @@ mod brokers;
 mod calm;
 mod client;
 mod cluster;
+mod cluster_defaults;
 mod compacted;
 mod damages;
+mod deleted_offsets;
+mod disk_limits;
+mod follower_reads;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
 mod joining;
+mod large_requests;
 mod lists;
 mod liveness;
 mod losses;
@@ -25,6 +30,8 @@ mod transactional_client;
 mod transactions;
 mod trial;
 mod trimmed;
+mod unclean_elections;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

@@ -285,3 +285,23 @@ fn what_a_broker_cannot_be_is_refused_when_it_is_altered() {
         assert_eq!(set, Ok(()), "{key}={value}");
     }
 }
+
+#[test]
+fn an_oversized_list_operation_is_refused_before_it_is_applied() {
+    let mut cluster = Cluster::of(1);
+    cluster.topic(topic("conf", 1, 1));
+    let conf = resource(ResourceKind::Topic, "conf");
+    let list = "0:1,".repeat(10_000);
+    for operation in [Append, Subtract] {
+        let asked = (
+            "leader.replication.throttled.replicas",
+            operation,
+            Some(&*list),
+        );
+        let refused = alter(&mut cluster, &conf, false, &[asked]);
+        assert!(
+            matches!(refused, Err(Refusal::InvalidConfig(_))),
+            "{refused:?}"
+        );
+    }
+}

@@ -1,0 +1,76 @@
+//! Consumers that read from a follower in their rack (KIP-392).
+
+use super::client::Client;
+use super::cluster::config_with;
+use super::placement::{admin, create};
+use super::*;
+use crate::message;
+use crate::model::TopicId;
+use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use crate::protocol::messages::fetch_response::PartitionData;
+use crate::protocol::messages::{FetchRequest, wire_uuid};
+
+const SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
+/// Only broker 2 applies retention during the test.
+fn config_of(id: usize) -> ServerConfig {
+    let rack = format!("rack-{id}");
+    let interval = if id == 2 { "1000" } else { "3600000" };
+    let settings = [
+        ("broker.rack", rack.as_str()),
+        ("replica.selector.class", SELECTOR),
+        ("log.retention.ms", "10000"),
+        ("log.initial.task.delay.ms", interval),
+        ("log.retention.check.interval.ms", interval),
+    ];
+    config_with(&format!("broker-{id}"), id, &settings)
+}
+
+/// Fetches from the leader as a consumer in the rack of broker 2.
+async fn fetch(leader: &Client, topic: TopicId, offset: i64) -> PartitionData {
+    let request = message!(FetchRequest {
+        replica_id: -1,
+        max_bytes: 1 << 20,
+        session_epoch: -1,
+        rack_id: "rack-2".into(),
+        topics: vec![message!(FetchTopic {
+            topic_id: wire_uuid(topic),
+            partitions: vec![message!(FetchPartition {
+                current_leader_epoch: -1,
+                last_fetched_epoch: -1,
+                fetch_offset: offset,
+                partition_max_bytes: 1 << 20,
+            })],
+        })],
+    });
+    let mut response = leader.send(request).await.unwrap();
+    response.responses.remove(0).partitions.remove(0)
+}
+
+#[test]
+fn the_leader_serves_offsets_that_retention_has_deleted_on_an_idle_follower() {
+    Simulation::run(1, async |simulation| {
+        let [mut one, mut two, mut three] =
+            [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
+        let started = tokio::join!(
+            one.start(config_of(1)),
+            two.start(config_of(2)),
+            three.start(config_of(3)),
+        );
+        let brokers = [started.0, started.1, started.2].map(Result::unwrap);
+        create(&admin(&simulation), &[1, 2]).await;
+        simulation.pass(Duration::from_secs(1)).await;
+        let letters = brokers[0].partition("letters", 0);
+        letters.send_all(vec!["letter"; 10]).await.unwrap();
+        let topic = brokers[0].image().topic("letters").unwrap().id;
+        let leader = Client::of(&simulation, "consumer", "broker-1", 9092);
+        assert_eq!(fetch(&leader, topic, 0).await.preferred_read_replica, 2);
+
+        simulation.pass(Duration::from_secs(15)).await;
+        let fetched = fetch(&leader, topic, 0).await;
+        assert_eq!(fetched.preferred_read_replica, -1);
+        assert!(fetched.records.is_some_and(|records| !records.is_empty()));
+        assert_eq!(fetch(&leader, topic, 10).await.preferred_read_replica, 2);
+        letters.send("still replicated").await.unwrap();
+    });
+}
