@@ -11,6 +11,9 @@ use crate::model::TRANSACTION_STATE;
 /// How long the first question may wait for the topic.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Kafka's default replication factor of internal topics.
+const REPLICAS: i16 = 3;
+
 /// Makes the topic if it is not there. What goes wrong shows as no coordinator, for which clients
 /// ask again, and in the log.
 pub(super) async fn see_to(gateway: &Gateway, topic: &str) {
@@ -28,7 +31,7 @@ pub(super) async fn see_to(gateway: &Gateway, topic: &str) {
 /// returns without an error.
 async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
     let request = Request::CreateTopics {
-        topics: vec![definition(topic, &gateway.facts)],
+        topics: vec![definition(topic, gateway)],
         validate_only: false,
     };
     let asked = gateway.controller.ask(request, CREATION_TIMEOUT).await;
@@ -43,11 +46,24 @@ async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
 }
 
 /// The partition count, replication factor and configuration of an internal topic.
-pub(super) fn definition(topic: &str, facts: &BrokerFacts) -> NewTopic {
+pub(super) fn definition(topic: &str, gateway: &Gateway) -> NewTopic {
+    let facts = &gateway.facts;
+    let brokers = gateway.image.load().alive_brokers().count();
+    let replicas = i16::try_from(brokers)
+        .unwrap_or(i16::MAX)
+        .clamp(1, REPLICAS);
     match topic {
-        TRANSACTION_STATE => transactions(facts),
-        topic => offsets(topic, facts),
+        TRANSACTION_STATE => transactions(facts, replicas),
+        topic => offsets(topic, facts, replicas),
     }
+}
+
+/// Returns the configured value of a key. A node that names only itself as a voter has none by default,
+/// although other brokers may have joined it, so `fallback` must depend on the size of the cluster.
+fn configured_or(facts: &BrokerFacts, key: &str, fallback: i16) -> i16 {
+    let file = facts.tables.static_broker.load();
+    let value = file.get(key).and_then(|text| text.trim().parse().ok());
+    value.unwrap_or(fallback)
 }
 
 fn config(key: &str, value: impl Into<String>) -> (String, Option<String>) {
@@ -55,12 +71,12 @@ fn config(key: &str, value: impl Into<String>) -> (String, Option<String>) {
 }
 
 /// The topic as `GroupCoordinatorService.groupMetadataTopicConfigs` has it.
-fn offsets(name: &str, facts: &BrokerFacts) -> NewTopic {
+fn offsets(name: &str, facts: &BrokerFacts, replicas: i16) -> NewTopic {
     let file = EffectiveConfig::of_file(&facts.tables);
     NewTopic {
         name: name.to_owned(),
         partitions: file.read("offsets.topic.num.partitions"),
-        replication_factor: file.read("offsets.topic.replication.factor"),
+        replication_factor: configured_or(facts, "offsets.topic.replication.factor", replicas),
         configs: vec![
             config("cleanup.policy", "compact"),
             config("compression.type", "producer"),
@@ -74,18 +90,22 @@ fn offsets(name: &str, facts: &BrokerFacts) -> NewTopic {
 }
 
 /// The topic as `TransactionStateManager.transactionStateTopicConfigs` has it.
-fn transactions(facts: &BrokerFacts) -> NewTopic {
+fn transactions(facts: &BrokerFacts, replicas: i16) -> NewTopic {
     let file = EffectiveConfig::of_file(&facts.tables);
     let text = |key| file.read::<String>(key);
+    let replication_factor =
+        configured_or(facts, "transaction.state.log.replication.factor", replicas);
+    let min_isr = if replication_factor >= REPLICAS { 2 } else { 1 };
+    let min_isr = configured_or(facts, "transaction.state.log.min.isr", min_isr);
     NewTopic {
         name: TRANSACTION_STATE.to_owned(),
         partitions: file.read("transaction.state.log.num.partitions"),
-        replication_factor: file.read("transaction.state.log.replication.factor"),
+        replication_factor,
         configs: vec![
             config("cleanup.policy", "compact"),
             config("compression.type", "uncompressed"),
             config("unclean.leader.election.enable", "false"),
-            config("min.insync.replicas", text("transaction.state.log.min.isr")),
+            config("min.insync.replicas", min_isr.to_string()),
             config("segment.bytes", text("transaction.state.log.segment.bytes")),
         ],
         ..NewTopic::default()

@@ -223,7 +223,7 @@ async fn create_missing(
 /// Internal topics have their own settings; all others get the broker's defaults.
 fn new_topic(gateway: &Gateway, name: &str) -> NewTopic {
     if is_internal(name) {
-        return internal_topics::definition(name, &gateway.facts);
+        return internal_topics::definition(name, gateway);
     }
     TopicDefaults::of_file(&gateway.facts.tables).automatic_topic(name)
 }
