@@ -176,3 +176,23 @@ fn automatic_creation_uses_the_defaults_of_the_broker_and_explicit_creation_warn
         assert_eq!(warnings::containing("topic embedded ").len(), 1);
     });
 }
+
+#[test]
+fn the_only_voter_replicates_internal_topics_once_other_brokers_have_joined() {
+    Simulation::run(5, async |simulation| {
+        let mut nodes = three_nodes(&simulation);
+        let voters = [("controller.quorum.voters", "1@broker-1:9093")];
+        let one = nodes[0]
+            .start(config_with("broker-1", 1, &voters))
+            .await
+            .unwrap();
+        let _two = nodes[1].start(with_role(2, "broker", &[])).await.unwrap();
+        let _three = nodes[2].start(with_role(3, "broker", &[])).await.unwrap();
+        simulation.pass(SETTLE).await;
+        let client = Client::of(&simulation, "consumer", "broker-1", 9092);
+        assert_eq!(client.find_coordinator("readers").await, Ok(0));
+        let image = one.image();
+        let offsets = image.topic("__consumer_offsets").unwrap();
+        assert_eq!(offsets.partitions[0].replicas.len(), 3);
+    });
+}
