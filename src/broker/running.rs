@@ -34,6 +34,7 @@ use crate::actors::quorum::controller::{AskController, ControllerUnavailable};
 use crate::actors::quorum::metadata::{FileReloaded, MetadataActor};
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::placement::Placement;
+use crate::actors::runtime::probe::{self, Point};
 use crate::actors::transactions::router::TransactionRouter;
 use crate::api::alter_replica_log_dirs::replica_here;
 use crate::api::authorization::Authorization;
@@ -354,6 +355,7 @@ impl Running {
         if let Some(heartbeats) = &self.quorum.heartbeats {
             heartbeats.leave().await;
         }
+        probe::reach(Point::BrokerStopping);
         self.shutdown.begin();
         self.wait_for_connections().await;
         // A mover that is gone has panicked, and moves nothing.

@@ -21,6 +21,7 @@ use crate::actors::partition::settings::{BrokerRules, BrokerRulesSource, Setting
 use crate::actors::quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::placement::Placement;
+use crate::actors::runtime::probe::{self, Point};
 use crate::config::ServerConfig;
 use crate::metadata::controller::BrokerRegistration;
 use crate::metadata::{BrokerImage, ConfigTables, EffectiveConfig, Image, TopicSettings};
@@ -122,6 +123,7 @@ pub(super) async fn enter(
         let broker = registration.broker;
         let registered = running.quorum.register(registration);
         let epoch = patiently(health, "a controller registers it", registered).await?;
+        probe::reach(Point::BrokerRegistered);
         let is_in = |known: &BrokerImage| known.broker_epoch == epoch;
         let opened = be_seen(&running.image, metadata, broker, is_in);
         patiently(health, "its partitions are open", opened).await?;

@@ -69,6 +69,16 @@ impl Partition {
         partition
     }
 
+    /// The broker that hosts this replica.
+    pub fn broker(&self) -> BrokerId {
+        self.broker
+    }
+
+    /// Whether the ISR is smaller than the effective `min.insync.replicas`.
+    pub fn is_below_min_isr(&self) -> bool {
+        self.assignment.isr.len() < self.effective_min_isr()
+    }
+
     /// What this broker is to the partition now.
     pub fn leadership(&self) -> Leadership {
         let role = match self.followers {
@@ -510,7 +520,7 @@ impl Partition {
     }
 
     fn outcome_of(&self, all: bool) -> WriteOutcome {
-        if all && self.assignment.isr.len() < self.effective_min_isr() {
+        if all && self.is_below_min_isr() {
             return WriteOutcome::TooFewReplicas;
         }
         WriteOutcome::Done
@@ -522,8 +532,7 @@ impl Partition {
             return self.told.high_watermark.min(self.log_end);
         };
         // Kafka's strict minimum (KIP-966): below it nothing more is committed.
-        let enough = self.assignment.isr.len() >= self.effective_min_isr();
-        if !enough || !followers.has_begun() {
+        if self.is_below_min_isr() || !followers.has_begun() {
             return self.high_watermark;
         }
         let lag_max = self.config.replica_lag_time_max;

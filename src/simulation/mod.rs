@@ -64,6 +64,7 @@
 
 pub mod network;
 mod node;
+mod pause;
 mod woken;
 
 use std::cell::RefCell;

@@ -175,6 +175,12 @@ impl SimulatedNetwork {
         self.lock().sent()
     }
 
+    /// The names of all hosts that were used so far.
+    #[cfg(test)]
+    pub(super) fn host_names(&self) -> Vec<String> {
+        self.lock().host_names()
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.state()
     }

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 
 use super::network::SimulatedNetwork;
+use super::pause::Pause;
 use super::woken::WhenWoken;
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::disk_threads::{Pace, ThreadSource};
@@ -27,7 +28,10 @@ tokio::task_local! {
     pub(super) static AT_WORK: String;
 }
 
-/// See the module.
+/// The result of a start that is in progress.
+pub(super) type Startup = oneshot::Receiver<Result<BrokerHandle, StartError>>;
+
+/// A simulated machine that runs one broker at a time.
 pub struct Node {
     name: String,
     network: SimulatedNetwork,
@@ -39,6 +43,7 @@ pub struct Node {
     /// By how many milliseconds the wall clock is ahead of the simulation's.
     clock_ahead_ms: &'static AtomicI64,
     life: Option<JoinHandle<()>>,
+    pause: Pause,
 }
 
 impl Node {
@@ -54,6 +59,7 @@ impl Node {
             clock: clock.set_by(clock_ahead_ms),
             clock_ahead_ms,
             life: None,
+            pause: Pause::default(),
         }
     }
 
@@ -67,6 +73,13 @@ impl Node {
     /// # Errors
     /// As [`Broker::start`](crate::broker::Broker::start).
     pub async fn start(&mut self, config: ServerConfig) -> Result<BrokerHandle, StartError> {
+        let started = self.launch(config).await;
+        let ended = || StartError::Threads(std::io::Error::other("the node ended meanwhile"));
+        started.await.unwrap_or_else(|_| Err(ended()))
+    }
+
+    /// Starts a broker without waiting for it, so that faults can hit the start itself.
+    pub(super) async fn launch(&mut self, config: ServerConfig) -> Startup {
         self.kill().await;
         let (world, environment) = (self.world(), self.environment());
         let (tell, told) = oneshot::channel();
@@ -78,9 +91,19 @@ impl Node {
             drop(tasks);
             tell_end();
         });
-        self.life = Some(tokio::task::spawn_local(life));
-        let ended = || StartError::Threads(std::io::Error::other("the node ended meanwhile"));
-        told.await.unwrap_or_else(|_| Err(ended()))
+        self.life = Some(tokio::task::spawn_local(self.pause.clone().run(life)));
+        told
+    }
+
+    /// Suspends the broker as SIGSTOP does, until [`Node::resume`] or a kill. Its connections stay open and its clocks
+    /// keep running. Calls on its handle wait.
+    pub fn pause(&self) {
+        self.pause.pause();
+    }
+
+    /// Resumes a paused broker, as SIGCONT does.
+    pub fn resume(&self) {
+        self.pause.resume();
     }
 
     /// Ends the broker as kill -9 does: what it wrote is on the disk, flushed or not.
@@ -92,6 +115,7 @@ impl Node {
             // It ends with the next turn of the thread, and nobody else has one before.
             let _ = life.await;
         }
+        self.resume();
     }
 
     /// Ends the broker as a loss of power does: what it wrote and did not flush is on the disk or not.

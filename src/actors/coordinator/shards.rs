@@ -16,6 +16,7 @@ use actix::prelude::*;
 use super::router::ShardRouter;
 use crate::actors::partition::host::{PartitionRouter, Share};
 use crate::actors::partition::messages::PartitionKey;
+use crate::actors::runtime::probe::{self, Point};
 use crate::actors::runtime::unfinished::{Finished, Unfinished, unfinished};
 use crate::metadata::Image;
 use crate::model::{BrokerId, LeaderEpoch, Uuid};
@@ -154,6 +155,7 @@ where
                 continue;
             }
             keys.push(led.key);
+            probe::reach(Point::CoordinatorLoading);
             let (alive, ended) = unfinished();
             let actor = start(Beginning {
                 led,

@@ -19,6 +19,7 @@ use crate::actors::log_dir::LogDir;
 use crate::actors::log_dir::assignment::LogDirs;
 use crate::actors::log_dir::device::Device;
 use crate::actors::log_dir::open_logs::OpenLog;
+use crate::actors::runtime::probe::{self, Point};
 use crate::model::{Offset, Timestamp, TopicPartition, Uuid};
 use crate::storage::log_dir::current_directory_name;
 use crate::storage::{Blueprint, CleaningHold, CopyError, Log, LogReader, StorageError};
@@ -91,6 +92,7 @@ impl LogActor {
             return;
         };
         self.switching.under_way = true;
+        probe::reach(Point::DirectorySwitching);
         let Switch { copy, unique, .. } = switch;
         let route = Route {
             name: switch.name,

@@ -12,6 +12,7 @@ use super::messages::{FetchedBy, LogStartMoved};
 use crate::actors::log::following::{FollowerReply, NotFollowed, Replicate, Truncate};
 use crate::actors::log::messages::{MoveLogStart, Replicated};
 use crate::actors::runtime::gather::Slot;
+use crate::actors::runtime::probe::{self, Event, Point};
 use crate::model::Offset;
 use crate::replication::fetcher::Position;
 use crate::storage::AppendError;
@@ -109,6 +110,15 @@ impl PartitionActor {
         slot: Slot<FollowerReply>,
         ctx: &mut Context<Self>,
     ) {
+        probe::reach(Point::FollowerTruncated);
+        let high_watermark = self.partition.high_watermark();
+        if end < high_watermark {
+            log::warn!(
+                "data loss in {}: truncated to offset {end} to match the leader, below the high watermark {high_watermark}; check for an unclean leader election",
+                self.name
+            );
+            probe::report(Event::TruncatedCommitted((self.key.0, &self.name), end));
+        }
         self.partition.handle_truncated(end);
         self.show_committed();
         self.unanswered.clear();

@@ -51,10 +51,11 @@ use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::disk_threads::DiskThreads;
 use crate::actors::runtime::gather::Slot;
 use crate::actors::runtime::panic_watch::PanicWatch;
+use crate::actors::runtime::probe::{self, Event, Point};
 use crate::metadata::Image;
 use crate::model::{LOST_DIRECTORY, Moment, Offset, TopicPartition};
 use crate::replication::{
-    Assignment, Effect, FetchRefusal, Partition, PartitionConfig, Ticket, WaitingWrite,
+    Assignment, Effect, FetchRefusal, Partition, PartitionConfig, Role, Ticket, WaitingWrite,
     WriteOutcome,
 };
 use crate::storage::LogReader;
@@ -185,6 +186,13 @@ impl PartitionActor {
             .set_committed(high_watermark, last_stable_offset);
     }
 
+    /// Whether the metadata does not record the log directory of this replica yet.
+    fn is_directory_unassigned(&self) -> bool {
+        let image = self.told.load();
+        let partition = opening::find(&image, &self.key);
+        partition.is_some_and(|(_, it)| it.directory_of(self.partition.broker()).is_zero())
+    }
+
     /// Carries out the effects of one step.
     fn carry_out(&mut self, ctx: &mut Context<Self>) {
         let mut effects = std::mem::take(&mut self.effects);
@@ -193,6 +201,10 @@ impl PartitionActor {
             match effect {
                 Effect::Committed(high_watermark) => {
                     self.show_committed();
+                    probe::report(Event::Committed((self.key.0, &self.name), high_watermark));
+                    probe::reach_if(Point::CommittedInUnassignedDirectory, || {
+                        self.is_directory_unassigned()
+                    });
                     for listener in &self.listeners {
                         listener.do_send(HighWatermarkMoved(high_watermark));
                     }
@@ -200,6 +212,7 @@ impl PartitionActor {
                 Effect::Answer(ticket, outcome) => self.answer(ticket, outcome),
                 Effect::MoveLogStart(before) => self.follow_log_start(before),
                 Effect::AlterIsr(change) => {
+                    probe::reach(Point::IsrChangeRequested);
                     let (epoch, leader) = (change.partition_epoch, ctx.address().recipient());
                     let change = AlterIsr::new(self.key, *change, leader);
                     refused = self.isr_changes.send(change).is_err().then_some(epoch);
@@ -458,6 +471,7 @@ impl PartitionActor {
             }
             _ => {
                 self.callers.insert(ticket, Caller::Writer(slot, answer));
+                probe::reach(Point::AppendedBeforeCommit);
             }
         }
         self.carry_out(ctx);
@@ -570,7 +584,16 @@ impl Handler<Reassign> for PartitionActor {
         self.partition
             .handle_assignment(reassign.assignment, self.clock.now(), &mut self.effects);
         let leadership = self.partition.leadership();
+        let leads = leadership.role == Role::Leader;
+        probe::reach_if(Point::BelowMinIsr, || {
+            leads && self.partition.is_below_min_isr()
+        });
         if leadership != before {
+            probe::reach_if(Point::LeaderElected, || leads);
+            probe::reach_if(Point::DeposedWithUncommittedRecords, || {
+                let uncommitted = self.partition.high_watermark() < self.partition.log_end_offset();
+                before.role == Role::Leader && !leads && uncommitted
+            });
             self.log.do_send(ChangeRole(leadership));
             // What rises from now on was not all appended by them: they listen again in their epoch.
             self.listeners.clear();

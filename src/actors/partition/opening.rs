@@ -28,6 +28,7 @@ use crate::actors::log_dir::assignment::{Elsewhere, Location, LogDirs, NotLocate
 use crate::actors::log_dir::open_logs::OpenLog;
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
+use crate::actors::runtime::probe::{self, Event, Point};
 use crate::actors::runtime::unfinished::Finished;
 use crate::metadata::{Image, PartitionImage, TopicImage};
 use crate::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
@@ -372,6 +373,11 @@ impl Opening {
             match log {
                 Ok((log, high_watermark)) => {
                     let directory = site.log.dir.device.id();
+                    if site.log.elsewhere != Elsewhere::All {
+                        let replica = (site.key.0, &site.log.name);
+                        probe::report(Event::OpenedElectable(replica, log.log_end_offset()));
+                    }
+                    probe::reach_if(Point::DirectoryUnassigned, || site.recorded.is_zero());
                     // The metadata may not have yet that it was lost.
                     let was_lost = dir.startup.lost().remove(&site.key);
                     if was_lost || site.recorded != directory {

@@ -10,6 +10,7 @@ use actix::prelude::*;
 use super::PartitionActor;
 use super::messages::{Append, WriteError};
 use crate::actors::runtime::gather::Slot;
+use crate::actors::runtime::probe::{self, Point};
 use crate::coordination::transaction::messages::TransactionError;
 use crate::model::{ProducerEpoch, ProducerId, TopicPartition};
 use crate::replication::AppendRefusal;
@@ -113,6 +114,7 @@ impl PartitionActor {
                 append.slot.answer(Err(WriteError::Log(error)));
             }
             Entry::Ask(question) => {
+                probe::reach(Point::TransactionVerifying);
                 let partition = ctx.address();
                 verifier.do_send(Verify {
                     transaction,

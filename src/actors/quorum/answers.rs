@@ -21,6 +21,7 @@ use super::peer_messages::{
 use super::state::State;
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId, StoredVote};
 use super::types::{LogId, QuorumTypes, Raft, Snapshot, Vote};
+use crate::actors::runtime::probe::{self, Point};
 use crate::storage::quorum_log::codec::VALUE_LENGTH_MAX;
 
 /// A snapshot of which parts are missing.
@@ -96,6 +97,7 @@ impl Answers {
             }
             log::info!("the leader of the metadata quorum sends this node its log");
             self.emptied.set(None);
+            probe::reach(Point::EmptyNodeAdmitted);
         }
         match request {
             PeerRequest::Append(append) => self.append(append).await,
@@ -125,14 +127,21 @@ impl Answers {
         let heard = Instant::now();
         let entries = append.entries.into_iter().map(StoredEntry::into_entry);
         let entries = entries.collect::<Result<Vec<_>, _>>();
-        let request = AppendEntriesRequest {
+        let request = AppendEntriesRequest::<QuorumTypes> {
             vote: append.leader.into(),
             prev_log_id: append.previous.map(LogId::from),
             entries: entries.map_err(DiskFailure::from)?,
             leader_commit: append.committed.map(LogId::from),
         };
+        let last = request.entries.last().map(|entry| entry.log_id);
+        let committed = request.leader_commit;
         let appended = match self.raft.append_entries(request).await? {
-            AppendEntriesResponse::Success => Appended::All,
+            AppendEntriesResponse::Success => {
+                probe::reach_if(Point::MetadataCatchingUp, || {
+                    last.is_some() && last < committed
+                });
+                Appended::All
+            }
             AppendEntriesResponse::PartialSuccess(last) => {
                 Appended::UpTo(last.map(StoredLogId::from))
             }

@@ -20,6 +20,7 @@ use super::disk::{DiskFailure, QuorumDisk};
 use super::state::State;
 use super::stored::{StoredEntry, StoredLogId, StoredVote};
 use super::types::{Entry, LogId, QuorumTypes, Vote};
+use crate::actors::runtime::probe::{self, Point};
 use crate::storage::quorum_log::codec::{decode, encode};
 
 /// Bytes of entries kept in memory; the newest one is kept whatever its size.
@@ -244,6 +245,7 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
         let from = last_log_id.map_or(0, |last| last.index.saturating_add(1));
         let truncated = self.disk.run(move |log| Ok(log.truncate_from(from)?));
         truncated.await?;
+        probe::reach(Point::MetadataTruncated);
         self.cache.borrow_mut().retain(|index| index < from);
         Ok(())
     }

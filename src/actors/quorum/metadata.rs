@@ -25,6 +25,7 @@ use self::publications::Publications;
 use super::messages::{Committed, SnapshotInstalled};
 use super::topic_changes;
 use crate::actors::runtime::panic_watch::PanicWatch;
+use crate::actors::runtime::probe::{self, Point};
 use crate::actors::runtime::unfinished::{Finished, Unfinished, unfinished};
 use crate::metadata::{ConfigResource, Delta, Image, MetadataRecord, ResourceKind, Touched};
 use crate::model::{BrokerId, TopicId, Uuid};
@@ -184,6 +185,9 @@ impl MetadataActor {
         };
         if self.has_started {
             topic_changes::tell(&delta, &before, &image);
+            probe::reach_if(Point::MetadataCoalesced, || {
+                image.version > before.version + 1
+            });
         }
         if mem::take(&mut self.is_reloaded) {
             delta.configs_changed.push(ConfigResource {

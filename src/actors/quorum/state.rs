@@ -18,6 +18,7 @@ use super::stored::StateSnapshot;
 use super::types::{
     Entry, LeaderId, LogId, Records, ServerMetrics, StoredMembership, Vote, broker_id,
 };
+use crate::actors::runtime::probe::{self, Point};
 use crate::metadata::Image;
 use crate::metadata::controller::records_level;
 
@@ -228,6 +229,9 @@ impl State {
             EntryPayload::Blank => Arc::default(),
             EntryPayload::Normal(Records(records)) => records,
             EntryPayload::Membership(members) => {
+                probe::reach_if(Point::VotersChanging, || {
+                    members.get_joint_config().len() > 1
+                });
                 self.set_members(StoredMembership::new(Some(entry.log_id), members));
                 Arc::default()
             }
@@ -262,6 +266,7 @@ impl State {
             self.resigned();
         }
         self.leads_as.set(Some(leader));
+        probe::reach(Point::ControllerElected);
         self.tell_leadership(true, Some(leader.node_id));
     }
 

@@ -17,6 +17,7 @@ use super::disk::{DiskFailure, QuorumDisk};
 use super::state::State;
 use super::stored::{StateSnapshot, records_received, records_to_send};
 use super::types::{LogId, QuorumTypes, Snapshot, SnapshotMeta, StoredMembership};
+use crate::actors::runtime::probe::{self, Point};
 use crate::storage::quorum_log::QuorumLog;
 
 /// The state machine.
@@ -143,6 +144,7 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
         });
         let snapshot = installed.await?;
         self.state.install(&snapshot);
+        probe::reach(Point::MetadataSnapshotInstalled);
         Ok(())
     }
 

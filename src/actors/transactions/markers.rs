@@ -21,6 +21,7 @@ use crate::actors::partition::host::PartitionRouter;
 use crate::actors::partition::messages::{AppendReply, Marker, WriteError, WriteMarker};
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::gather::gather;
+use crate::actors::runtime::probe::{self, Point};
 use crate::coordination::transaction::{Ending, MissingMarker};
 use crate::metadata::Image;
 use crate::model::{BrokerId, LeaderEpoch, shown};
@@ -125,6 +126,7 @@ impl Markers {
 
     /// Writes markers until all are there, or the shard is gone.
     pub(super) fn write(&self, mut job: Job) {
+        probe::reach(Point::TransactionDecided);
         let markers = self.clone();
         actix_rt::spawn(async move {
             let mut pause = PAUSE;

@@ -113,6 +113,11 @@ impl State {
         0..HostId::try_from(self.hosts.len()).unwrap_or(HostId::MAX)
     }
 
+    #[cfg(test)]
+    pub(super) fn host_names(&self) -> Vec<String> {
+        self.hosts.iter().map(|host| host.name.clone()).collect()
+    }
+
     pub(super) fn address(&self, host: HostId) -> IpAddr {
         let [high, low] = host.to_be_bytes();
         IpAddr::from([10, 1, high, low])

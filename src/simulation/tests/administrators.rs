@@ -1,13 +1,12 @@
-//! Those who administer the cluster of a trial: they move replicas about, have leaders elected, and take
-//! votes away and give them back.
+//! The administrative workloads of a trial: reassignments, preferred elections, voter changes and setting changes.
 
 use std::time::Duration;
 
 use super::client::Client;
 use super::machines::Machines;
+use super::plan::{choose, host};
 use super::trial::Trial;
 use crate::message;
-use crate::model::BrokerId;
 use crate::net::connector::CallError;
 use crate::protocol::messages::add_raft_voter_request::Listener;
 use crate::protocol::messages::alter_partition_reassignments_request::{
@@ -16,14 +15,15 @@ use crate::protocol::messages::alter_partition_reassignments_request::{
 use crate::protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
+use crate::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use crate::protocol::messages::elect_leaders_request::TopicPartitions;
 use crate::protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use crate::protocol::messages::{
     AddRaftVoterRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
-    ElectLeadersRequest, IncrementalAlterConfigsRequest, RemoveRaftVoterRequest,
-    UnregisterBrokerRequest,
+    DescribeQuorumRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    RemoveRaftVoterRequest,
 };
 use crate::simulation::Simulation;
 
@@ -38,13 +38,12 @@ const TOPICS: [&str; 8] = [
     "__transaction_state",
 ];
 const PARTITIONS: u64 = 3;
+const MIN_ISR: &str = "min.insync.replicas";
 /// What may come of a move: it is begun, or unknown, there is none to cancel, or canceling it would
 /// need an unclean election.
 const MOVED: [i16; 4] = [0, 7, 39, 85];
 /// What may come of an election: it was held, nobody knows, the first replica cannot lead, or does.
 const ELECTED: [i16; 4] = [0, 7, 80, 84];
-/// How long a broker may take to hand over what it has.
-const DRAINED_WITHIN: u32 = 300;
 
 /// Has a partition moved to these brokers, or its move canceled. The error is Kafka's code.
 pub(super) async fn reassign(
@@ -69,10 +68,11 @@ pub(super) async fn reassign(
     Ok(partition.map_or(told.error_code, |partition| partition.error_code))
 }
 
-/// Some of the brokers from 1 on, in any order: mostly three.
-fn draw_replicas(simulation: &Simulation, brokers: i32) -> Vec<i32> {
-    let mut all: Vec<i32> = (1..=brokers).collect();
-    let count = [1, 2, 2, 3, 3, 3, 3, 3][simulation.below(8) as usize];
+/// A random replica list.
+fn draw_replicas(trial: &Trial) -> Vec<i32> {
+    let simulation = &trial.simulation;
+    let mut all: Vec<i32> = (1..=trial.cluster.brokers.get()).collect();
+    let count = trial.draw_replication_factor();
     let drawn = (0..count).map(|_| {
         let at = simulation.below(all.len() as u64);
         all.swap_remove(at as usize)
@@ -84,14 +84,14 @@ fn draw_replicas(simulation: &Simulation, brokers: i32) -> Vec<i32> {
 pub(super) async fn move_replicas(trial: &Trial) {
     let client = trial.client("mover");
     while trial.goes_on() {
-        trial.breathe(30_000).await;
-        if trial.outlook.is_calm.get() {
+        trial.breathe(10_000).await;
+        if trial.cluster.is_converging.get() {
             continue;
         }
         let simulation = &trial.simulation;
         let topic = TOPICS[simulation.below(TOPICS.len() as u64) as usize];
         let partition = simulation.below(PARTITIONS) as i32;
-        let replicas = draw_replicas(simulation, trial.outlook.brokers.get());
+        let replicas = draw_replicas(trial);
         let chosen = simulation.below(8);
         log::info!("{topic}-{partition}: {chosen} {replicas:?}");
         match chosen {
@@ -101,8 +101,8 @@ pub(super) async fn move_replicas(trial: &Trial) {
             kind => {
                 let replicas = (kind > 1).then_some(replicas);
                 if let Ok(error) = reassign(&client, (topic, partition), replicas).await {
-                    // Those of the brokers' own are made when they are first used.
-                    let is_unused = error == 3 && topic.starts_with("__");
+                    // These topics exist only if a workload uses them.
+                    let is_unused = error == 3 && (topic.starts_with("__") || topic == "moves");
                     let is_right = MOVED.contains(&error) || is_unused;
                     assert!(is_right, "{topic}-{partition}: error {error}");
                 }
@@ -148,18 +148,29 @@ pub(super) async fn throttle_replication(simulation: &Simulation, bytes_per_seco
 }
 
 pub(super) async fn set_for_all_brokers(simulation: &Simulation, key: &str, value: u64) {
-    const OF_BROKERS: i8 = 4;
-    let ask = message!(IncrementalAlterConfigsRequest {
+    let client = Client::new(simulation, "mover", 1);
+    assert_eq!(set_config(&client, None, (key, value)).await, Ok(0));
+}
+
+/// Sets a key for a topic, or for all brokers. Returns Kafka's error code.
+pub(super) async fn set_config(
+    client: &Client,
+    topic: Option<&str>,
+    (key, value): (&str, u64),
+) -> Result<i16, CallError> {
+    const TOPIC: i8 = 2;
+    const BROKER: i8 = 4;
+    let request = message!(IncrementalAlterConfigsRequest {
         resources: vec![message!(AlterConfigsResource {
-            resource_type: OF_BROKERS,
+            resource_type: if topic.is_some() { TOPIC } else { BROKER },
+            resource_name: topic.unwrap_or_default().into(),
             configs: vec![message!(AlterableConfig {
                 name: key.into(),
                 value: Some(value.to_string().into()),
             })],
         })],
     });
-    let told = Client::new(simulation, "mover", 1).send(ask).await;
-    assert_eq!(told.unwrap().responses[0].error_code, 0);
+    Ok(client.send(request).await?.responses[0].error_code)
 }
 
 async fn elect(client: &Client, (topic, partition): (&str, i32)) {
@@ -187,29 +198,35 @@ async fn elect(client: &Client, (topic, partition): (&str, i32)) {
 pub(super) async fn change_voters(trial: &Trial) {
     let simulation = &trial.simulation;
     while trial.goes_on() {
-        trial.rest(10 * 60_000).await;
-        if trial.outlook.is_calm.get() {
+        trial.rest(60_000).await;
+        if trial.cluster.is_converging.get() {
             continue;
         }
-        trial.outlook.all_vote.set(false);
-        let (asked, voter) = (1 + simulation.below(3), 1 + simulation.below(3) as i32);
-        let client = Client::of(simulation, "elector", &format!("broker-{asked}"), 9093);
+        trial.cluster.all_vote.set(false);
+        let voters = trial.plan.voters();
+        let voter = choose(simulation, &voters) as i32;
+        let client = Client::of(
+            simulation,
+            "elector",
+            &host(choose(simulation, &voters)),
+            9093,
+        );
         let remove = message!(RemoveRaftVoterRequest { voter_id: voter });
         let removed = client.send(remove).await.map(|told| told.error_code);
         log::info!("the vote of {voter} is taken away: {removed:?}");
-        trial.breathe(60_000).await;
+        trial.breathe(20_000).await;
         // It may have been taken away, whatever was answered. 126: it votes.
         while !matches!(add_voter(&client, voter).await, Ok(0 | 126)) {
             trial.breathe(5000).await;
         }
-        trial.outlook.all_vote.set(true);
+        trial.cluster.all_vote.set(true);
     }
 }
 
 async fn add_voter(client: &Client, voter: i32) -> Result<i16, CallError> {
     let listener = message!(Listener {
         name: "CONTROLLER".into(),
-        host: format!("broker-{voter}").into(),
+        host: host(voter as usize).into(),
         port: 9093u16,
     });
     let add = message!(AddRaftVoterRequest {
@@ -219,88 +236,58 @@ async fn add_voter(client: &Client, voter: i32) -> Result<i16, CallError> {
     Ok(client.send(add).await?.error_code)
 }
 
+/// The sorted node ids of the voters; empty if the request fails.
+pub(super) async fn describe_voters(client: &Client) -> Vec<usize> {
+    let request = message!(DescribeQuorumRequest {
+        topics: vec![message!(TopicData {
+            topic_name: "__cluster_metadata".into(),
+            partitions: vec![message!(PartitionData { partition_index: 0 })],
+        })],
+    });
+    let response = client.send(request).await;
+    let topics = response.map(|it| it.topics).unwrap_or_default();
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let voters = partitions.flat_map(|partition| &partition.current_voters);
+    let mut voters: Vec<usize> = voters.map(|voter| voter.replica_id as usize).collect();
+    voters.sort_unstable();
+    voters
+}
+
+/// Holds an unclean election for every partition without a leader.
+pub(super) async fn elect_unclean(client: &Client) {
+    let request = message!(ElectLeadersRequest {
+        election_type: 1i8,
+        topic_partitions: None,
+        timeout_ms: 10_000,
+    });
+    assert_eq!(client.send(request).await.map(|it| it.error_code), Ok(0));
+}
+
 impl Machines {
-    /// One broker comes back with an empty disk, or without what it had not flushed, if all it has is elsewhere, too.
-    pub(super) async fn lose_data(&mut self) {
-        self.outlook.is_calm.set(true);
-        // What was asked before that is done or given up by then.
-        self.simulation.pass(Duration::from_secs(40)).await;
-        let at = self.simulation.below(self.machines.len() as u64) as usize;
-        let id = self.machines[at].id;
-        if self.outlook.all_vote.get() && self.can_lose(BrokerId(id as i32)) {
-            let loses_all = self.simulation.below(2) == 0;
-            log::info!("broker-{id} loses its power, and its disk: {loses_all}");
-            let machine = &mut self.machines[at];
-            machine.broker = None;
-            machine.node.lose_power().await;
-            if loses_all {
-                machine.node = self.simulation.node(&format!("broker-{id}"));
-            }
-            self.start().await;
-            self.settle().await;
+    /// Changes a setting through every broker, as an operator in an outage would, and waits briefly for the responses.
+    pub(super) async fn change_setting(&self) {
+        let simulation = &self.simulation;
+        let (topic, setting) = match simulation.below(8) {
+            0 => (Some("kept"), ("segment.ms", 1000 << simulation.below(6))),
+            1 => (None, ("log.cleaner.threads", 1 + simulation.below(2))),
+            2 => (None, (MIN_ISR, 2 + simulation.below(2))),
+            _ => (None, (MIN_ISR, 1)),
+        };
+        log::info!("setting {setting:?} for {topic:?}");
+        for id in 1..=self.plan.brokers() {
+            let client = Client::of(simulation, "operator", &host(id), 9092);
+            tokio::task::spawn_local(async move { set_config(&client, topic, setting).await });
         }
-        self.outlook.is_calm.set(false);
+        simulation
+            .pass(Duration::from_millis(simulation.below(1000)))
+            .await;
     }
 
-    fn can_lose(&self, broker: BrokerId) -> bool {
-        let image = self.first().image();
-        let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        partitions.all(|partition| {
-            let is_elsewhere = partition.isr.iter().any(|id| *id != broker);
-            is_elsewhere && !partition.special().is_reassigning()
-        })
-    }
-
-    /// A fourth broker joins, or leaves for good.
-    pub(super) async fn change_size(&mut self) {
-        if self.machines.len() == 3 {
-            self.add();
-            self.start().await;
-            self.outlook.brokers.set(4);
-            return;
-        }
-        self.outlook.is_calm.set(true);
-        self.outlook.brokers.set(3);
-        // A move to it that was asked just now would arrive behind the last look.
-        self.simulation.pass(Duration::from_secs(5)).await;
-        let client = Client::new(&self.simulation, "drainer", 3);
-        self.drain(&client, 4).await;
-        if let Some(machine) = self.machines.pop()
-            && let Some(broker) = machine.broker
-        {
-            broker.stop().await.unwrap();
-        }
-        let unregister = || message!(UnregisterBrokerRequest { broker_id: 4 });
-        while !matches!(client.send(unregister()).await, Ok(told) if told.error_code == 0) {
+    /// Restores `min.insync.replicas` after an outage.
+    pub(super) async fn restore_settings(&self) {
+        let client = Client::new(&self.simulation, "operator", 1);
+        while set_config(&client, None, (MIN_ISR, 2)).await != Ok(0) {
             self.simulation.pass(Duration::from_secs(1)).await;
         }
-        self.outlook.is_calm.set(false);
-    }
-
-    /// Moves everything that a broker has to others.
-    async fn drain(&self, client: &Client, broker: i32) {
-        for _ in 0..DRAINED_WITHIN {
-            let image = self.first().image();
-            let mut is_empty = true;
-            for topic in image.topic_ids.keys().filter_map(|name| image.topic(name)) {
-                for (partition, index) in topic.partitions.iter().zip(0..) {
-                    let special = partition.special();
-                    let stays = |id: &&BrokerId| !special.removing.contains(id);
-                    let target = partition.replicas.iter().filter(stays).map(|id| id.0);
-                    let mut target: Vec<i32> = target.collect();
-                    is_empty &= !partition.replicas.contains(&BrokerId(broker));
-                    if let Some(at) = target.iter().position(|id| *id == broker) {
-                        let other = (1..broker).find(|id| !target.contains(id)).unwrap();
-                        target[at] = other;
-                        let _ = reassign(client, (&topic.name, index), Some(target)).await;
-                    }
-                }
-            }
-            if is_empty {
-                return;
-            }
-            self.simulation.pass(Duration::from_secs(1)).await;
-        }
-        panic!("broker {broker} keeps its replicas");
     }
 }

@@ -44,8 +44,8 @@ pub(super) struct List {
 pub(super) async fn append_through(trial: &Trial, broker: &str) {
     let client = Client::of(&trial.simulation, "lister", broker, 9092);
     while trial.goes_on() {
-        trial.breathe(20_000).await;
-        if !trial.outlook.is_troubled.get() && trial.simulation.below(20) > 0 {
+        trial.breathe(10_000).await;
+        if !trial.cluster.has_faults.get() && trial.simulation.below(20) > 0 {
             continue;
         }
         let (number, begun) = (trial.new_values(1)[0], trial.now());

@@ -1,337 +1,261 @@
-//! The machines of a trial, one or three, sometimes four, and what happens to them.
+//! The machines of a trial, and the life cycle of the node on each.
 //!
-//! A loss of power takes what was not flushed, so amid other troubles only machines that flush each write lose it.
+//! Nodes start in the background, so that faults can hit a start. Invariant: a node exits by itself only if a fault was
+//! injected into its disk; any other exit fails the trial.
 
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use tokio::task::JoinSet;
-
-use super::calm::Leaders;
-use super::shape::Shape;
+use super::administrators::set_config;
+use super::client::Client;
+use super::convergence::MetadataHistory;
+use super::faults::LinkFault;
+use super::plan::{Layout, Plan, host, is_broker};
+use super::reach::Reach;
 use crate::broker::BrokerHandle;
 use crate::model::Timestamp;
+use crate::simulation::node::Startup;
 use crate::simulation::{Node, Simulation};
 
-const MINUTE: u64 = 60 * 1000;
-/// How often the brokers' metadata is looked at.
-const LOOK_INTERVAL: u64 = 1000;
-/// How long all is well at the most, one of these each time: little is learnt meanwhile.
-const CALM_MS: &[u64] = &[1000, 5000, 5000, 20_000, 20_000, 2 * MINUTE];
-/// The same from one trouble to the next, which may fall into an election, or behind every time-out.
-const TROUBLED_MS: &[u64] = &[100, 2000, 15_000, MINUTE / 2, MINUTE];
+/// How long all nodes may take to start when no fault is active.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_POLL: Duration = Duration::from_millis(50);
 
-/// What is wrong with a machine, or its network.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Trouble {
-    Isolated,
-    Stopped,
-    Killed,
-    KilledInTheMiddle,
-    WithoutPower,
-    Cut,
-    CutOneWay,
-    Reset,
-    SlowLink,
-    SlowDisk,
-    FullDisk,
-    FailedDirectory,
-    WrongClock,
-    /// Amid all that is wrong; one that is not let in soon is killed while it starts.
-    Restarted,
-    AllKilled,
-}
-
-/// What happens to a single machine.
-const ALONE: &[Trouble] = &[
-    Trouble::Isolated,
-    Trouble::Isolated,
-    Trouble::Stopped,
-    Trouble::Killed,
-    Trouble::KilledInTheMiddle,
-    Trouble::WithoutPower,
-];
-
-/// What happens to one of several.
-const TOGETHER: &[Trouble] = &[
-    Trouble::Isolated,
-    Trouble::Isolated,
-    Trouble::Stopped,
-    Trouble::Killed,
-    Trouble::KilledInTheMiddle,
-    Trouble::WithoutPower,
-    Trouble::Cut,
-    Trouble::CutOneWay,
-    Trouble::Reset,
-    Trouble::SlowLink,
-    Trouble::SlowDisk,
-    Trouble::FullDisk,
-    Trouble::FailedDirectory,
-    Trouble::WrongClock,
-    Trouble::Restarted,
-    Trouble::Restarted,
-    Trouble::Restarted,
-    Trouble::AllKilled,
-];
-
-/// What those who administer a cluster must know of its machines.
+/// What the workloads need to know about the cluster.
 #[derive(Debug)]
-pub(super) struct Outlook {
-    /// Nothing is wrong, and it is being seen whether all is well: nothing is to be changed now.
-    pub(super) is_calm: Cell<bool>,
-    /// Something is wrong with a machine, or with the network.
-    pub(super) is_troubled: Cell<bool>,
+pub(super) struct ClusterState {
+    /// The convergence checks are running. Workloads must not change the metadata meanwhile.
+    pub(super) is_converging: Cell<bool>,
+    /// A round of faults is in progress.
+    pub(super) has_faults: Cell<bool>,
     /// Replicas may be placed on the brokers from 1 to this one.
     pub(super) brokers: Cell<i32>,
-    /// No node has lost its vote.
+    /// No voter is currently removed.
     pub(super) all_vote: Cell<bool>,
-    /// Since then no clock was wrong; one that is ahead deletes what is young.
+    /// When a clock was last wrong. A clock that is ahead makes retention delete young records.
     pub(super) clocks_right_since: Cell<Timestamp>,
 }
 
-impl Outlook {
-    /// Whether the last troubles are over, and the cluster was seen to have got over them.
-    pub(super) fn is_all_well(&self) -> bool {
-        !self.is_troubled.get() && !self.is_calm.get()
+impl ClusterState {
+    /// Whether the cluster has converged since the last round of faults.
+    pub(super) fn is_healthy(&self) -> bool {
+        !self.has_faults.get() && !self.is_converging.get()
     }
 }
 
-/// One machine.
+enum Process {
+    Down,
+    Starting(Startup),
+    Up(Box<BrokerHandle>),
+}
+
 pub(super) struct Machine {
     pub(super) id: usize,
     pub(super) node: Node,
-    pub(super) broker: Option<BrokerHandle>,
-    /// One of its log directories has failed, which it uses again after a start.
-    has_failed: bool,
+    process: Process,
+    /// Disk calls have failed since the last repair, so the node may exit.
+    pub(super) has_disk_fault: bool,
+    /// A log directory has failed. The broker uses it again only after a restart.
+    pub(super) has_failed_directory: bool,
 }
 
 impl Machine {
-    fn new(simulation: &Simulation, id: usize) -> Machine {
+    /// A machine with an empty disk.
+    pub(super) fn new(simulation: &Simulation, id: usize) -> Machine {
         Machine {
             id,
-            node: simulation.node(&format!("broker-{id}")),
-            broker: None,
-            has_failed: false,
+            node: simulation.node(&host(id)),
+            process: Process::Down,
+            has_disk_fault: false,
+            has_failed_directory: false,
         }
     }
 
-    /// Kills the broker. After a failed flush the machine is restarted; one that loses nothing by it.
-    async fn end(&mut self, shape: Shape) {
-        self.broker = None;
-        match self.has_failed && shape.flushes {
-            true => self.node.lose_power().await,
-            false => self.node.kill().await,
+    pub(super) fn handle(&self) -> Option<&BrokerHandle> {
+        match &self.process {
+            Process::Up(handle) => Some(handle),
+            Process::Down | Process::Starting(_) => None,
         }
     }
 
-    async fn restart(&mut self, shape: Shape, timeout: Duration) {
-        self.end(shape).await;
-        let started = self.node.start(shape.config(self.id));
-        match tokio::time::timeout(timeout, started).await {
-            Ok(Ok(broker)) => self.broker = Some(broker),
-            _ => self.node.kill().await,
+    pub(super) fn is_down(&self) -> bool {
+        matches!(self.process, Process::Down)
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        matches!(self.process, Process::Starting(_))
+    }
+
+    /// Starts the node in the background unless it is running.
+    pub(super) async fn launch(&mut self, plan: &Plan, reach: &Reach) {
+        if self.is_down() {
+            reach.durability.borrow_mut().note_start(self.id);
+            let config = plan.config(self.id, &plan.voters());
+            self.process = Process::Starting(self.node.launch(config).await);
         }
     }
 
-    /// Starts the broker, unless it runs.
-    async fn start(mut self, shape: Shape) -> Machine {
-        if let Some(broker) = &self.broker {
-            let failed = tokio::time::timeout(Duration::ZERO, broker.failed()).await;
-            let Ok(reason) = failed else { return self };
-            log::info!("broker-{} had ended: {reason}", self.id);
+    /// Kills the node. After a failed flush the machine is also rebooted, if that loses no acknowledged write.
+    pub(super) async fn kill(&mut self, plan: &Plan) {
+        if self.has_failed_directory && plan.flushes {
+            return self.lose_power().await;
         }
-        let started = self.node.start(shape.config(self.id)).await;
-        self.broker = Some(started.unwrap());
-        self
+        self.node.kill().await;
+        self.process = Process::Down;
+    }
+
+    pub(super) async fn lose_power(&mut self) {
+        self.node.lose_power().await;
+        self.process = Process::Down;
+    }
+
+    /// Stops the node cleanly, in the background if it serves.
+    pub(super) fn begin_stop(&mut self) -> Option<tokio::task::JoinHandle<bool>> {
+        self.node.resume();
+        let Process::Up(handle) = std::mem::replace(&mut self.process, Process::Down) else {
+            return None;
+        };
+        let stopped = async move { handle.stop().await.is_ok() };
+        Some(tokio::task::spawn_local(stopped))
+    }
+
+    pub(super) async fn stop(&mut self) {
+        if let Some(stopped) = self.begin_stop() {
+            assert!(stopped.await.unwrap(), "node {} failed to stop", self.id);
+        }
+    }
+
+    /// Notices a completed start or an exit.
+    async fn refresh(&mut self) {
+        let exit = match &mut self.process {
+            Process::Down => None,
+            Process::Starting(startup) => match startup.try_recv() {
+                Ok(Ok(handle)) => {
+                    self.process = Process::Up(Box::new(handle));
+                    None
+                }
+                Ok(Err(error)) => Some(error.to_string()),
+                Err(_) => None,
+            },
+            Process::Up(handle) => {
+                match pin!(handle.failed()).poll(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(reason) => Some(reason.to_string()),
+                    Poll::Pending => None,
+                }
+            }
+        };
+        if let Some(reason) = exit {
+            log::info!("node {} exited: {reason}", self.id);
+            assert!(self.has_disk_fault, "node {} exited: {reason}", self.id);
+            self.node.kill().await;
+            self.process = Process::Down;
+        }
     }
 }
 
-/// All of them.
 pub(super) struct Machines {
     pub(super) simulation: Simulation,
-    pub(super) outlook: Rc<Outlook>,
-    pub(super) leaders: RefCell<Leaders>,
-    shape: Shape,
+    pub(super) plan: Plan,
+    pub(super) state: Rc<ClusterState>,
+    pub(super) reach: Rc<Reach>,
+    pub(super) history: RefCell<MetadataHistory>,
+    /// Ordered by node id.
     pub(super) machines: Vec<Machine>,
+    /// The active network faults, each with the node that it was aimed at.
+    pub(super) link_faults: Vec<(usize, LinkFault)>,
+    /// The node whose disk was replaced in this round.
+    pub(super) replaced_disk: Option<usize>,
 }
 
 impl Machines {
-    /// With empty disks, and not started.
-    pub(super) fn new(simulation: &Simulation, shape: Shape) -> Machines {
-        let machines = (1..=shape.machines).map(|id| Machine::new(simulation, id));
-        Machines {
+    /// Starts the nodes of the plan on empty disks and writes the metadata history.
+    pub(super) async fn start(simulation: &Simulation, plan: &Plan) -> Machines {
+        let controllers = plan.voters().into_iter().filter(|id| !is_broker(*id));
+        let ids = (1..=plan.brokers()).chain(controllers);
+        let mut machines = Machines {
             simulation: simulation.clone(),
-            outlook: Rc::new(Outlook {
-                is_calm: Cell::new(false),
-                is_troubled: Cell::new(false),
+            plan: plan.clone(),
+            state: Rc::new(ClusterState {
+                is_converging: Cell::new(false),
+                has_faults: Cell::new(false),
                 all_vote: Cell::new(true),
-                brokers: Cell::new(i32::try_from(shape.machines).unwrap()),
+                brokers: Cell::new(i32::try_from(plan.brokers()).unwrap()),
                 clocks_right_since: Cell::new(simulation.now()),
             }),
-            leaders: RefCell::default(),
-            shape,
-            machines: machines.collect(),
+            reach: Reach::observe(simulation),
+            history: RefCell::default(),
+            machines: ids.map(|id| Machine::new(simulation, id)).collect(),
+            link_faults: Vec::new(),
+            replaced_disk: None,
+        };
+        if plan.layout == Layout::Grown {
+            let first = &mut machines.machines[0].node;
+            let alone = first.start(plan.config(1, &[1])).await.unwrap();
+            write_history(simulation, plan.metadata_history).await;
+            alone.stop().await.unwrap();
+            machines.start_all().await;
+        } else {
+            machines.start_all().await;
+            write_history(simulation, plan.metadata_history).await;
         }
+        machines
     }
 
-    /// One more, with an empty disk.
-    pub(super) fn add(&mut self) {
-        let id = self.machines.len() + 1;
-        self.machines.push(Machine::new(&self.simulation, id));
-    }
-
-    /// Starts those that do not run.
-    pub(super) async fn start(&mut self) {
-        let mut starting = JoinSet::new();
-        for machine in self.machines.drain(..) {
-            starting.spawn_local(machine.start(self.shape));
-        }
-        while let Some(machine) = starting.join_next().await {
-            self.machines.push(machine.unwrap());
-        }
-        self.machines.sort_by_key(|machine| machine.id);
-    }
-
-    /// The first broker; it runs.
-    pub(super) fn first(&self) -> &BrokerHandle {
-        self.machines[0].broker.as_ref().unwrap()
-    }
-
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.machines.iter().map(|machine| &machine.node)
-    }
-
-    /// Stops all, one after the other.
-    pub(super) async fn stop(&mut self) {
-        for machine in &mut self.machines {
-            if let Some(broker) = machine.broker.take() {
-                broker.stop().await.unwrap();
-            }
-        }
-    }
-
-    /// Troubles them for so many minutes; all run then, and reach each other. Gives how many troubles there were.
-    pub(super) async fn disturb(&mut self, minutes: u64) -> u64 {
-        let mut troubles = 0;
-        let ends = self.simulation.now().0 + i64::try_from(minutes * MINUTE).unwrap();
-        while self.simulation.now().0 < ends {
-            self.breathe(self.one_of(CALM_MS).min(minutes * MINUTE))
-                .await;
-            self.outlook.is_troubled.set(true);
-            for _ in 0..=self.simulation.below(self.machines.len() as u64) {
-                self.trouble().await;
-                troubles += 1;
-                self.breathe(self.one_of(TROUBLED_MS)).await;
-            }
-            self.repair().await;
-            self.outlook.is_troubled.set(false);
-            if self.shape.machines > 1 {
-                self.settle().await;
-                match self.simulation.below(8) {
-                    0 | 1 => self.change_size().await,
-                    2 | 3 => self.lose_data().await,
-                    _ => {}
-                }
-            }
-        }
-        troubles
-    }
-
-    fn one_of(&self, times: &[u64]) -> u64 {
-        times[self.simulation.below(times.len() as u64) as usize]
-    }
-
-    async fn breathe(&self, millis: u64) {
-        let mut pause = self.simulation.below(millis);
-        while pause > 0 {
-            let part = pause.min(LOOK_INTERVAL);
-            self.simulation.pass(Duration::from_millis(part)).await;
-            self.look_at_leaders();
-            pause -= part;
-        }
-    }
-
-    async fn repair(&mut self) {
-        self.simulation.network().heal();
-        for machine in &mut self.machines {
-            machine.node.repair_disk();
-            if machine.has_failed {
-                machine.end(self.shape).await;
-                machine.has_failed = false;
-            }
-            if machine.node.set_clock(0) != 0 {
-                let now = self.simulation.now();
-                self.outlook.clocks_right_since.set(now);
-            }
-        }
-        self.start().await;
-    }
-
-    async fn trouble(&mut self) {
-        let (network, count) = (self.simulation.network().clone(), self.machines.len());
-        let below = |bound: usize| self.simulation.below(bound as u64) as usize;
-        let kinds = if count == 1 { ALONE } else { TOGETHER };
-        let (at, kind) = (below(count), kinds[below(kinds.len())]);
-        let other = format!("broker-{}", (at + 1 + below(count.max(2) - 1)) % count + 1);
-        let (calls, amount) = (self.simulation.below(200), self.simulation.below(1 << 20));
-        let machine = &mut self.machines[at];
-        let name = format!("broker-{}", machine.id);
-        log::info!("{kind:?}, {name}");
-        let ms = Duration::from_millis;
-        match kind {
-            Trouble::Isolated => network.isolate(&name),
-            Trouble::Stopped => {
-                if let Some(broker) = machine.broker.take() {
-                    // One that has failed cannot stop cleanly.
-                    let _ = broker.stop().await;
-                }
-            }
-            Trouble::Killed => machine.node.kill().await,
-            Trouble::KilledInTheMiddle if machine.broker.is_some() => {
-                // One that has nothing to do would leave the others as they are for the rest of the trial.
-                let killed = tokio::time::timeout(ms(MINUTE / 2), machine.node.kill_after(calls));
-                if killed.await.is_err() {
-                    machine.node.kill().await;
-                }
-            }
-            Trouble::WithoutPower if self.shape.flushes => machine.node.lose_power().await,
-            Trouble::KilledInTheMiddle | Trouble::WithoutPower => return,
-            Trouble::Cut => network.cut(&name, &other),
-            Trouble::CutOneWay => network.cut_one_way(&name, &other),
-            Trouble::Reset => network.reset(&name, &other),
-            Trouble::SlowLink => network.slow(&name, &other, ms(50)..=ms(900)),
-            Trouble::SlowDisk => machine.node.slow_disk(ms(20)..=ms(20 + amount / 1000)),
-            Trouble::FullDisk => machine.node.limit_space(Some(amount)),
-            Trouble::FailedDirectory => {
-                let directory = ["/one", "/two", "/two"][amount as usize % 3];
-                machine.node.fail_directory(directory);
-                machine.has_failed = true;
-                if calls % 3 == 0 {
-                    machine.restart(self.shape, ms(MINUTE / 4)).await;
-                }
-            }
-            Trouble::Restarted => {
-                machine
-                    .restart(self.shape, ms(amount >> (5 + calls % 8)))
-                    .await
-            }
-            Trouble::AllKilled => {
-                for machine in &mut self.machines {
-                    machine.end(self.shape).await;
-                }
+    /// Starts the nodes that are down and waits until all serve.
+    pub(super) async fn start_all(&mut self) {
+        for _ in 0..START_TIMEOUT.div_duration_f64(START_POLL) as u32 {
+            self.refresh().await;
+            if self.machines.iter().all(|it| it.handle().is_some()) {
                 return;
             }
-            // Up to nine hours ahead or behind.
-            Trouble::WrongClock => {
-                machine.node.set_clock((amount as i64 - (1 << 19)) * 60);
+            for machine in &mut self.machines {
+                machine.launch(&self.plan, &self.reach).await;
             }
+            self.simulation.pass(START_POLL).await;
         }
-        if matches!(
-            kind,
-            Trouble::Killed | Trouble::KilledInTheMiddle | Trouble::WithoutPower
-        ) {
-            machine.broker = None;
+        let starting = self.machines.iter().filter(|it| it.handle().is_none());
+        let starting: Vec<usize> = starting.map(|machine| machine.id).collect();
+        panic!("nodes {starting:?} did not start within {START_TIMEOUT:?}");
+    }
+
+    /// Notices completed starts and exits, and checks the invariants that hold at all times.
+    pub(super) async fn refresh(&mut self) {
+        for machine in &mut self.machines {
+            machine.refresh().await;
         }
+        self.check_invariants();
+    }
+
+    pub(super) fn machine(&mut self, id: usize) -> &mut Machine {
+        let found = self.machines.iter_mut().find(|machine| machine.id == id);
+        found.expect("a node of the trial")
+    }
+
+    pub(super) fn ids(&self) -> Vec<usize> {
+        self.machines.iter().map(|machine| machine.id).collect()
+    }
+
+    /// The handle of broker 1, which must be up.
+    pub(super) fn first(&self) -> &BrokerHandle {
+        self.machines[0].handle().unwrap()
+    }
+
+    /// Stops the brokers one after the other, then the dedicated controllers.
+    pub(super) async fn stop(&mut self) {
+        for machine in &mut self.machines {
+            machine.stop().await;
+        }
+    }
+}
+
+/// Appends this many entries to the metadata log.
+async fn write_history(simulation: &Simulation, entries: u64) {
+    let client = Client::of(simulation, "historian", &host(1), 9092);
+    for entry in 0..entries {
+        let setting = ("log.retention.bytes", (1 << 40) + entry);
+        assert_eq!(set_config(&client, None, setting).await, Ok(0));
     }
 }

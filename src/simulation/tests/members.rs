@@ -71,7 +71,7 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
             0 => member.leave(trial).await,
             // So long that others may have its partitions.
             1 => trial.breathe(120_000).await,
-            2..10 if trial.outlook.is_all_well() => member.check_commits(trial).await,
+            2..10 if trial.cluster.is_healthy() => member.check_commits(trial).await,
             _ => {}
         }
         member.heartbeat(trial).await;
@@ -96,7 +96,7 @@ impl Member {
                 .committed(GROUP, trial.topics.kept, *partition)
                 .await;
             // Another member may have taken it over, and gone on.
-            if let (Ok(found), true) = (told, trial.outlook.is_all_well()) {
+            if let (Ok(found), true) = (told, trial.cluster.is_healthy()) {
                 assert!(
                     Some(found) >= before,
                     "partition {partition} is committed at {found}, after {before:?}"
@@ -150,7 +150,7 @@ impl Member {
                 // What it does not know yet it asks for once more.
                 if let Ok(committed) = committed {
                     // A coordinator that is cut off commits nothing, and tells what it knew last, as Kafka's does.
-                    if trial.is_alone() || trial.outlook.is_all_well() {
+                    if trial.is_alone() || trial.cluster.is_healthy() {
                         trial.commits.check(partition, committed);
                     }
                     self.held.insert(partition, committed.max(0));

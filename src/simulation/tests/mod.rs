@@ -1,13 +1,15 @@
 mod administrators;
 mod brokers;
-mod calm;
 mod client;
 mod cluster;
 mod cluster_defaults;
 mod compacted;
+mod convergence;
 mod damages;
 mod deleted_offsets;
 mod disk_limits;
+mod durability;
+mod faults;
 mod follower_reads;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
@@ -17,15 +19,18 @@ mod lists;
 mod liveness;
 mod losses;
 mod machines;
-mod making;
+mod maintenance;
 mod members;
+mod nemesis;
 mod placement;
+mod plan;
 mod producers;
+mod reach;
 mod released;
 mod replicas;
 mod seeds;
-mod shape;
 mod throttled;
+mod topic_churn;
 mod transactional_client;
 mod transactions;
 mod trial;
@@ -37,6 +42,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use self::plan::Plan;
 use self::seeds::{number, try_seeds};
 use super::*;
 use crate::broker::ProducerRecord;
@@ -129,6 +135,10 @@ fn log_if_asked(simulation: &Simulation) {
     logger.format(move |line, record| {
         let node = node::AT_WORK.try_with(String::clone).unwrap_or_default();
         let seconds = Duration::from_millis(clock.now().0).as_secs_f64();
+        if std::thread::panicking() {
+            // Every actor reports its end while a failed trial unwinds.
+            return Ok(());
+        }
         writeln!(line, "{seconds:.3} {node:8} {}", record.args())
     });
     // Another trial may have set it up.
@@ -137,19 +147,20 @@ fn log_if_asked(simulation: &Simulation) {
 
 #[test]
 fn a_broker_keeps_its_promises_whatever_ends_it() {
-    try_seeds(1, 2, MINUTES);
+    try_seeds(Plan::for_single_broker, 2, MINUTES);
 }
 
 #[test]
 fn a_cluster_keeps_its_promises_whatever_happens_to_its_brokers() {
-    try_seeds(3, 1, CLUSTER_MINUTES);
+    try_seeds(Plan::for_cluster, 4, CLUSTER_MINUTES);
 }
 
 #[test]
 fn a_trial_runs_the_same_way_again() {
     let seed = number("MILENA_SEED_FROM", 3);
-    for (machines, minutes) in [(1, MINUTES), (3, CLUSTER_MINUTES)] {
-        let run = || trial::run(seed, machines, number("MILENA_MINUTES", minutes));
+    let single: trial::DrawPlan = Plan::for_single_broker;
+    for (plan, minutes) in [(single, MINUTES), (Plan::for_cluster, CLUSTER_MINUTES)] {
+        let run = || trial::run(seed, plan, number("MILENA_MINUTES", minutes));
         let (first, again) = (run(), run());
         assert_eq!(first.operations, again.operations);
         for (first, again) in first.files.iter().zip(&again.files) {
@@ -198,6 +209,22 @@ fn brokers_in_one_simulation_live_and_die_by_themselves() {
         let [dead, alive] = [0, 1].map(|broker| brokers[broker].partition("letters", 0));
         assert!(dead.send("dear Milena").await.is_err());
         assert_eq!(alive.send("dear Milena").await.unwrap(), Offset::ZERO);
+    });
+}
+
+#[test]
+fn a_paused_broker_responds_only_after_it_is_resumed() {
+    Simulation::run(1, async |simulation| {
+        let mut node = simulation.node("broker-1");
+        let broker = node.start(config()).await.unwrap();
+        broker.create_topic("letters", 1, &[]).await.unwrap();
+        let letters = broker.partition("letters", 0);
+        node.pause();
+        let mut sent = std::pin::pin!(letters.send("dear Milena"));
+        let early = tokio::time::timeout(Duration::from_secs(5), &mut sent).await;
+        assert!(early.is_err(), "{early:?}");
+        node.resume();
+        assert_eq!(sent.await.unwrap(), Offset::ZERO);
     });
 }
 

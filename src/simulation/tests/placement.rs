@@ -29,9 +29,13 @@ fn config_of(id: usize) -> ServerConfig {
 }
 
 pub(super) fn admin(simulation: &Simulation) -> Connector {
+    connect(simulation, "broker-3")
+}
+
+pub(super) fn connect(simulation: &Simulation, broker: &str) -> Connector {
     let network = Arc::new(simulation.network().host("admin"));
     let options = ConnectorOptions::default();
-    Connector::start(network, "broker-3", 9092, options, Arc::new(|| [7; 16]))
+    Connector::start(network, broker, 9092, options, Arc::new(|| [7; 16]))
 }
 
 /// Creates `letters` with one partition on these brokers.

@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::sync::{Mutex, Once};
 use std::{panic, thread};
 
-use super::trial;
+use super::reach::ReachReport;
+use super::trial::{self, DrawPlan};
 use crate::simulation::Simulation;
 
 thread_local! {
@@ -17,18 +18,22 @@ pub(super) fn number(variable: &str, otherwise: u64) -> u64 {
     told.map_or(otherwise, |text| text.parse().expect("a number"))
 }
 
-/// Runs so many trials of so many minutes, unless the environment asks for others.
-pub(super) fn try_seeds(machines: usize, seeds: u64, minutes: u64) {
+/// Runs this many trials of this many minutes, unless the environment overrides the numbers, and prints the reach report.
+pub(super) fn try_seeds(plan: DrawPlan, seeds: u64, minutes: u64) {
     let from = number("MILENA_SEED_FROM", 0);
     let minutes = number("MILENA_MINUTES", minutes);
     let seeds = Mutex::new(from..from + number("MILENA_SEEDS", seeds));
     let next_seed = || seeds.lock().unwrap().next();
     let failed = Mutex::new(Vec::new());
+    let report = Mutex::new(ReachReport::default());
     let work = || {
         while let Some(seed) = next_seed() {
-            match unless_anything_panics(seed, move || trial::run(seed, machines, minutes)) {
-                Some(it) if it.operations > 0 => eprintln!("seed {seed}: {} troubles", it.troubles),
-                _ => failed.lock().unwrap().push(seed),
+            match unless_anything_panics(seed, move || trial::run(seed, plan, minutes)) {
+                Some(it) if it.operations > 0 => report.lock().unwrap().add(&it.reach),
+                _ => {
+                    eprintln!("seed {seed} failed");
+                    failed.lock().unwrap().push(seed);
+                }
             }
         }
     };
@@ -37,8 +42,14 @@ pub(super) fn try_seeds(machines: usize, seeds: u64, minutes: u64) {
             scope.spawn(work);
         }
     });
+    eprintln!("{}", report.into_inner().unwrap());
     let failed = failed.into_inner().unwrap();
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
+}
+
+/// Ends the trial on this thread if an actor or a client has panicked.
+pub(super) fn assert_no_panic() {
+    assert!(!HAS_PANICKED.get(), "the trial ends after the panic above");
 }
 
 /// Runs it on a thread that is named after the seed. A broker gets over the panic of an actor, and no client may notice;

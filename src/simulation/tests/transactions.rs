@@ -32,6 +32,7 @@ use crate::simulation::{Node, Simulation};
 
 const TOPIC: &str = "moves";
 const PARTITIONS: i32 = 3;
+const OUT_OF_ORDER: i16 = 45;
 
 /// What all clients share.
 pub(super) struct Moves {
@@ -212,11 +213,11 @@ impl Producer {
         check(told.error_code)
     }
 
-    async fn write(&mut self, partition: i32, value: Value) -> Result<i64, i16> {
-        let at = usize::try_from(partition).expect("a partition");
+    /// Sends one batch until the response is final. Returns its offset, or the error code.
+    async fn write(&self, partition: i32, sequence: i32, value: Value) -> Result<i64, i16> {
         let now = self.moves.simulation.now();
         let (id, epoch) = (self.identity.id, self.identity.epoch);
-        let builder = BatchBuilder::new().producer(id, epoch, self.sequences[at]);
+        let builder = BatchBuilder::new().producer(id, epoch, sequence);
         let mut builder = builder.transactional();
         builder.append(now, None, Some(&value.to_be_bytes()), &[]);
         let data = message!(PartitionProduceData {
@@ -238,8 +239,35 @@ impl Producer {
         let version = if self.is_new { 12 } else { 11 };
         let told = self.caller.call(version, &ask, code).await;
         check(code(&told))?;
-        self.sequences[at] += 1;
         Ok(told.responses[0].partition_responses[0].base_offset)
+    }
+
+    /// Writes two batches with consecutive sequences.
+    ///
+    /// Under transaction version 2 both are in flight at once and are retried independently, so the second can arrive
+    /// first. Only that one may then be rejected as out of order.
+    async fn write_two(&mut self, partition: i32, values: [Value; 2]) -> Result<[i64; 2], i16> {
+        let at = usize::try_from(partition).expect("a partition");
+        let sequence = self.sequences[at];
+        let first = self.write(partition, sequence, values[0]);
+        let second = || self.write(partition, sequence + 1, values[1]);
+        let (first, early) = if self.is_new {
+            tokio::join!(first, second())
+        } else {
+            (first.await, Err(OUT_OF_ORDER))
+        };
+        assert_ne!(
+            first,
+            Err(OUT_OF_ORDER),
+            "{}: sequence {sequence}",
+            self.name
+        );
+        let offsets = match (first?, early) {
+            (first, Err(OUT_OF_ORDER)) => [first, second().await?],
+            (first, second) => [first, second?],
+        };
+        self.sequences[at] += 2;
+        Ok(offsets)
     }
 
     async fn commit_offset(&self, offset: i64) -> Result<(), i16> {
@@ -283,22 +311,22 @@ impl Producer {
         Ok(())
     }
 
-    /// Writes a value to each partition and an offset to its group, up to the end of the transaction.
+    /// Writes two values to each partition and an offset to its group, up to the end of the transaction.
     async fn fill(&mut self, number: i64, parts: &mut Vec<Part>) -> Result<(), i16> {
         if !self.is_new {
             self.add_partitions().await?;
         }
         for partition in 0..PARTITIONS {
-            let value = self.moves.values.replace(self.moves.values.get() + 1);
+            let first = self.moves.values.replace(self.moves.values.get() + 2);
+            let values = [first, first + 1];
             let key = u32::try_from(partition).expect("a partition");
-            parts.push(Part::Send {
+            let offsets = self.write_two(partition, values).await;
+            parts.extend([0, 1].map(|at| Part::Send {
                 key,
-                value,
-                offset: None,
-            });
-            let offset = Some(self.write(partition, value).await?);
-            parts.pop();
-            parts.push(Part::Send { key, value, offset });
+                value: values[at],
+                offset: offsets.ok().map(|offsets| offsets[at]),
+            }));
+            offsets?;
         }
         self.commit_offset(number).await
     }
@@ -330,6 +358,11 @@ impl Producer {
             self.moves
                 .note(process, outcome, Deed::Parts(parts, Vec::new()));
             if filled.is_err() || ended.is_err() {
+                self.begin_anew().await;
+            }
+            if self.moves.simulation.below(4) == 0 {
+                // A new transactional id gets a producer id that no partition knows.
+                self.name = format!("mover-{process}-{number}");
                 self.begin_anew().await;
             }
         }

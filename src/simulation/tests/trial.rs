@@ -1,33 +1,41 @@
-//! Hours of a broker under many clients, while it is killed, loses its power and its network; and what
-//! the clients saw, judged.
+//! One trial: a broker or a cluster serves the workloads of a random plan under faults, and the clients' history is checked.
 //!
-//! Everything follows from the seed. Invariant: nothing acknowledged is lost. After a loss of power that
-//! is promised where `log.flush.interval.messages=1`, so that only such trials lose power.
+//! Everything follows from the seed. Invariant: no acknowledged record is lost.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_local};
 
 use super::administrators::{change_voters, move_replicas, throttle_moves, throttle_replication};
 use super::client::{Client, Topic, Written, read};
 use super::history::{Deed, Offsets, Operation, Outcome, Part, Process, broken_promises};
 use super::lists::{List, append_through};
-use super::machines::{Machines, Outlook};
-use super::making::make_topics;
+use super::machines::{ClusterState, Machines};
 use super::members::{Commits, consume_in_group};
+use super::plan::{Layout, Plan, Workload, choose, host};
 use super::producers::{produce, produce_at_risk, produce_keys};
-use super::shape::Shape;
+use super::reach::ReachReport;
+use super::topic_churn::churn_topic;
 use super::transactions::Moves;
 use super::trimmed::{Trimmed, trim};
 use crate::broker::BrokerHandle;
 use crate::model::Timestamp;
-use crate::simulation::{EPOCH, Node, Simulation};
+use crate::simulation::{EPOCH, Simulation};
 
+/// Draws the plan of a trial from its seed.
+pub(super) type DrawPlan = fn(&Simulation) -> Plan;
+
+/// The only topic that allows unclean elections, and so may lose committed records.
+pub(super) const UNCLEAN_TOPIC: &str = "risky";
 pub(super) const PARTITIONS: i32 = 3;
 /// How long a log keeps what is in `passing`.
-const RETENTION: Duration = Duration::from_secs(30 * 60);
+const RETENTION: Duration = Duration::from_secs(60);
+/// How long a broker that has just started may take to apply retention.
+const RETENTION_DELAY: Duration = Duration::from_secs(45);
+/// A trial that takes this much longer than its faults is stuck.
+const OVERTIME_MAX: Duration = Duration::from_secs(20 * 60);
 
 /// The topics of a trial.
 #[derive(Clone, Copy)]
@@ -48,7 +56,7 @@ pub(super) struct Topics {
 pub(super) struct Trial {
     pub(super) simulation: Simulation,
     pub(super) topics: Topics,
-    shape: Shape,
+    pub(super) plan: Plan,
     ends: Cell<bool>,
     history: RefCell<Vec<Operation>>,
     processes: Cell<Process>,
@@ -60,7 +68,7 @@ pub(super) struct Trial {
     pub(super) commits: Commits,
     pub(super) trimmed: Trimmed,
     pub(super) list: List,
-    pub(super) outlook: Rc<Outlook>,
+    pub(super) cluster: Rc<ClusterState>,
 }
 
 /// What a trial came to.
@@ -71,7 +79,7 @@ pub(super) struct Outcomes {
     /// Stands for all that went over the network.
     pub(super) network: u64,
     pub(super) operations: usize,
-    pub(super) troubles: u64,
+    pub(super) reach: ReachReport,
 }
 
 impl Trial {
@@ -80,12 +88,19 @@ impl Trial {
     }
 
     pub(super) fn is_alone(&self) -> bool {
-        self.shape.machines == 1
+        self.plan.layout == Layout::Single
+    }
+
+    /// A replication factor for a new topic or a reassignment: mostly three.
+    pub(super) fn draw_replication_factor(&self) -> i16 {
+        let least = if self.plan.replaces_disks() { 2 } else { 1 };
+        let drawn = choose(&self.simulation, &[least, 2, 2, 3, 3, 3]);
+        drawn.min(self.plan.brokers() as i16)
     }
 
     /// A client that others call by this name.
     pub(super) fn client(&self, name: &str) -> Client {
-        Client::new(&self.simulation, name, self.shape.machines)
+        Client::new(&self.simulation, name, self.plan.brokers())
     }
 
     pub(super) fn new_process(&self) -> Process {
@@ -129,7 +144,10 @@ impl Trial {
 
 async fn create_topics(broker: &BrokerHandle) -> Topics {
     let retention = RETENTION.as_millis().to_string();
-    let retention = [("retention.ms", retention.as_str())];
+    let retention = [
+        ("retention.ms", retention.as_str()),
+        ("segment.ms", "20000"),
+    ];
     let risky = [
         ("unclean.leader.election.enable", "true"),
         ("min.insync.replicas", "1"),
@@ -144,7 +162,7 @@ async fn create_topics(broker: &BrokerHandle) -> Topics {
         ("latest", &[("cleanup.policy", "compact")]),
         ("passing", &retention),
         ("trimmed", &[("retention.ms", "-1")]),
-        ("risky", &risky),
+        (UNCLEAN_TOPIC, &risky),
     ];
     for (name, settings) in settings {
         broker
@@ -162,7 +180,7 @@ async fn create_topics(broker: &BrokerHandle) -> Topics {
         latest: topic("latest"),
         passing: topic("passing"),
         trimmed: topic("trimmed"),
-        risky: topic("risky"),
+        risky: topic(UNCLEAN_TOPIC),
     }
 }
 
@@ -248,135 +266,153 @@ async fn judge_latest(trial: &Trial) {
 /// What is younger than the retention is there.
 async fn judge_passing(trial: &Trial) {
     let mut found = std::collections::BTreeSet::new();
-    let now = trial.simulation.now();
+    let young = RETENTION.as_millis() as i64;
+    let expired_before = Timestamp(trial.now().0 - 3 * young);
+    let oldest = trial.passed.borrow().first().map(|(at, _)| *at);
+    if oldest.is_some_and(|at| at < expired_before) {
+        trial.simulation.pass(RETENTION_DELAY).await;
+    }
     for partition in 0..PARTITIONS {
         let records = all(trial, trial.topics.passing, partition).await;
         found.extend(records.into_iter().map(|(_, value)| value));
     }
+    let now = trial.now();
     let passed = trial.passed.borrow();
-    let young = RETENTION.as_millis() as i64;
-    let right_since = trial.outlook.clocks_right_since.get();
+    let right_since = trial.cluster.clocks_right_since.get();
     let is_young = |at: Timestamp| now.0 - at.0 < young && at >= right_since;
     for (at, value) in passed.iter().filter(|(at, _)| is_young(*at)) {
         assert!(found.contains(value), "{value} of {at:?} is gone");
     }
-    let old = passed.iter().filter(|(at, _)| now.0 - at.0 > 3 * young);
+    let old = passed.iter().filter(|(at, _)| *at < expired_before);
     assert_eq!(old.filter(|(_, value)| found.contains(value)).count(), 0);
 }
 
-/// Runs a trial. With `RUST_LOG` set, the broker's log tells what happened.
-pub(super) fn run(seed: u64, machines: usize, minutes: u64) -> Outcomes {
+/// Runs a trial. With `RUST_LOG` set, it prints the plan, the faults and the logs of the nodes.
+pub(super) fn run(seed: u64, draw_plan: DrawPlan, minutes: u64) -> Outcomes {
     Simulation::run(seed, async |simulation| {
         super::log_if_asked(&simulation);
-        let shape = Shape::draw(&simulation, machines);
-        log::info!("{shape:?}");
-        let mut machines = Machines::new(&simulation, shape);
-        machines.start().await;
-        let topics = create_topics(machines.first()).await;
-        throttle_moves(&simulation, 1000 << simulation.below(10)).await;
-        throttle_replication(&simulation, 50_000 << simulation.below(6)).await;
-        let trial = Rc::new(Trial {
-            simulation: simulation.clone(),
-            topics,
-            shape,
-            ends: Cell::new(false),
-            history: RefCell::default(),
-            processes: Cell::new(0),
-            values: Cell::new(1),
-            keyed: RefCell::default(),
-            passed: RefCell::default(),
-            commits: Commits::default(),
-            trimmed: Trimmed::default(),
-            list: List::default(),
-            outlook: Rc::clone(&machines.outlook),
-        });
-        let moves = match shape.machines {
-            1 => None,
-            _ => Some(Moves::begin(&simulation, machines.first(), &[true; 2], 30_000).await),
-        };
-        let clients = clients(&trial);
-        let troubles = machines.disturb(minutes).await;
-        trial.ends.set(true);
-        for client in clients {
-            client.await.unwrap();
-        }
-        if let Some(moves) = moves {
-            moves.end().await;
-            machines.settle().await;
-        }
-        for partition in 0..PARTITIONS {
-            consume(&trial, "judge", partition, true).await;
-        }
-        judge_latest(&trial).await;
-        judge_passing(&trial).await;
-        trial.commits.judge(&trial).await;
-        trial.trimmed.judge(&trial).await;
-        trial.list.judge(&trial).await;
-        machines.stop().await;
-        let history = trial.history.borrow();
-        let wrong = broken_promises(&history);
-        let told = &wrong[..wrong.len().min(20)];
-        assert!(wrong.is_empty(), "{} things: {told:?}", wrong.len());
-        Outcomes {
-            files: machines.nodes().map(Node::files).collect(),
-            network: simulation.network().fingerprint(),
-            operations: history.len(),
-            troubles,
-        }
+        let plan = draw_plan(&simulation);
+        log::info!("{plan:?}");
+        let duration = Duration::from_secs(60 * minutes);
+        let trial = Box::pin(run_plan(simulation, plan, duration));
+        let outcomes = tokio::time::timeout(duration + OVERTIME_MAX, trial).await;
+        outcomes.expect("the trial is stuck")
     })
 }
 
-type ClientTask = std::pin::Pin<Box<dyn Future<Output = ()>>>;
+async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Outcomes {
+    let mut machines = Machines::start(&simulation, &plan).await;
+    let topics = create_topics(machines.first()).await;
+    throttle_moves(&simulation, 1000 << simulation.below(10)).await;
+    throttle_replication(&simulation, 50_000 << simulation.below(6)).await;
+    let trial = Rc::new(Trial {
+        simulation: simulation.clone(),
+        topics,
+        plan,
+        ends: Cell::new(false),
+        history: RefCell::default(),
+        processes: Cell::new(0),
+        values: Cell::new(1),
+        keyed: RefCell::default(),
+        passed: RefCell::default(),
+        commits: Commits::default(),
+        trimmed: Trimmed::default(),
+        list: List::default(),
+        cluster: Rc::clone(&machines.state),
+    });
+    let mut transactions = None;
+    if trial.plan.has(Workload::Transactions) {
+        transactions = Some(Moves::begin(&simulation, machines.first(), &[true; 2], 5000).await);
+    }
+    let workloads = start_workloads(&trial);
+    machines.run_faults(duration).await;
+    trial.ends.set(true);
+    for workload in workloads {
+        workload.await.unwrap();
+    }
+    if let Some(transactions) = transactions {
+        transactions.end().await;
+    }
+    if !trial.is_alone() {
+        machines.converge().await;
+    }
+    judge(&trial).await;
+    machines.refresh().await;
+    machines.stop().await;
+    let operations = trial.history.borrow().len();
+    Outcomes {
+        files: machines.machines.iter().map(|it| it.node.files()).collect(),
+        network: simulation.network().fingerprint(),
+        operations,
+        reach: machines.reach.report(),
+    }
+}
 
-fn clients(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
-    let mut tasks: Vec<ClientTask> = Vec::new();
+/// Compares the final contents of the cluster with the responses that the clients received.
+async fn judge(trial: &Trial) {
+    for partition in 0..PARTITIONS {
+        consume(trial, "judge", partition, true).await;
+    }
+    judge_latest(trial).await;
+    judge_passing(trial).await;
+    if trial.plan.has(Workload::ConsumerGroup) {
+        trial.commits.judge(trial).await;
+    }
+    trial.trimmed.judge(trial).await;
+    trial.list.judge(trial).await;
+    let anomalies = broken_promises(&trial.history.borrow());
+    let first = &anomalies[..anomalies.len().min(20)];
+    assert!(
+        anomalies.is_empty(),
+        "{} anomalies: {first:?}",
+        anomalies.len()
+    );
+}
+
+/// Runs one client of a trial as a task of its own.
+fn spawn(trial: &Rc<Trial>, client: impl AsyncFnOnce(&Trial) + 'static) -> JoinHandle<()> {
+    let trial = Rc::clone(trial);
+    spawn_local(async move { client(&trial).await })
+}
+
+fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
+    let instances = |workload, count| 0..if trial.plan.has(workload) { count } else { 0 };
+    let mut tasks = Vec::new();
     for number in 0..4 {
-        let trial = Rc::clone(trial);
-        tasks.push(Box::pin(async move {
-            let name = format!("producer-{number}");
-            produce(&trial, &name, number % 2 == 0).await;
+        tasks.push(spawn(trial, async move |trial| {
+            produce(trial, &format!("producer-{number}"), number % 2 == 0).await;
         }));
     }
     for partition in 0..PARTITIONS {
-        let trial = Rc::clone(trial);
-        tasks.push(Box::pin(async move {
-            let name = format!("consumer-{partition}");
-            consume(&trial, &name, partition, false).await;
+        tasks.push(spawn(trial, async move |trial| {
+            consume(trial, &format!("consumer-{partition}"), partition, false).await;
         }));
     }
-    for number in 0..2 {
-        let trial = Rc::clone(trial);
-        tasks.push(Box::pin(async move {
-            produce_keys(&trial, &format!("keys-{number}"), number).await;
+    for number in instances(Workload::CompactionAndRetention, 2) {
+        tasks.push(spawn(trial, async move |trial| {
+            produce_keys(trial, &format!("keys-{number}"), number as u64).await;
         }));
     }
-    for number in 0..3 {
-        let trial = Rc::clone(trial);
-        tasks.push(Box::pin(async move {
-            consume_in_group(&trial, &format!("member-{number}")).await;
+    for number in instances(Workload::ConsumerGroup, 3) {
+        tasks.push(spawn(trial, async move |trial| {
+            consume_in_group(trial, &format!("member-{number}")).await;
         }));
     }
-    tasks.extend(administrators(trial));
-    tasks.into_iter().map(tokio::task::spawn_local).collect()
-}
-
-fn administrators(trial: &Rc<Trial>) -> Vec<ClientTask> {
-    let [first, second, third, fourth, fifth] = [0; 5].map(|_| Rc::clone(trial));
-    let mut tasks: Vec<ClientTask> = vec![
-        Box::pin(async move { trim(&first).await }),
-        Box::pin(async move { make_topics(&second, "made").await }),
-    ];
-    for id in 1..=trial.shape.machines {
-        let trial = Rc::clone(trial);
-        tasks.push(Box::pin(async move {
-            append_through(&trial, &format!("broker-{id}")).await;
+    for number in instances(Workload::ConfigAppends, trial.plan.brokers()) {
+        tasks.push(spawn(trial, async move |trial| {
+            append_through(trial, &host(number + 1)).await;
         }));
     }
-    if trial.shape.machines > 1 {
-        tasks.push(Box::pin(async move { move_replicas(&third).await }));
-        tasks.push(Box::pin(async move { change_voters(&fourth).await }));
-        tasks.push(Box::pin(async move { produce_at_risk(&fifth).await }));
+    for number in instances(Workload::TopicChurn, 2) {
+        tasks.push(spawn(trial, async move |trial| {
+            churn_topic(trial, ["churn-a", "churn-b"][number]).await;
+        }));
     }
+    let once = |workload| instances(workload, 1);
+    tasks.extend(once(Workload::DeleteRecords).map(|_| spawn(trial, trim)));
+    tasks.extend(once(Workload::Reassignments).map(|_| spawn(trial, move_replicas)));
+    tasks.extend(once(Workload::VoterChanges).map(|_| spawn(trial, change_voters)));
+    tasks.extend(once(Workload::UncleanTopic).map(|_| spawn(trial, produce_at_risk)));
     tasks
 }
 

@@ -35,7 +35,7 @@ pub(super) struct Trimmed(RefCell<[Known; PARTITIONS as usize]>);
 pub(super) async fn trim(trial: &Trial) {
     let client = trial.client("trimmer");
     while trial.goes_on() {
-        trial.breathe(20_000).await;
+        trial.breathe(6000).await;
         let at = trial.simulation.below(PARTITIONS as u64) as usize;
         look_before_the_start(trial, &client, at).await;
         if trial.simulation.below(4) == 0 {
@@ -61,7 +61,7 @@ async fn delete(trial: &Trial, client: &Client, at: usize) {
     let left = u64::try_from(newest - known.deleted).unwrap_or(0);
     let before = known.deleted + trial.simulation.below(left + 1) as i64;
     trial.trimmed.0.borrow_mut()[at].asked = known.asked.max(before);
-    let were_all_there = trial.outlook.is_all_well();
+    let were_all_there = trial.cluster.is_healthy();
     let Ok((error, start)) = delete_before(client, ("trimmed", at as i32), before).await else {
         return;
     };
@@ -70,7 +70,7 @@ async fn delete(trial: &Trial, client: &Client, at: usize) {
     }
     assert!(start >= before, "{start} is below {before}");
     // As in Kafka nobody waits for a replica that is away, which may lead before it has heard of it.
-    if were_all_there && trial.outlook.is_all_well() {
+    if were_all_there && trial.cluster.is_healthy() {
         trial.trimmed.0.borrow_mut()[at].deleted = before;
     }
 }

@@ -1,5 +1,4 @@
-//! Topics of a trial that are made, written to, read to their end, and deleted, again and again under
-//! the same names.
+//! A topic that is repeatedly created, written to, read to its end and deleted under the same name.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,17 +19,17 @@ const WAIT: Duration = Duration::from_millis(500);
 /// No troubles last longer, in which the network holds a request back.
 const HELD_MS_MAX: i64 = 10 * 60_000;
 
-/// Makes, uses and deletes a topic of this name, as long as the trial goes on.
-pub(super) async fn make_topics(trial: &Trial, name: &'static str) {
+/// Creates, uses and deletes a topic of this name until the trial ends.
+pub(super) async fn churn_topic(trial: &Trial, name: &'static str) {
     let client = trial.client(name);
     let partitions = 1 + trial.simulation.below(3) as i32;
     let mut undecided = Timestamp(0);
     while trial.goes_on() {
-        trial.rest(300_000).await;
+        trial.breathe(4000).await;
         let topic = create(trial, &client, name, partitions, &mut undecided).await;
         let mut written = BTreeSet::new();
         let mut tried = BTreeSet::new();
-        for value in trial.new_values(trial.simulation.below(20)) {
+        for value in trial.new_values(trial.simulation.below(10)) {
             let partition = (value % partitions as u64) as i32;
             let now = trial.now();
             tried.insert(value);
@@ -40,6 +39,7 @@ pub(super) async fn make_topics(trial: &Trial, name: &'static str) {
                 written.insert(value);
             }
         }
+        trial.breathe(10_000).await;
         let mut found = BTreeSet::new();
         for partition in 0..partitions {
             found.extend(read_to_the_end(trial, &client, topic, partition).await);
@@ -48,7 +48,6 @@ pub(super) async fn make_topics(trial: &Trial, name: &'static str) {
         assert_eq!(lost, None, "{:?}: {topic:?} lacks it", trial.now());
         let foreign = found.difference(&tried).next();
         assert_eq!(foreign, None, "{:?}: {topic:?} has it", trial.now());
-        trial.breathe(60_000).await;
         delete(trial, &client, topic).await;
     }
 }
@@ -62,14 +61,14 @@ async fn create(
     undecided: &mut Timestamp,
 ) -> Topic {
     loop {
-        if trial.outlook.is_calm.get() {
+        if trial.cluster.is_converging.get() {
             trial.breathe(2000).await;
             continue;
         }
         let topic = message!(CreatableTopic {
             name: name.into(),
             num_partitions: partitions,
-            replication_factor: 1 + trial.simulation.below(3) as i16,
+            replication_factor: trial.draw_replication_factor(),
         });
         let ask = message!(CreateTopicsRequest {
             topics: vec![topic],

@@ -1,39 +1,58 @@
-//! What has to be so soon after the last trouble of a trial: every partition is led, all its replicas
-//! are in sync, and they are the same: byte for byte, or where each compacts for itself, key by key.
+//! The cluster-wide invariants of a trial, and the convergence that must follow each round of faults.
+//!
+//! At all times, brokers agree on the metadata of each version and on the leader of each leader epoch. Soon after a round,
+//! every partition has a leader and a full ISR, every voter votes, and the replicas are equal: byte for byte, or key by
+//! key for compacted topics.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::administrators::{describe_voters, elect_unclean};
+use super::client::Client;
 use super::machines::Machines;
+use super::plan::{Workload, host, is_broker};
+use super::seeds::assert_no_panic;
 use crate::broker::BrokerHandle;
 use crate::metadata::{Image, PartitionImage};
 use crate::model::{BrokerId, LeaderEpoch, Offset, TopicId};
 use crate::record::{BatchHeader, Scratch, batches, records};
 
-/// Nobody leads a partition for longer than this, once all brokers run and reach each other.
+/// How long a partition may stay without a leader once all nodes are up and reach each other.
 const LED_WITHIN: Duration = Duration::from_secs(15);
-/// And for so long replicas may lag, or move.
+/// How long replicas may then lag or move.
 const IN_SYNC_WITHIN: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(250);
 const COMPACTED: [&str; 3] = ["latest", "__consumer_offsets", "__transaction_state"];
 const NOT_COMPACTED: [&str; 5] = ["kept", "trimmed", "passing", "risky", "moves"];
 
-/// Who led which partition in which epoch, as brokers were told.
+/// The metadata that brokers have published so far.
 #[derive(Debug, Default)]
-pub(super) struct Leaders {
-    known: BTreeMap<(TopicId, i32, LeaderEpoch), BrokerId>,
-    /// What was looked at last, by broker.
-    seen: BTreeMap<usize, u64>,
+pub(super) struct MetadataHistory {
+    leaders: BTreeMap<(TopicId, i32, LeaderEpoch), BrokerId>,
+    images: BTreeMap<u64, Arc<Image>>,
+    /// The version that was checked last, by node id.
+    checked: BTreeMap<usize, u64>,
 }
 
-impl Leaders {
-    fn note(&mut self, image: &Image) {
+impl MetadataHistory {
+    fn check(&mut self, node: usize, image: &Arc<Image>) {
+        if self.checked.insert(node, image.version) == Some(image.version) {
+            return;
+        }
+        let first = self.images.entry(image.version);
+        let first = first.or_insert_with(|| Arc::clone(image));
+        assert!(
+            first == image,
+            "node {node} has different metadata at version {}: {image:?} instead of {first:?}",
+            image.version
+        );
         for (id, topic) in &image.topics {
             for (partition, index) in topic.partitions.iter().zip(0..) {
                 let key = (*id, index, partition.leader_epoch);
-                let known = self.known.entry(key).or_insert(partition.leader);
+                let known = self.leaders.entry(key).or_insert(partition.leader);
                 assert_eq!(*known, partition.leader, "two leaders of {key:?}");
             }
         }
@@ -55,26 +74,30 @@ fn find(image: &Image, is_wrong: impl Fn(&PartitionImage) -> bool) -> Option<Nam
 }
 
 impl Machines {
+    /// The brokers that are up.
     fn brokers(&self) -> impl Iterator<Item = (usize, &BrokerHandle)> {
-        let machines = self.machines.iter();
-        machines.filter_map(|machine| Some((machine.id, machine.broker.as_ref()?)))
+        let brokers = self.machines.iter().filter(|it| is_broker(it.id));
+        brokers.filter_map(|machine| Some((machine.id, machine.handle()?)))
     }
 
-    /// Never do two brokers lead a partition in one epoch.
-    pub(super) fn look_at_leaders(&self) {
-        let mut leaders = self.leaders.borrow_mut();
+    pub(super) fn check_invariants(&self) {
+        assert_no_panic();
+        self.reach.durability.borrow().assert_no_violation();
         for (id, broker) in self.brokers() {
-            let image = broker.image();
-            if leaders.seen.insert(id, image.version) != Some(image.version) {
-                leaders.note(&image);
-            }
+            self.history.borrow_mut().check(id, &broker.image());
         }
     }
 
-    /// All of them run and reach each other: waits until everything is as it should be.
-    pub(super) async fn settle(&self) {
-        self.outlook.is_calm.set(true);
+    /// Waits until the cluster has converged. All nodes must be up and reach each other.
+    pub(super) async fn converge(&self) {
+        self.state.is_converging.set(true);
+        if !self.plan.has(Workload::VoterChanges) {
+            self.wait_for_voters().await;
+        }
         let is_led = |partition: &PartitionImage| partition.leader != BrokerId::NONE;
+        if self.replaced_disk.is_some() {
+            self.elect_last_known_replicas().await;
+        }
         self.wait_until("it is led", LED_WITHIN, is_led).await;
         let is_complete = |partition: &PartitionImage| {
             let is_at_rest = !partition.special().is_reassigning();
@@ -83,7 +106,30 @@ impl Machines {
         let what = "all replicas are in sync";
         self.wait_until(what, IN_SYNC_WITHIN, is_complete).await;
         self.compare_replicas().await;
-        self.outlook.is_calm.set(false);
+        self.state.is_converging.set(false);
+    }
+
+    /// Does what an operator must do if a replaced disk held the last ISR member of a partition, and the other replica was
+    /// killed so early in a start that the controller no longer vouches for it. The durability checks still apply.
+    async fn elect_last_known_replicas(&self) {
+        let is_offline = |partition: &PartitionImage| partition.leader == BrokerId::NONE;
+        if find(&self.first().image(), is_offline).is_some() {
+            self.simulation.pass(LED_WITHIN).await;
+            elect_unclean(&Client::new(&self.simulation, "operator", 1)).await;
+        }
+    }
+
+    async fn wait_for_voters(&self) {
+        let expected = self.plan.voters();
+        let client = Client::of(&self.simulation, "judge", &host(expected[0]), 9093);
+        let all_vote = async {
+            while describe_voters(&client).await != expected {
+                self.check_invariants();
+                self.simulation.pass(TICK).await;
+            }
+        };
+        let waited = tokio::time::timeout(IN_SYNC_WITHIN, all_vote).await;
+        assert!(waited.is_ok(), "the voters are not {expected:?} again");
     }
 
     async fn wait_until(
@@ -94,7 +140,7 @@ impl Machines {
     ) {
         let begun = self.simulation.now().0;
         loop {
-            self.look_at_leaders();
+            self.check_invariants();
             let mut images = self.brokers().map(|(id, broker)| (id, broker.image()));
             let wrong = images.find_map(|(id, image)| Some((id, find(&image, |it| !is_so(it))?)));
             let Some((id, partition)) = wrong else {
@@ -135,7 +181,7 @@ impl Machines {
                 }
             }
         }
-        let files: Vec<_> = self.nodes().map(|node| node.files()).collect();
+        let files: Vec<_> = self.machines.iter().map(|it| it.node.files()).collect();
         for (topic, index, partition, offsets) in committed {
             let name = format!("{topic}-{index}");
             let ids = partition.replicas.iter().map(|id| id.0 as usize);

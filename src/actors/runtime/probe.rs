@@ -1,0 +1,134 @@
+//! Labelled points in the broker's code, at which the simulation injects faults and measures its reach.
+//!
+//! Actors call [`reach`] at transitions where a crash, a pause or a network partition is most likely to expose a bug.
+//! They also [`report`] the facts from which the simulation checks that committed records survive.
+//! Outside this crate's tests the calls compile to nothing. Invariant: a probe never changes the broker's state.
+
+use crate::model::{Offset, TopicId, TopicPartition};
+
+macro_rules! points {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A transition that a node has just reached.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Point {
+            $($(#[$doc])* $name,)*
+        }
+
+        #[cfg(test)]
+        impl Point {
+            pub(crate) const ALL: &[Point] = &[$(Point::$name,)*];
+        }
+    };
+}
+
+points! {
+    /// The quorum leader admitted this node, whose metadata log is empty.
+    EmptyNodeAdmitted,
+    /// This node stored metadata entries and is still behind the leader's commit index.
+    MetadataCatchingUp,
+    /// This node installed a metadata snapshot from the leader.
+    MetadataSnapshotInstalled,
+    /// This node discarded uncommitted metadata entries.
+    MetadataTruncated,
+    /// This node applied the joint configuration of a voter change.
+    VotersChanging,
+    /// This node became the active controller.
+    ControllerElected,
+    /// Several metadata entries reach the partitions as one image.
+    MetadataCoalesced,
+    /// The broker has registered and is still fenced.
+    BrokerRegistered,
+    /// The broker has handed over its leaderships and is about to close its logs.
+    BrokerStopping,
+    /// This broker became the leader of a partition.
+    LeaderElected,
+    /// This broker lost the leadership of a partition that has uncommitted records.
+    DeposedWithUncommittedRecords,
+    /// A leader appended records that are not committed yet.
+    AppendedBeforeCommit,
+    /// A leader asked the controller to change the ISR.
+    IsrChangeRequested,
+    /// A leader's ISR is smaller than `min.insync.replicas`.
+    BelowMinIsr,
+    /// A follower truncated its log.
+    FollowerTruncated,
+    /// A replica was opened in a log directory that the controller does not know yet.
+    DirectoryUnassigned,
+    /// Records were committed on a replica whose log directory the controller does not know yet.
+    CommittedInUnassignedDirectory,
+    /// A move between log directories is about to replace the log with its copy.
+    DirectorySwitching,
+    /// A group or transaction coordinator is loading its partition.
+    CoordinatorLoading,
+    /// A partition is waiting for the coordinator to verify a transaction.
+    TransactionVerifying,
+    /// A transaction is decided and its markers are not written yet.
+    TransactionDecided,
+}
+
+/// What a node reports to the simulation.
+#[cfg_attr(not(test), expect(dead_code, reason = "only tests observe"))]
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Event<'a> {
+    Reached(Point),
+    /// The high watermark of a replica advanced to this offset.
+    Committed(Replica<'a>, Offset),
+    /// A replica that is in the ISR, or is an eligible leader, was opened with this log end offset.
+    OpenedElectable(Replica<'a>, Offset),
+    /// A follower truncated below its high watermark, to this offset.
+    TruncatedCommitted(Replica<'a>, Offset),
+}
+
+/// The id of a topic, and the name of one of its partitions.
+pub(crate) type Replica<'a> = (TopicId, &'a TopicPartition);
+
+/// Reports that this node reached `point`.
+#[inline]
+pub(crate) fn reach(point: Point) {
+    reach_if(point, || true);
+}
+
+/// Reports `point` if `condition` holds. The condition is evaluated only while a simulation observes the node.
+#[inline]
+pub(crate) fn reach_if(point: Point, condition: impl FnOnce() -> bool) {
+    if is_observed() && condition() {
+        report(Event::Reached(point));
+    }
+}
+
+#[cfg(not(test))]
+fn is_observed() -> bool {
+    false
+}
+
+#[cfg(not(test))]
+pub(crate) fn report(_: Event<'_>) {}
+
+#[cfg(test)]
+pub(crate) use observed::{is_observed, observe, report};
+
+#[cfg(test)]
+mod observed {
+    use std::cell::RefCell;
+
+    use super::Event;
+
+    type Observer = Box<dyn Fn(Event<'_>)>;
+
+    thread_local! {
+        static OBSERVER: RefCell<Option<Observer>> = const { RefCell::new(None) };
+    }
+
+    /// Calls `observer` for every event on this thread, which runs all nodes of a simulation.
+    pub(crate) fn observe(observer: impl Fn(Event<'_>) + 'static) {
+        OBSERVER.set(Some(Box::new(observer)));
+    }
+
+    pub(crate) fn is_observed() -> bool {
+        OBSERVER.with_borrow(Option::is_some)
+    }
+
+    pub(crate) fn report(event: Event<'_>) {
+        OBSERVER.with_borrow(|observer| observer.iter().for_each(|observer| observer(event)));
+    }
+}

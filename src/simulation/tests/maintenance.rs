@@ -1,0 +1,95 @@
+//! Operations on whole machines between two rounds of faults: a broker joins or leaves, or a node loses data.
+
+use std::time::Duration;
+
+use super::administrators::reassign;
+use super::client::Client;
+use super::machines::{Machine, Machines};
+use super::plan::{EXTRA_BROKER, choose};
+use crate::message;
+use crate::model::BrokerId;
+use crate::protocol::messages::UnregisterBrokerRequest;
+
+/// How many seconds a broker may take to hand over its replicas.
+const DRAINED_WITHIN: u32 = 300;
+
+impl Machines {
+    /// A node restarts without its unflushed writes or with an empty disk, if all its data is also elsewhere.
+    pub(super) async fn lose_data(&mut self) {
+        self.state.is_converging.set(true);
+        // Requests that were sent earlier have completed or timed out by then.
+        self.simulation.pass(Duration::from_secs(40)).await;
+        let id = choose(&self.simulation, &self.ids());
+        if self.state.all_vote.get() && self.can_lose(BrokerId(id as i32)) {
+            let loses_disk = self.simulation.below(2) == 0 && self.plan.voters() != [id];
+            log::info!("node {id} loses power; its disk is replaced: {loses_disk}");
+            self.machine(id).lose_power().await;
+            if loses_disk {
+                *self.machine(id) = Machine::new(&self.simulation, id);
+            }
+            self.start_all().await;
+            self.converge().await;
+        }
+        self.state.is_converging.set(false);
+    }
+
+    fn can_lose(&self, broker: BrokerId) -> bool {
+        let image = self.first().image();
+        let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+        partitions.all(|partition| {
+            let is_elsewhere = partition.isr.iter().any(|id| *id != broker);
+            is_elsewhere && !partition.special().is_reassigning()
+        })
+    }
+
+    /// A fourth broker joins, or leaves for good.
+    pub(super) async fn resize(&mut self) {
+        let position = EXTRA_BROKER - 1;
+        if !self.ids().contains(&EXTRA_BROKER) {
+            let machine = Machine::new(&self.simulation, EXTRA_BROKER);
+            self.machines.insert(position, machine);
+            self.start_all().await;
+            self.state.brokers.set(4);
+            return;
+        }
+        self.state.is_converging.set(true);
+        self.state.brokers.set(3);
+        // A move to it that was asked just now would arrive behind the last look.
+        self.simulation.pass(Duration::from_secs(5)).await;
+        let client = Client::new(&self.simulation, "drainer", 3);
+        self.drain(&client, 4).await;
+        self.machines.remove(position).stop().await;
+        let unregister = || message!(UnregisterBrokerRequest { broker_id: 4 });
+        while !matches!(client.send(unregister()).await, Ok(told) if told.error_code == 0) {
+            self.simulation.pass(Duration::from_secs(1)).await;
+        }
+        self.state.is_converging.set(false);
+    }
+
+    /// Moves everything that a broker has to others.
+    async fn drain(&self, client: &Client, broker: i32) {
+        for _ in 0..DRAINED_WITHIN {
+            let image = self.first().image();
+            let mut is_empty = true;
+            for topic in image.topic_ids.keys().filter_map(|name| image.topic(name)) {
+                for (partition, index) in topic.partitions.iter().zip(0..) {
+                    let special = partition.special();
+                    let stays = |id: &&BrokerId| !special.removing.contains(id);
+                    let target = partition.replicas.iter().filter(stays).map(|id| id.0);
+                    let mut target: Vec<i32> = target.collect();
+                    is_empty &= !partition.replicas.contains(&BrokerId(broker));
+                    if let Some(at) = target.iter().position(|id| *id == broker) {
+                        let other = (1..broker).find(|id| !target.contains(id)).unwrap();
+                        target[at] = other;
+                        let _ = reassign(client, (&topic.name, index), Some(target)).await;
+                    }
+                }
+            }
+            if is_empty {
+                return;
+            }
+            self.simulation.pass(Duration::from_secs(1)).await;
+        }
+        panic!("broker {broker} keeps its replicas");
+    }
+}

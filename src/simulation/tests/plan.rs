@@ -1,0 +1,292 @@
+//! The plan of a trial, drawn from its seed: the cluster's layout and settings, and the enabled faults and workloads.
+//!
+//! Each seed enables only a random subset (swarm testing), so that a combination of a few rare events fills a whole
+//! trial. Invariant: no plan combines faults under which Kafka's contract allows the loss of acknowledged records.
+
+use super::faults::Fault;
+use crate::actors::runtime::probe::Point;
+use crate::config::ServerConfig;
+use crate::simulation::Simulation;
+
+type Setting = (&'static str, &'static str);
+
+/// Dedicated controllers have the node ids from this one on.
+const FIRST_CONTROLLER: usize = 11;
+/// The broker that joins and leaves a running cluster. It has no vote.
+pub(super) const EXTRA_BROKER: usize = 4;
+
+/// Settings of every node. The intervals are short, so that a trial of two minutes rolls, compacts and deletes segments.
+const COMMON: &[Setting] = &[
+    ("log.dirs", "/one,/two"),
+    ("milena.data.threads", "2"),
+    ("log.roll.ms", "40000"),
+    ("log.retention.check.interval.ms", "10000"),
+    ("log.cleaner.min.cleanable.ratio", "0.01"),
+    ("log.cleaner.dedupe.buffer.size", "2097152"),
+    ("log.segment.delete.delay.ms", "10000"),
+    ("offsets.topic.num.partitions", "3"),
+    ("transaction.state.log.num.partitions", "3"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
+
+const REPLICATED: &[Setting] = &[
+    ("offsets.topic.replication.factor", "3"),
+    ("transaction.state.log.replication.factor", "3"),
+    ("transaction.state.log.min.isr", "2"),
+    ("min.insync.replicas", "2"),
+    ("controller.listener.names", "CONTROLLER"),
+];
+
+/// Each of these applies with a probability of one third. They make small logs behave like large ones, and rare events
+/// frequent.
+const UNUSUAL: &[Setting] = &[
+    ("log.roll.ms", "10000"),
+    ("metadata.log.max.record.bytes.between.snapshots", "20000"),
+    ("log.index.interval.bytes", "100"),
+    ("compression.type", "lz4"),
+    ("log.flush.offset.checkpoint.interval.ms", "2000"),
+    ("milena.data.threads", "1"),
+    ("milena.disk.threads.per.log.dir", "1"),
+    ("milena.open.files.max", "64"),
+    ("milena.scrub.interval.ms", "60000"),
+    ("offsets.load.buffer.size", "1000"),
+    ("transaction.state.log.load.buffer.size", "1000"),
+    ("max.incremental.fetch.session.cache.slots", "1"),
+    ("replica.fetch.max.bytes", "2000"),
+    ("replica.fetch.response.max.bytes", "3000"),
+    ("replica.high.watermark.checkpoint.interval.ms", "600000"),
+    ("replica.lag.time.max.ms", "3000"),
+    ("num.replica.fetchers", "2"),
+    ("broker.session.timeout.ms", "3000"),
+    ("leader.imbalance.check.interval.seconds", "20"),
+];
+
+/// Which nodes a trial has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// One broker.
+    Single,
+    /// Three nodes that are brokers and voters.
+    Combined,
+    /// The same, grown from a single broker.
+    Grown,
+    /// Three brokers, and this many nodes that are only controllers.
+    Dedicated(usize),
+}
+
+/// Activity beside the producers and consumers that every trial has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Workload {
+    CompactionAndRetention,
+    ConsumerGroup,
+    DeleteRecords,
+    TopicChurn,
+    ConfigAppends,
+    Transactions,
+    Reassignments,
+    UncleanTopic,
+    VoterChanges,
+    SettingChanges,
+    /// Between rounds of faults, a fourth broker joins or leaves.
+    Resizing,
+    /// Between rounds of faults, a node loses its unflushed writes or its disk.
+    DataLoss,
+}
+
+const SINGLE_BROKER_WORKLOADS: &[Workload] = &[
+    Workload::CompactionAndRetention,
+    Workload::ConsumerGroup,
+    Workload::DeleteRecords,
+    Workload::TopicChurn,
+    Workload::ConfigAppends,
+];
+
+const CLUSTER_WORKLOADS: &[Workload] = &[
+    Workload::Transactions,
+    Workload::Reassignments,
+    Workload::UncleanTopic,
+    Workload::VoterChanges,
+    Workload::SettingChanges,
+    Workload::Resizing,
+    Workload::DataLoss,
+];
+
+/// Everything that the seed decides before a trial starts.
+#[derive(Debug, Clone)]
+pub(super) struct Plan {
+    pub(super) layout: Layout,
+    /// How many entries the metadata log has before the trial's topics are created.
+    pub(super) metadata_history: u64,
+    pub(super) faults: Vec<Fault>,
+    /// The points at which faults are aimed.
+    pub(super) points: Vec<Point>,
+    workloads: Vec<Workload>,
+    /// Whether each write is flushed before it is acknowledged.
+    pub(super) flushes: bool,
+    replication_factor: &'static str,
+    has_racks: bool,
+    /// One list for all nodes, or several, of which each node takes one.
+    unusual: Vec<Vec<Setting>>,
+}
+
+/// One of `items`.
+pub(super) fn choose<T: Copy>(simulation: &Simulation, items: &[T]) -> T {
+    items[simulation.below(items.len() as u64) as usize]
+}
+
+/// Each of `items` with a probability of one in `one_in`.
+fn subset<T: Copy>(simulation: &Simulation, items: &[T], one_in: u64) -> Vec<T> {
+    let chosen = items.iter().filter(|_| simulation.below(one_in) == 0);
+    chosen.copied().collect()
+}
+
+impl Plan {
+    /// The plan for one broker, which gets all workloads and faults that apply to it.
+    pub(super) fn for_single_broker(simulation: &Simulation) -> Plan {
+        let mut plan = Plan::draw(simulation, Layout::Single);
+        plan.faults = Fault::OF_SINGLE_BROKER.to_vec();
+        plan.workloads = SINGLE_BROKER_WORKLOADS.to_vec();
+        plan.remove_unsafe_combinations();
+        plan
+    }
+
+    pub(super) fn for_cluster(simulation: &Simulation) -> Plan {
+        let dedicated = Layout::Dedicated(choose(simulation, &[1, 3]));
+        let layout = choose(simulation, &[Layout::Combined, Layout::Grown, dedicated]);
+        let mut plan = Plan::draw(simulation, layout);
+        let workloads = [SINGLE_BROKER_WORKLOADS, CLUSTER_WORKLOADS].concat();
+        plan.workloads = subset(simulation, &workloads, 2);
+        // Longer than one append request, or than the entries that a snapshot leaves in the log.
+        plan.metadata_history = match layout {
+            Layout::Grown => choose(simulation, &[0, 400, 400, 700]),
+            _ if simulation.below(8) == 0 => 1200,
+            _ => 0,
+        };
+        while plan.faults.is_empty() {
+            plan.faults = subset(simulation, Fault::ALL, choose(simulation, &[2, 4, 6]));
+            // It can hit only one node in a round, and so needs more weight than the others.
+            if simulation.below(4) == 0 {
+                plan.faults.extend([Fault::ReplaceDisk; 2]);
+            }
+            plan.remove_unsafe_combinations();
+        }
+        plan
+    }
+
+    fn draw(simulation: &Simulation, layout: Layout) -> Plan {
+        let variants = choose(simulation, &[1, 4]);
+        let unusual = (0..variants).map(|_| subset(simulation, UNUSUAL, 3));
+        Plan {
+            layout,
+            metadata_history: 0,
+            faults: Vec::new(),
+            points: subset(simulation, Point::ALL, 2),
+            workloads: Vec::new(),
+            flushes: simulation.below(2) == 0,
+            replication_factor: choose(simulation, &["2", "3"]),
+            has_racks: simulation.below(3) == 0,
+            unusual: unusual.collect(),
+        }
+    }
+
+    /// A loss of power takes unflushed writes. A replaced disk takes one copy of every record and one vote, so the
+    /// second copy and the other votes must stay.
+    fn remove_unsafe_combinations(&mut self) {
+        if !self.flushes {
+            self.faults.retain(|fault| *fault != Fault::PowerLoss);
+        }
+        if self.replaces_disks() {
+            self.faults.retain(|fault| !fault.damages_disk());
+            self.disable(Workload::SettingChanges);
+        }
+        if self.replaces_disks() || self.voters().len() == 1 {
+            self.disable(Workload::VoterChanges);
+        }
+    }
+
+    fn disable(&mut self, disabled: Workload) {
+        self.workloads.retain(|workload| *workload != disabled);
+    }
+
+    pub(super) fn has(&self, workload: Workload) -> bool {
+        self.workloads.contains(&workload)
+    }
+
+    /// Whether a disk can be replaced in the middle of other faults. Every partition then needs two replicas.
+    pub(super) fn replaces_disks(&self) -> bool {
+        self.faults.contains(&Fault::ReplaceDisk)
+    }
+
+    /// How many brokers there are at the start.
+    pub(super) fn brokers(&self) -> usize {
+        if self.layout == Layout::Single { 1 } else { 3 }
+    }
+
+    /// The node ids of the voters.
+    pub(super) fn voters(&self) -> Vec<usize> {
+        match self.layout {
+            Layout::Dedicated(count) => (FIRST_CONTROLLER..FIRST_CONTROLLER + count).collect(),
+            _ => (1..=self.brokers()).collect(),
+        }
+    }
+
+    /// The configuration of node `id` in a cluster with these voters.
+    pub(super) fn config(&self, id: usize, voters: &[usize]) -> ServerConfig {
+        let flush = self.flushes.then_some(("log.flush.interval.messages", "1"));
+        let unusual = &self.unusual[id % self.unusual.len()];
+        let mut settings: Vec<(&str, &str)> = unusual.iter().copied().chain(flush).collect();
+        let is_overridden = |key| unusual.iter().any(|(unusual, _)| *unusual == key);
+        settings.extend(COMMON.iter().filter(|(key, _)| !is_overridden(*key)));
+        if self.layout == Layout::Single {
+            settings.push(("listeners", "PLAINTEXT://broker-1:9092"));
+            return ServerConfig::embedded(&settings).unwrap();
+        }
+        settings.extend(REPLICATED);
+        settings.push(("default.replication.factor", self.replication_factor));
+        if self.has_racks && is_broker(id) {
+            settings.push(("broker.rack", ["east", "west"][id % 2]));
+        }
+        let identity = identity(id, voters);
+        settings.extend(identity.iter().map(|(key, value)| (*key, value.as_str())));
+        ServerConfig::of(&settings).unwrap()
+    }
+}
+
+/// The id, roles and addresses of a node.
+fn identity(id: usize, voters: &[usize]) -> [(&'static str, String); 4] {
+    let for_clients = format!("PLAINTEXT://{}:9092", host(id));
+    let for_nodes = format!("CONTROLLER://{}:9093", host(id));
+    let (roles, listeners) = match (is_broker(id), voters.contains(&id)) {
+        (true, true) => ("broker,controller", format!("{for_clients},{for_nodes}")),
+        (true, false) => ("broker", for_clients),
+        (false, _) => ("controller", for_nodes),
+    };
+    let list = |entry: fn(&usize) -> String| voters.iter().map(entry).collect::<Vec<_>>().join(",");
+    let quorum = if voters.contains(&id) {
+        let voters = list(|id| format!("{id}@{}:9093", host(*id)));
+        ("controller.quorum.voters", voters)
+    } else {
+        let servers = list(|id| format!("{}:9093", host(*id)));
+        ("controller.quorum.bootstrap.servers", servers)
+    };
+    [
+        ("node.id", id.to_string()),
+        ("process.roles", roles.to_owned()),
+        ("listeners", listeners),
+        quorum,
+    ]
+}
+
+pub(super) fn is_broker(id: usize) -> bool {
+    id < FIRST_CONTROLLER
+}
+
+/// The name of a node on the network.
+pub(super) fn host(id: usize) -> String {
+    let role = if is_broker(id) {
+        "broker"
+    } else {
+        "controller"
+    };
+    format!("{role}-{id}")
+}
