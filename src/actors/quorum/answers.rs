@@ -18,6 +18,7 @@ use super::peer_messages::{
     Append, Appended, Candidacy, Incarnation, PeerRequest, PeerResponse, SnapshotPart, Transfer,
     Voted,
 };
+use super::safeguards::{CatchUp, CommitGuard};
 use super::state::State;
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId, StoredVote};
 use super::types::{LogId, QuorumTypes, Raft, Snapshot, Vote};
@@ -42,6 +43,8 @@ pub(super) struct Answers {
     incoming: Rc<RefCell<Option<Incoming>>>,
     /// Counts those who ask for a vote, see [`super::peers::Network`].
     asked_for_vote: Rc<Cell<u64>>,
+    catch_up: Rc<CatchUp>,
+    guard: Rc<CommitGuard>,
 }
 
 /// Why a question has no answer, as a sentence.
@@ -71,6 +74,8 @@ impl Answers {
         state: Rc<State>,
         emptied: Option<Incarnation>,
         asked_for_vote: Rc<Cell<u64>>,
+        catch_up: Rc<CatchUp>,
+        guard: CommitGuard,
     ) -> Answers {
         Answers {
             raft,
@@ -78,6 +83,8 @@ impl Answers {
             emptied: Rc::new(Cell::new(emptied)),
             incoming: Rc::default(),
             asked_for_vote,
+            catch_up,
+            guard: Rc::new(guard),
         }
     }
 
@@ -133,12 +140,18 @@ impl Answers {
             entries: entries.map_err(DiskFailure::from)?,
             leader_commit: append.committed.map(LogId::from),
         };
-        let last = request.entries.last().map(|entry| entry.log_id);
+        let ids = request.entries.iter().map(|entry| entry.log_id);
+        let ids: Vec<LogId> = request.prev_log_id.into_iter().chain(ids).collect();
+        let has_entries = !request.entries.is_empty();
+        let leader = request.vote;
+        self.check_leader(leader, &ids).await?;
         let committed = request.leader_commit;
         let appended = match self.raft.append_entries(request).await? {
             AppendEntriesResponse::Success => {
+                let stored = ids.last().copied();
+                self.catch_up.note_stored(leader, stored, committed).await?;
                 probe::reach_if(Point::MetadataCatchingUp, || {
-                    last.is_some() && last < committed
+                    has_entries && stored < committed
                 });
                 Appended::All
             }
@@ -154,11 +167,19 @@ impl Answers {
         Ok(PeerResponse::Appended(appended))
     }
 
+    /// Stops this node if the leader's log contradicts what is committed here.
+    async fn check_leader(&self, leader: Vote, entries: &[LogId]) -> Result<(), DiskFailure> {
+        let applied = self.state.last_applied();
+        self.guard.check(&self.raft, leader, entries, applied).await
+    }
+
     async fn take_snapshot(&self, part: SnapshotPart) -> Result<PeerResponse, Refusal> {
         let leader = part.leader;
         let Some(snapshot) = self.take_part(part)? else {
             return Ok(PeerResponse::SnapshotTaken(leader));
         };
+        let last = snapshot.meta.last_log_id;
+        self.check_leader(leader.into(), last.as_slice()).await?;
         let taken = self.raft.install_full_snapshot(leader.into(), snapshot);
         Ok(PeerResponse::SnapshotTaken(taken.await?.vote.into()))
     }

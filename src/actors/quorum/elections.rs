@@ -13,7 +13,9 @@ use openraft::async_runtime::{AsyncRuntime, WatchReceiver};
 use openraft::{Config, ServerState};
 use tokio::time::{Instant, timeout};
 
+use super::QuorumConfig;
 use super::runtime::Runtime;
+use super::safeguards::CatchUp;
 use super::state::State;
 use super::types::{Metrics, Raft, ServerMetrics};
 
@@ -40,13 +42,15 @@ enum Part {
 }
 
 /// Has this node give signs of life while it leads others, and stand for election whenever it is one of
-/// several voters and hears no leader, until the engine ends.
+/// several voters and hears no leader, until the engine ends. A node that is still copying the log does not stand.
 pub(super) fn take_part(
     raft: Raft,
     state: Rc<State>,
-    heartbeat: Duration,
-    leader_timeout: Duration,
+    catch_up: Rc<CatchUp>,
+    config: &QuorumConfig,
 ) {
+    let heartbeat = config.heartbeat;
+    let leader_timeout = config.leader_timeout;
     let spread = Config {
         election_timeout_min: 1,
         election_timeout_max: SPREAD_MS,
@@ -77,7 +81,7 @@ pub(super) fn take_part(
                     Err(_) if state.leader_heard() != heard => true,
                     Err(_) => {
                         (more, stood) = (draw(), Some(Instant::now()));
-                        raft.trigger().elect(true).await.is_ok()
+                        catch_up.is_pending() || raft.trigger().elect(true).await.is_ok()
                     }
                 },
             };

@@ -1,7 +1,7 @@
 //! Starting openraft, watching it, and reading its state.
 //!
 //! Called by [`super::QuorumActor`]. Invariant: a node that is the only voter leads as soon as its
-//! vote is on the disk; it waits for no timeout.
+//! vote is on the disk; it waits for no timeout. A node that is still copying the log never does.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,6 +17,7 @@ use super::log_store::LogStore;
 use super::peer_messages::Incarnation;
 use super::peers::{Network, Peers};
 use super::runtime::Runtime;
+use super::safeguards::{CatchUp, CommitGuard};
 use super::state::State;
 use super::state_machine::StateMachine;
 use super::types::{Raft, broker_id};
@@ -36,6 +37,10 @@ pub(super) async fn start(
     Runtime::seeded(seed, async {
         let engine_config = engine_config(&config).validate();
         let engine_config = engine_config.map_err(|error| error.to_string())?;
+        let catch_up = CatchUp::load(disk.clone()).await;
+        let catch_up = Rc::new(catch_up.map_err(|error| error.to_string())?);
+        let guard = CommitGuard::load(disk.clone()).await;
+        let guard = guard.map_err(|error| error.to_string())?;
         let log_store = LogStore::new(disk.clone(), Rc::clone(&state));
         let network = Network {
             peers,
@@ -51,14 +56,25 @@ pub(super) async fn start(
             StateMachine::new(disk, Rc::clone(&state)),
         );
         let raft = raft.await.map_err(|error| error.to_string())?;
-        let has_begun = begin(&raft, &config).await?;
-        let (heartbeat, leader_timeout) = (config.heartbeat, config.leader_timeout);
-        elections::take_part(raft.clone(), Rc::clone(&state), heartbeat, leader_timeout);
+        let has_begun = begin(&raft, &config, &catch_up).await?;
+        elections::take_part(
+            raft.clone(),
+            Rc::clone(&state),
+            Rc::clone(&catch_up),
+            &config,
+        );
         let voters = config.voters.keys().map(|id| voter_id(*id));
         voters.for_each(|id| state.is_to_vote(id));
         members::look_after(raft.clone(), network, Rc::clone(&state));
         let emptied = (!has_begun).then_some(Incarnation(seed));
-        let answers = Answers::new(raft.clone(), state, emptied, asked_for_vote);
+        let answers = Answers::new(
+            raft.clone(),
+            state,
+            emptied,
+            asked_for_vote,
+            catch_up,
+            guard,
+        );
         Ok((raft, answers))
     })
     .await
@@ -86,7 +102,7 @@ fn engine_config(config: &QuorumConfig) -> Config {
 
 /// The first start makes the cluster; a later one of a single voter elects it at once. A single
 /// voter leads when this returns. False when this node has nothing although its cluster is not new.
-async fn begin(raft: &Raft, config: &QuorumConfig) -> Result<bool, String> {
+async fn begin(raft: &Raft, config: &QuorumConfig, catch_up: &CatchUp) -> Result<bool, String> {
     let own_id = voter_id(config.node_id);
     let known = raft.with_raft_state(|state| {
         let members = state.membership_state.effective();
@@ -94,13 +110,15 @@ async fn begin(raft: &Raft, config: &QuorumConfig) -> Result<bool, String> {
     });
     let known = known.await.map_err(|error| error.to_string())?;
     if raft.is_initialized().await.map_err(|e| e.to_string())? {
-        if known == [own_id] {
+        if known == [own_id] && !catch_up.is_pending() {
             let elected = raft.trigger().elect(false).await;
             elected.map_err(|error| error.to_string())?;
             wait_to_lead(raft).await?;
         }
         return Ok(true);
     }
+    let marked = catch_up.set_pending(!config.is_new_cluster).await;
+    marked.map_err(|error| error.to_string())?;
     if !config.is_new_cluster {
         log::info!("the metadata log is empty: it comes from the leader of the quorum");
         return Ok(false);

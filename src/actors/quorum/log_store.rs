@@ -243,6 +243,11 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let from = last_log_id.map_or(0, |last| last.index.saturating_add(1));
+        let committed = self.state.last_applied();
+        assert!(
+            committed.is_none_or(|committed| committed.index < from),
+            "the metadata log would be truncated from {from}, below committed entry {committed:?}"
+        );
         let truncated = self.disk.run(move |log| Ok(log.truncate_from(from)?));
         truncated.await?;
         probe::reach(Point::MetadataTruncated);

@@ -20,6 +20,7 @@ mod peer_messages;
 mod peers;
 mod proposals;
 mod runtime;
+mod safeguards;
 mod state;
 mod state_machine;
 mod stored;

@@ -158,6 +158,11 @@ impl State {
         (self.applied.get(), self.members.borrow().clone())
     }
 
+    /// The newest entry that this node has applied, and so knows to be committed.
+    pub(super) fn last_applied(&self) -> Option<LogId> {
+        self.applied.get()
+    }
+
     pub(super) fn image(&self) -> Image {
         self.image.borrow().clone()
     }
@@ -225,6 +230,11 @@ impl State {
     /// Applies a committed entry and tells.
     pub(super) fn apply(&self, entry: Entry) {
         let index = entry.log_id.index;
+        let expected = self.applied.get().map_or(0, |last| last.index + 1);
+        assert_eq!(
+            index, expected,
+            "metadata entries are applied once and in order"
+        );
         let records = match entry.payload {
             EntryPayload::Blank => Arc::default(),
             EntryPayload::Normal(Records(records)) => records,
@@ -357,7 +367,7 @@ mod tests {
     fn a_leader_is_told_that_it_leads_whether_its_vote_or_its_first_entry_comes_first() {
         let vote = Vote::new_committed(2, 1);
         let entry = || Entry {
-            log_id: LogId::new(vote.leader_id, 20),
+            log_id: LogId::new(vote.leader_id, 0),
             payload: EntryPayload::Blank,
         };
         for vote_first in [true, false] {

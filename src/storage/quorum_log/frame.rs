@@ -28,6 +28,8 @@ pub(super) enum Kind {
     Purged = 4,
     /// The state up to the frame's index.
     Snapshot = 5,
+    /// The id of an entry that is known to be committed.
+    Committed = 6,
 }
 
 impl Kind {
@@ -38,6 +40,7 @@ impl Kind {
             Kind::Vote,
             Kind::Purged,
             Kind::Snapshot,
+            Kind::Committed,
         ];
         kinds.into_iter().find(|kind| *kind as u8 == byte)
     }

@@ -5,7 +5,7 @@
 //! log that cannot keep that promise any more is poisoned and refuses everything.
 //!
 //! In the directory: numbered `.log` files of frames, appended to and never changed; `vote`,
-//! `purged` and `<index>.snapshot`, replaced as a whole; `reserve`, space kept back.
+//! `purged`, `committed` and `<index>.snapshot`, replaced as a whole; `catching-up`, a marker; `reserve`, space kept back.
 
 pub mod codec;
 #[cfg(test)]
@@ -316,6 +316,37 @@ impl QuorumLog {
         let path = self.directory.join(state_files::VOTE_FILE);
         let vote = state_files::read(&*self.disk, &path, Kind::Vote)?;
         Ok(vote.map(|(_, payload)| payload))
+    }
+
+    /// Whether this node started empty and has not copied the committed entries yet.
+    pub(crate) fn is_catching_up(&self) -> Result<bool, StorageError> {
+        let path = self.directory.join(state_files::CATCHING_UP_FILE);
+        self.disk.exists(&path)
+    }
+
+    /// Durably sets or clears what [`Self::is_catching_up`] returns.
+    pub(crate) fn set_catching_up(&mut self, is_catching_up: bool) -> Result<(), StorageError> {
+        let path = self.directory.join(state_files::CATCHING_UP_FILE);
+        if is_catching_up {
+            return self.with_reserve(|log| log.disk.write_file_atomically(&path, &[]));
+        }
+        match self.disk.remove_file(&path) {
+            Err(error) if !error.is_not_found() => Err(error),
+            _ => self.disk.sync_dir(&self.directory),
+        }
+    }
+
+    /// Saves the id of a committed entry.
+    pub(crate) fn save_committed(&mut self, stamp: &[u8]) -> Result<(), StorageError> {
+        let path = self.directory.join(state_files::COMMITTED_FILE);
+        self.with_reserve(|log| state_files::write(&*log.disk, &path, Kind::Committed, 0, stamp))
+    }
+
+    /// Reads what [`Self::save_committed`] saved.
+    pub(crate) fn read_committed(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        let path = self.directory.join(state_files::COMMITTED_FILE);
+        let committed = state_files::read(&*self.disk, &path, Kind::Committed)?;
+        Ok(committed.map(|(_, stamp)| stamp))
     }
 
     /// Keeps the state up to `index`; older snapshots go.

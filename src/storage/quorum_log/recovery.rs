@@ -131,7 +131,7 @@ fn take(segments: &mut Segments, frame: &Frame<'_>, position: u64) -> Result<(),
             segments.truncate_from(frame.index);
             Ok(())
         }
-        Kind::Vote | Kind::Purged | Kind::Snapshot => {
+        Kind::Vote | Kind::Purged | Kind::Snapshot | Kind::Committed => {
             Err("the frame is of a kind that has no place in the log".to_owned())
         }
     }

@@ -12,6 +12,9 @@ use crate::storage::disk::Disk;
 
 pub(super) const VOTE_FILE: &str = "vote";
 pub(super) const PURGED_FILE: &str = "purged";
+pub(super) const COMMITTED_FILE: &str = "committed";
+/// Empty; only its existence counts.
+pub(super) const CATCHING_UP_FILE: &str = "catching-up";
 const SNAPSHOT_SUFFIX: &str = ".snapshot";
 const UNFINISHED_SUFFIX: &str = ".tmp";
 

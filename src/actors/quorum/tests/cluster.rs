@@ -19,9 +19,10 @@ use super::numbers;
 use crate::actors::quorum::messages::{
     Committed, LeadershipChanged, Propose, ProposeError, SnapshotInstalled, Subscriber,
 };
+use crate::actors::quorum::peer_messages::PeerRequest;
 use crate::actors::quorum::{
-    ChangeMember, MemberError, QuorumActor, QuorumConfig, QuorumDescription, QuorumFailed,
-    QuorumParts, QuorumStatus, Shutdown, voter_id,
+    AnswerPeer, ChangeMember, MemberError, QuorumActor, QuorumConfig, QuorumDescription,
+    QuorumFailed, QuorumParts, QuorumStatus, Shutdown, voter_id,
 };
 use crate::actors::runtime::disk_threads::ThreadSource;
 use crate::metadata::MetadataRecord;
@@ -278,6 +279,18 @@ impl Cluster {
 
     pub(super) async fn change(&self, id: i32, change: ChangeMember) -> Result<(), MemberError> {
         self.lives[&id].quorum.send(change).await.unwrap()
+    }
+
+    /// Delivers a request to a node as if another voter had sent it.
+    pub(super) async fn deliver(&self, id: i32, request: &PeerRequest) {
+        let request = AnswerPeer(request.write().unwrap());
+        // The tests observe the node, not its response.
+        let _ = self.lives[&id].quorum.send(request).await;
+    }
+
+    /// The nodes whose quorum has failed, with the reason.
+    pub(super) fn failures(&self) -> Vec<(i32, String)> {
+        self.told.borrow().failed.clone()
     }
 
     pub(super) async fn describe(&self, id: i32) -> QuorumDescription {

@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
+use openraft::EntryPayload;
+
 use super::cluster::{seeds, simulate, wait};
+use crate::actors::quorum::peer_messages::{Append, PeerRequest};
+use crate::actors::quorum::stored::StoredEntry;
+use crate::actors::quorum::types::{Entry, LogId, Vote};
 use crate::metadata::MetadataRecord;
 
 #[test]
@@ -84,6 +89,47 @@ fn a_voter_that_was_empty_at_an_election_keeps_its_vote_under_the_next_leader() 
             assert!(committed.await.is_ok(), "seed {seed}");
         });
     }
+}
+
+#[test]
+fn a_node_stops_rather_than_follow_a_leader_that_lacks_committed_entries() {
+    simulate(1, async |mut cluster| {
+        let leader = cluster.form(3).await;
+        let follower = leader % 3 + 1;
+        let mut committed = 0;
+        for number in 0..10 {
+            committed = cluster.commit(number).await;
+        }
+        wait(1_000).await;
+        let usurper = Vote::new_committed(99, 7);
+        let first = Entry {
+            log_id: LogId::new(usurper.leader_id, 0),
+            payload: EntryPayload::Blank,
+        };
+        let append = PeerRequest::Append(Append {
+            leader: usurper.into(),
+            previous: None,
+            entries: vec![StoredEntry::of(&first).unwrap()],
+            committed: None,
+        });
+        // A restart must not make it forget what was committed, even if no other node reminds it.
+        cluster.network.cut_off(follower);
+        for stops in 1..=2 {
+            cluster.deliver(follower, &append).await;
+            wait(100).await;
+            let failures = cluster.failures();
+            assert_eq!(failures.len(), stops, "{failures:?}");
+            let expected = format!("node 7 leads term 99 without committed entry {committed}");
+            assert!(failures[stops - 1].1.contains(&expected), "{failures:?}");
+            cluster.crash(follower).await;
+            cluster.start(follower);
+            wait(100).await;
+        }
+        cluster.network.heal();
+        let last = cluster.commit(10).await;
+        wait(1_000).await;
+        assert_eq!(cluster.describe(follower).await.high_watermark, last + 1);
+    });
 }
 
 #[test]
