@@ -42,6 +42,11 @@ impl Planner<'_, '_> {
             }
             _ => registration.fenced && !is_alone,
         };
+        // A broker that was unregistered may have had any directories.
+        let lacks_directory = known.as_ref().is_none_or(|known| {
+            let is_kept = |directory| registration.directories.contains(directory);
+            !known.directories.iter().all(is_kept)
+        });
         let epoch = self.epoch_for(&registration)?;
         self.write(MetadataRecord::RegisterBroker {
             id: broker,
@@ -55,6 +60,9 @@ impl Planner<'_, '_> {
             self.write(MetadataRecord::FenceBroker { id: broker, fenced });
         }
         self.finalize_features();
+        if lacks_directory {
+            self.lose_unassigned_replicas(broker);
+        }
         if unclean {
             // Others in sync surely have every acknowledged record; this broker may have lost some.
             self.take_out(broker, true);

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Planner;
+use crate::metadata::image::PartitionImage;
 use crate::metadata::records::MetadataRecord;
 use crate::metadata::refusal::Refusal;
 use crate::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicId};
@@ -40,6 +41,7 @@ impl Planner<'_, '_> {
             cordoned,
         });
         if lost {
+            self.lose_unassigned_replicas(broker);
             self.take_out_of_offline_directories(broker);
         }
         Ok(())
@@ -92,6 +94,33 @@ impl Planner<'_, '_> {
             self.bring_in(broker);
         }
         Ok(())
+    }
+
+    /// A broker has lost a directory, and any replica whose directory it never reported may have been there.
+    ///
+    /// Such a replica would start empty, and as a leader make the others truncate. It counts as lost until the broker
+    /// reports where it is. This is unnecessary for a replica that cannot be elected, and for the only one.
+    pub(super) fn lose_unassigned_replicas(&mut self, broker: BrokerId) {
+        let is_at_risk = |partition: &PartitionImage| {
+            let is_electable =
+                partition.isr.contains(&broker) || partition.special().eligible.contains(&broker);
+            is_electable && partition.replicas.len() > 1 && partition.directory_of(broker).is_zero()
+        };
+        let mut lost: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
+        for (id, topic) in &self.image().topics {
+            for (partition, index) in topic.partitions.iter().zip(0..) {
+                if is_at_risk(partition) {
+                    lost.entry(*id).or_default().push(index);
+                }
+            }
+        }
+        if !lost.is_empty() {
+            self.write(MetadataRecord::AssignDirectory {
+                broker,
+                directory: LOST_DIRECTORY,
+                partitions: lost.into_iter().collect(),
+            });
+        }
     }
 
     /// Refuses what an earlier run of a broker says.

@@ -111,6 +111,24 @@ fn what_lies_in_a_failed_directory_has_no_leader_until_the_directory_is_back() {
 }
 
 #[test]
+fn an_unassigned_replica_counts_as_lost_when_its_broker_loses_any_directory() {
+    for loss in [change(1, &[B], &[]), with_directories(1, 2, &[A])] {
+        let mut cluster = Cluster::of(0);
+        cluster.ask(with_directories(1, 1, &[A, B]));
+        cluster.ask(with_directories(2, 1, &[A, B]));
+        let id = cluster.topic(topic("t", 1, 2)).id;
+        cluster.ask(loss);
+        let partition = |cluster: &Cluster| cluster.image().topics[&id].partitions[0].clone();
+        let lost = partition(&cluster);
+        assert_eq!(lost.directory_of(BrokerId(1)), LOST_DIRECTORY);
+        assert_eq!(*lost.isr, [BrokerId(2)]);
+        let epoch = cluster.image().brokers[&BrokerId(1)].broker_epoch;
+        cluster.ask(assign(epoch, A, id, &[0]));
+        assert_eq!(partition(&cluster).directory_of(BrokerId(1)), A);
+    }
+}
+
+#[test]
 fn a_replica_found_elsewhere_is_led_again_and_a_lost_one_is_not() {
     let (mut cluster, id) = two_directories();
     cluster.ask(assign(1, B, id, &[0, 1]));
