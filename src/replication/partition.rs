@@ -377,13 +377,34 @@ impl Partition {
         self.high_watermark = self.high_watermark.min(end);
     }
 
-    /// The cluster decided anew. What is older than what is known already changes nothing.
+    /// Applies the assignment and the topic configuration of one metadata image in a single step.
+    ///
+    /// An image can cover several changes. Applied one after the other, its parts could form a state that never existed in
+    /// the cluster: a deposed leader would commit records under a `min.insync.replicas` that was lowered later.
+    pub fn handle_metadata(
+        &mut self,
+        assignment: Assignment,
+        config: PartitionConfig,
+        now: Moment,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.config = config;
+        self.assign(assignment, now, effects);
+        self.advance(effects);
+    }
+
+    /// Applies a new assignment under an unchanged configuration.
     pub fn handle_assignment(
         &mut self,
         assignment: Assignment,
         now: Moment,
         effects: &mut Vec<Effect>,
     ) {
+        self.handle_metadata(assignment, self.config, now, effects);
+    }
+
+    /// Ignores an assignment that is older than the current one.
+    fn assign(&mut self, assignment: Assignment, now: Moment, effects: &mut Vec<Effect>) {
         if assignment.partition_epoch < self.assignment.partition_epoch {
             return;
         }
@@ -409,13 +430,6 @@ impl Partition {
                 effects.extend(answers);
             }
         }
-        self.advance(effects);
-    }
-
-    /// The topic's settings changed.
-    pub fn handle_config(&mut self, config: PartitionConfig, effects: &mut Vec<Effect>) {
-        self.config = config;
-        self.advance(effects);
     }
 
     /// Answers callers whose deadline has come, and has followers leave the replicas in sync that lag.

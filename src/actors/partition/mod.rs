@@ -564,11 +564,11 @@ impl Handler<ListProducers> for PartitionActor {
     }
 }
 
-/// The cluster decided anew, or the topic's settings changed.
+/// Applies the replica assignment and the topic configuration of one metadata image to the partition.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reassign {
-    /// The cluster's word.
+    /// The leader, the replicas and the ISR.
     pub assignment: Assignment,
     /// The topic's settings.
     pub config: PartitionConfig,
@@ -578,11 +578,10 @@ impl Handler<Reassign> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, reassign: Reassign, ctx: &mut Context<Self>) {
-        self.partition
-            .handle_config(reassign.config, &mut self.effects);
         let before = self.partition.leadership();
+        let Reassign { assignment, config } = reassign;
         self.partition
-            .handle_assignment(reassign.assignment, self.clock.now(), &mut self.effects);
+            .handle_metadata(assignment, config, self.clock.now(), &mut self.effects);
         let leadership = self.partition.leadership();
         let leads = leadership.role == Role::Leader;
         probe::reach_if(Point::BelowMinIsr, || {

@@ -1,3 +1,4 @@
+mod acknowledged;
 mod administrators;
 mod brokers;
 mod client;
