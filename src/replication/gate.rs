@@ -1,18 +1,13 @@
-//! Whether transactions that write into a partition have it, as their coordinators know them (KIP-890).
+//! Holds back the first write of a transaction until its coordinator confirms that the partition is part of it (KIP-890).
 //!
-//! What is written for a transaction of which the coordinator does not know that it has the partition
-//! would never be ended, and hold readers back for good. So the first write of each transaction waits
-//! until the coordinator has said so, and what the producer sends meanwhile waits behind it. Called by
-//! partitions, and by the coordinators of groups for their offsets. Invariants: each epoch of a producer
-//! has one question under way; an answer counts until the marker that ends the transaction is written;
-//! what nobody has confirmed changes nothing for others.
+//! A write that the coordinator does not know of would never get a marker, and would block `read_committed` consumers
+//! forever. Later writes of the producer wait behind the first. Partitions call it for batches, group shards for offsets.
+//! Invariants: each producer epoch has at most one verification in flight; a confirmation counts until the transaction's
+//! marker is written; an unconfirmed write affects no other epoch.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use crate::model::{ProducerEpoch, ProducerId};
-
-/// So many producers are remembered whose coordinators could not answer.
-const POSTPONED_MAX: usize = 1_000;
 
 /// A producer in one epoch.
 type Key = (ProducerId, i16);
@@ -21,8 +16,6 @@ type Key = (ProducerId, i16);
 #[derive(Debug)]
 pub struct TransactionGate<T> {
     known: BTreeMap<Key, Known<T>>,
-    /// The lowest sequences that were sent away to come again: none above may get in before them.
-    postponed: HashMap<Key, i32>,
     questions: u64,
 }
 
@@ -30,8 +23,8 @@ pub struct TransactionGate<T> {
 enum Known<T> {
     /// The transaction has the partition.
     Open,
-    /// The question under way, and who waits for its answer, with their sequences.
-    Asked(u64, Vec<(i32, T)>),
+    /// The number of the verification in flight, and the writes that wait for it.
+    Asked(u64, Vec<T>),
 }
 
 /// What becomes of a write.
@@ -43,53 +36,35 @@ pub enum Entry<T> {
     Ask(u64),
     /// It waits behind others.
     Waits,
-    /// One with this sequence was sent away before it, and comes first.
-    TooEarly(T, i32),
-}
-
-/// What a coordinator said.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
-    /// The transaction has the partition.
-    Yes,
-    /// It has not.
-    No,
-    /// Nobody knows yet: who waits is to come again.
-    Later,
 }
 
 impl<T> Default for TransactionGate<T> {
     fn default() -> TransactionGate<T> {
         TransactionGate {
             known: BTreeMap::new(),
-            postponed: HashMap::new(),
             questions: 0,
         }
     }
 }
 
 impl<T> TransactionGate<T> {
-    /// Somebody wants to write for a producer, from this sequence on; -1 when those are not counted.
+    /// Admits or queues a write of a producer.
     pub fn enter(
         &mut self,
         (producer, epoch): (ProducerId, ProducerEpoch),
-        sequence: i32,
         waiting: T,
     ) -> Entry<T> {
         let key = (producer, epoch.0);
         match self.known.get_mut(&key) {
             Some(Known::Open) => return Entry::Open(waiting),
             Some(Known::Asked(_, others)) => {
-                others.push((sequence, waiting));
+                others.push(waiting);
                 return Entry::Waits;
             }
             None => {}
         }
-        if let Some(lowest) = self.postponed.get(&key).filter(|it| sequence > **it) {
-            return Entry::TooEarly(waiting, *lowest);
-        }
         self.questions += 1;
-        let asked = Known::Asked(self.questions, vec![(sequence, waiting)]);
+        let asked = Known::Asked(self.questions, vec![waiting]);
         self.known.insert(key, asked);
         Entry::Ask(self.questions)
     }
@@ -105,7 +80,7 @@ impl<T> TransactionGate<T> {
         &mut self,
         (producer, epoch): (ProducerId, ProducerEpoch),
         question: u64,
-        answer: Answer,
+        is_confirmed: bool,
     ) -> Vec<T> {
         let key = (producer, epoch.0);
         let Some(Known::Asked(asked, waited)) = self.known.get_mut(&key) else {
@@ -115,23 +90,16 @@ impl<T> TransactionGate<T> {
             return Vec::new();
         }
         let waited = std::mem::take(waited);
-        self.postponed.remove(&key);
-        match answer {
-            Answer::Yes => drop(self.known.insert(key, Known::Open)),
-            Answer::No | Answer::Later => drop(self.known.remove(&key)),
+        if is_confirmed {
+            self.known.insert(key, Known::Open);
+        } else {
+            self.known.remove(&key);
         }
-        if answer == Answer::Later {
-            if self.postponed.len() >= POSTPONED_MAX {
-                self.postponed.clear();
-            }
-            let lowest = waited.iter().map(|(sequence, _)| *sequence).min();
-            self.postponed.extend(lowest.map(|lowest| (key, lowest)));
-        }
-        waited.into_iter().map(|(_, waited)| waited).collect()
+        waited
     }
 
-    /// A marker is written: who waited for the transaction that it ends, and comes too late. When the
-    /// marker's epoch `is_raised`, what is at that epoch belongs to the transaction behind it.
+    /// A marker is being written. Returns the waiting writes, which must enter again: they may belong to the transaction that
+    /// it ends or to the next one. If the marker's epoch `is_raised`, writes at that epoch belong to the next one and keep waiting.
     pub fn handle_marker(
         &mut self,
         producer: ProducerId,
@@ -145,7 +113,6 @@ impl<T> TransactionGate<T> {
         let ended: Vec<Key> = ended.filter(|key| !is_raised || key.1 < epoch.0).collect();
         let mut late = Vec::new();
         for key in ended {
-            self.postponed.remove(&key);
             late.extend(self.known.remove(&key).into_iter().flat_map(who_waited));
         }
         late
@@ -153,18 +120,16 @@ impl<T> TransactionGate<T> {
 
     /// Forgets everything, because somebody else may have written; gives back who waited.
     pub fn clear(&mut self) -> Vec<T> {
-        self.postponed.clear();
         let known = std::mem::take(&mut self.known).into_values();
         known.flat_map(who_waited).collect()
     }
 }
 
-fn who_waited<T>(known: Known<T>) -> impl Iterator<Item = T> {
-    let waited = match known {
+fn who_waited<T>(known: Known<T>) -> Vec<T> {
+    match known {
         Known::Open => Vec::new(),
         Known::Asked(_, waited) => waited,
-    };
-    waited.into_iter().map(|(_, waited)| waited)
+    }
 }
 
 #[cfg(test)]
@@ -181,47 +146,35 @@ mod tests {
     #[test]
     fn what_comes_while_the_coordinator_is_asked_waits_in_order() {
         let mut gate = TransactionGate::default();
-        assert_eq!(gate.enter(at(0), 0, 'a'), Entry::Ask(1));
-        assert_eq!(gate.enter(at(0), 1, 'b'), Entry::Waits);
+        assert_eq!(gate.enter(at(0), 'a'), Entry::Ask(1));
+        assert_eq!(gate.enter(at(0), 'b'), Entry::Waits);
         assert!(!gate.is_open(P, ProducerEpoch(0)));
-        assert_eq!(gate.handle_answer(at(0), 1, Answer::Yes), ['a', 'b']);
-        assert_eq!(gate.enter(at(0), 2, 'c'), Entry::Open('c'));
+        assert_eq!(gate.handle_answer(at(0), 1, true), ['a', 'b']);
+        assert_eq!(gate.enter(at(0), 'c'), Entry::Open('c'));
         assert!(gate.is_open(P, ProducerEpoch(0)));
-    }
-
-    #[test]
-    fn who_was_sent_away_comes_again_before_those_behind() {
-        let mut gate = TransactionGate::default();
-        gate.enter(at(0), 0, 'a');
-        assert_eq!(gate.handle_answer(at(0), 1, Answer::Later), ['a']);
-        assert_eq!(gate.enter(at(0), 1, 'b'), Entry::TooEarly('b', 0));
-        assert_eq!(gate.enter(at(0), 0, 'a'), Entry::Ask(2));
-        assert_eq!(gate.enter(at(0), 1, 'b'), Entry::Waits);
-        assert_eq!(gate.handle_answer(at(0), 2, Answer::No), ['a', 'b']);
-        assert_eq!(gate.enter(at(0), 5, 'c'), Entry::Ask(3), "another one");
     }
 
     #[test]
     fn an_answer_about_a_transaction_that_has_ended_lets_nobody_in() {
         let mut gate = TransactionGate::default();
-        gate.enter(at(0), 0, 'a');
+        gate.enter(at(0), 'a');
         assert_eq!(gate.handle_marker(P, ProducerEpoch(0), false), ['a']);
-        assert_eq!(gate.enter(at(0), 1, 'b'), Entry::Ask(2));
-        assert_eq!(gate.handle_answer(at(0), 1, Answer::Yes), []);
-        assert_eq!(gate.handle_answer(at(0), 2, Answer::Yes), ['b']);
+        assert_eq!(gate.enter(at(0), 'b'), Entry::Ask(2));
+        assert_eq!(gate.handle_answer(at(0), 1, true), []);
+        assert_eq!(gate.handle_answer(at(0), 2, true), ['b']);
         assert_eq!(gate.handle_marker(P, ProducerEpoch(0), false), []);
-        assert_eq!(gate.enter(at(0), 2, 'c'), Entry::Ask(3));
+        assert_eq!(gate.enter(at(0), 'c'), Entry::Ask(3));
     }
 
     #[test]
     fn the_next_transaction_may_wait_for_the_marker_of_the_one_before() {
         let mut gate = TransactionGate::default();
-        gate.enter(at(0), 0, 'a');
-        gate.handle_answer(at(0), 1, Answer::Yes);
-        assert_eq!(gate.enter(at(1), 0, 'b'), Entry::Ask(2));
+        gate.enter(at(0), 'a');
+        gate.handle_answer(at(0), 1, true);
+        assert_eq!(gate.enter(at(1), 'b'), Entry::Ask(2));
         assert_eq!(gate.handle_marker(P, ProducerEpoch(1), true), []);
         assert!(!gate.is_open(P, ProducerEpoch(0)));
-        assert_eq!(gate.handle_answer(at(1), 2, Answer::Yes), ['b']);
+        assert_eq!(gate.handle_answer(at(1), 2, true), ['b']);
         assert_eq!(gate.handle_marker(P, ProducerEpoch(1), true), [], "twice");
         assert!(gate.is_open(P, ProducerEpoch(1)));
         gate.handle_marker(P, ProducerEpoch(2), true);
@@ -231,20 +184,20 @@ mod tests {
     #[test]
     fn an_epoch_that_nobody_confirms_disturbs_no_other() {
         let mut gate = TransactionGate::default();
-        gate.enter(at(0), 0, 'a');
-        gate.handle_answer(at(0), 1, Answer::Yes);
-        assert_eq!(gate.enter(at(9), 0, 'x'), Entry::Ask(2));
-        assert_eq!(gate.enter(at(0), 1, 'b'), Entry::Open('b'));
-        assert_eq!(gate.handle_answer(at(9), 2, Answer::No), ['x']);
-        assert_eq!(gate.enter(at(0), 2, 'c'), Entry::Open('c'));
+        gate.enter(at(0), 'a');
+        gate.handle_answer(at(0), 1, true);
+        assert_eq!(gate.enter(at(9), 'x'), Entry::Ask(2));
+        assert_eq!(gate.enter(at(0), 'b'), Entry::Open('b'));
+        assert_eq!(gate.handle_answer(at(9), 2, false), ['x']);
+        assert_eq!(gate.enter(at(0), 'c'), Entry::Open('c'));
     }
 
     #[test]
     fn nothing_counts_under_another_leader() {
         let mut gate = TransactionGate::default();
-        gate.enter(at(0), 0, 'a');
-        gate.enter((ProducerId(9), ProducerEpoch(0)), 0, 'c');
+        gate.enter(at(0), 'a');
+        gate.enter((ProducerId(9), ProducerEpoch(0)), 'c');
         assert_eq!(gate.clear(), ['a', 'c']);
-        assert_eq!(gate.handle_answer(at(0), 1, Answer::Yes), []);
+        assert_eq!(gate.handle_answer(at(0), 1, true), []);
     }
 }

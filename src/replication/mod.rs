@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod cluster_tests;
 pub mod fetcher;
+pub mod first_sequences;
 mod follower;
 #[cfg(test)]
 mod follower_tests;

@@ -73,7 +73,7 @@ impl Handler<WriteMarker> for GroupShardActor {
         if !self.is_serving() {
             return marker.refuse();
         }
-        self.close_gate(&marker.marker);
+        self.close_gate(&marker.marker, ctx);
         self.appends.push_marker(marker);
         self.append_next(ctx);
     }

@@ -10,7 +10,7 @@ use actix::prelude::*;
 use super::messages::{AppendRecords, AskGroup, NotStored};
 use super::shard::GroupShardActor;
 use crate::actors::partition::messages::Marker;
-use crate::actors::partition::verifying::{Transaction, Verify, answer_of};
+use crate::actors::partition::verifying::{Transaction, Verify};
 use crate::actors::runtime::gather::Slot;
 use crate::coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
 use crate::coordination::transaction::messages::TransactionError;
@@ -19,9 +19,6 @@ use crate::replication::gate::Entry;
 
 /// The first version of TxnOffsetCommit that adds the group to the transaction (KIP-890).
 const FIRST_TO_ADD_GROUPS: i16 = 5;
-
-/// Commits of offsets have no sequences.
-const NOT_COUNTED: i32 = -1;
 
 /// The coordinator of a transaction has answered.
 #[derive(Message)]
@@ -52,8 +49,8 @@ impl GroupShardActor {
             return self.ask(question, ctx);
         };
         let key = (producer.id, producer.epoch);
-        match self.gate.enter(key, NOT_COUNTED, question) {
-            Entry::Open(question) | Entry::TooEarly(question, _) => self.ask(question, ctx),
+        match self.gate.enter(key, question) {
+            Entry::Open(question) => self.ask(question, ctx),
             Entry::Waits => {}
             Entry::Ask(question) => {
                 let shard = ctx.address();
@@ -78,11 +75,11 @@ impl GroupShardActor {
         }
     }
 
-    /// A marker goes into the log before whatever comes from now on.
-    pub(super) fn close_gate(&mut self, marker: &Marker) {
+    /// A marker goes into the log before every later commit. Waiting commits are verified again.
+    pub(super) fn close_gate(&mut self, marker: &Marker, ctx: &mut Context<Self>) {
         let (producer, epoch) = (marker.producer_id, marker.producer_epoch);
         for late in self.gate.handle_marker(producer, epoch, marker.is_raised()) {
-            refuse(late, TransactionError::InvalidTxnState);
+            ctx.notify(late);
         }
     }
 
@@ -110,9 +107,7 @@ impl Handler<Verified> for GroupShardActor {
             question,
             answer,
         } = verified;
-        let waited = self
-            .gate
-            .handle_answer(producer, question, answer_of(&answer));
+        let waited = self.gate.handle_answer(producer, question, answer.is_ok());
         for waited in waited {
             match answer {
                 // Once more from the beginning: the shard may have been loaded anew.

@@ -13,6 +13,7 @@ use crate::actors::runtime::disk_threads::DiskThreads;
 use crate::actors::runtime::gather::Slot;
 use crate::model::{LeaderEpoch, Moment, Offset};
 use crate::replication::{Acks, EndedTransaction, Leadership, Transactions};
+use crate::storage::producer_state::SequenceError;
 use crate::storage::{Log, LogConfig, LogReader};
 
 /// Append a batch under an epoch; the partition has judged it. Refused when the log is led in another
@@ -24,6 +25,26 @@ pub struct AppendToLog {
     pub append: Append,
     /// The leader epoch to write.
     pub epoch: LeaderEpoch,
+    /// If the log does not know the producer, the batch must not start above this sequence.
+    pub first_sequence_max: Option<i32>,
+}
+
+impl AppendToLog {
+    /// Rejects the first batch of a producer if an earlier one is missing.
+    pub(super) fn check_first_sequence(&self, log: &Log) -> Result<(), SequenceError> {
+        let header = &self.append.batch.header;
+        let is_unknown = || log.producers().get(header.producer_id).is_none();
+        match self.first_sequence_max {
+            Some(max) if header.base_sequence > max && is_unknown() => {
+                Err(SequenceError::OutOfOrder {
+                    producer_id: header.producer_id,
+                    sequence: header.base_sequence,
+                    last_sequence: max.saturating_sub(1),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Append the marker that ends a transaction, on the same terms.

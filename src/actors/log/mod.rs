@@ -401,7 +401,7 @@ fn step(
     gauges: &PartitionGauges,
     now: Timestamp,
 ) -> Vec<Done> {
-    if !matches!(waiting.front(), Some(Waiting::Append(_))) {
+    let Some(Waiting::Append(first)) = waiting.front() else {
         return match waiting.pop_front() {
             Some(Waiting::Step(step)) => vec![Done::Stepped(step(log))],
             Some(Waiting::Other(action)) => {
@@ -410,13 +410,20 @@ fn step(
             }
             _ => Vec::new(),
         };
-    }
-    let appends = waiting.iter().map_while(|waiting| match waiting {
-        Waiting::Append(AppendToLog { append, epoch }) => Some((&append.batch, *epoch)),
-        Waiting::Step(_) | Waiting::Other(_) => None,
-    });
-    let batches: Vec<_> = appends.take(RUN_BATCHES_MAX).collect();
-    let results = log.append_run_as_leader(&batches, now);
+    };
+    let results = if let Err(error) = first.check_first_sequence(log) {
+        vec![Err(AppendError::Sequence(error))]
+    } else {
+        // A batch that fails the check ends the run, and is checked again after the batches before it.
+        let appends = waiting.iter().map_while(|waiting| match waiting {
+            Waiting::Append(next) if next.check_first_sequence(log).is_ok() => {
+                Some((&next.append.batch, next.epoch))
+            }
+            _ => None,
+        });
+        let batches: Vec<_> = appends.take(RUN_BATCHES_MAX).collect();
+        log.append_run_as_leader(&batches, now)
+    };
     let appends = waiting
         .drain(..results.len())
         .filter_map(|waiting| match waiting {
@@ -432,7 +439,7 @@ fn step(
 /// What came of an append that was just tried.
 fn written(
     log: &mut Log,
-    AppendToLog { append, epoch }: AppendToLog,
+    AppendToLog { append, epoch, .. }: AppendToLog,
     result: Result<crate::storage::Appended, AppendError>,
     gauges: &PartitionGauges,
 ) -> Written {

@@ -60,14 +60,14 @@ impl Handler<HandMarkersTo> for PartitionActor {
 impl Handler<WriteMarker> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, write: WriteMarker, _: &mut Context<Self>) {
+    fn handle(&mut self, write: WriteMarker, ctx: &mut Context<Self>) {
         if &*self.name.topic != CONSUMER_OFFSETS {
             let WriteMarker {
                 marker,
                 deadline,
                 slot,
             } = write;
-            return self.write_marker(marker, |batch| Append {
+            return self.write_marker(marker, ctx, |batch| Append {
                 batch,
                 transaction: None,
                 acks: Acks::All,
@@ -87,8 +87,8 @@ impl Handler<WriteMarker> for PartitionActor {
 impl Handler<WriteHandedMarker> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, write: WriteHandedMarker, _: &mut Context<Self>) {
-        self.write_marker(write.marker, |batch| Append {
+    fn handle(&mut self, write: WriteHandedMarker, ctx: &mut Context<Self>) {
+        self.write_marker(write.marker, ctx, |batch| Append {
             batch,
             transaction: None,
             acks: Acks::Appended,
@@ -100,7 +100,12 @@ impl Handler<WriteHandedMarker> for PartitionActor {
 }
 
 impl PartitionActor {
-    fn write_marker(&mut self, marker: Marker, append: impl FnOnce(ValidBatch) -> Append) {
+    fn write_marker(
+        &mut self,
+        marker: Marker,
+        ctx: &mut Context<Self>,
+        append: impl FnOnce(ValidBatch) -> Append,
+    ) {
         let Some(batch) = marker.batch(self.clock.wall()) else {
             // Dropped, and asked again: one small record always makes a batch.
             return;
@@ -113,10 +118,16 @@ impl PartitionActor {
         {
             Ok(epoch) => {
                 let is_raised = marker.is_raised();
-                self.verifying
-                    .end(marker.producer_id, marker.producer_epoch, is_raised);
-                let marker = AppendToLog { append, epoch };
+                let waiting = self.verifying.end(&marker);
+                let marker = AppendToLog {
+                    append,
+                    epoch,
+                    first_sequence_max: None,
+                };
                 self.log.do_send(AppendMarker { marker, is_raised });
+                for append in waiting {
+                    self.handle(append, ctx);
+                }
             }
             Err(refusal) => append.slot.answer(Err(refusal.into())),
         }

@@ -339,8 +339,8 @@ impl Actor for PartitionActor {
 impl Handler<Append> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, mut append: Append, ctx: &mut Context<Self>) {
-        match append.transaction.take() {
+    fn handle(&mut self, append: Append, ctx: &mut Context<Self>) {
+        match append.transaction.clone() {
             None => self.pass_on(append),
             Some(transaction) => self.append_in(transaction, append, ctx),
         }
@@ -354,7 +354,11 @@ impl PartitionActor {
             .partition
             .handle_append(append.acks, append.current_epoch);
         match judged {
-            Ok(epoch) => self.log.do_send(AppendToLog { append, epoch }),
+            Ok(epoch) => self.log.do_send(AppendToLog {
+                first_sequence_max: self.verifying.first_sequence_max(&append),
+                append,
+                epoch,
+            }),
             Err(refusal) => append.slot.answer(Err(refusal.into())),
         }
     }

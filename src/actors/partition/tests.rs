@@ -4,3 +4,4 @@ mod following;
 mod leading;
 mod serving;
 mod transactions;
+mod verification;

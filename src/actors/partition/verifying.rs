@@ -8,15 +8,14 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::messages::{Append, WriteError};
+use super::messages::{Append, Marker, WriteError};
 use crate::actors::runtime::gather::Slot;
 use crate::actors::runtime::probe::{self, Point};
 use crate::coordination::transaction::messages::TransactionError;
 use crate::model::{ProducerEpoch, ProducerId, TopicPartition};
 use crate::replication::AppendRefusal;
-use crate::replication::gate::{Answer, Entry, TransactionGate};
-use crate::storage::AppendError;
-use crate::storage::producer_state::SequenceError;
+use crate::replication::first_sequences::FirstSequences;
+use crate::replication::gate::{Entry, TransactionGate};
 
 /// By what the coordinator of a transaction is asked about it.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,9 +52,11 @@ pub(super) struct Verified {
     answer: Result<(), TransactionError>,
 }
 
-/// See the module.
+/// The verification state of one partition.
 pub(super) struct Verifying {
     gate: TransactionGate<Append>,
+    /// Survives leader epochs: a batch that a leader change rejected is retried first.
+    first_sequences: FirstSequences,
     /// Asks coordinators. Without it all transactions are believed to have the partition.
     verifier: Option<Recipient<Verify>>,
 }
@@ -64,15 +65,28 @@ impl Verifying {
     pub(super) fn new(verifier: Option<Recipient<Verify>>) -> Verifying {
         Verifying {
             gate: TransactionGate::default(),
+            first_sequences: FirstSequences::default(),
             verifier,
         }
     }
 
-    /// A marker is about to be written.
-    pub(super) fn end(&mut self, producer: ProducerId, epoch: ProducerEpoch, is_raised: bool) {
-        for late in self.gate.handle_marker(producer, epoch, is_raised) {
-            refuse(late, TransactionError::InvalidTxnState);
+    /// A marker is about to be written. Returns the batches that must be verified again.
+    pub(super) fn end(&mut self, marker: &Marker) -> Vec<Append> {
+        let (producer, epoch) = (marker.producer_id, marker.producer_epoch);
+        self.first_sequences.forget((producer, epoch));
+        self.gate.handle_marker(producer, epoch, marker.is_raised())
+    }
+
+    /// The highest sequence at which a batch may start if the log does not know its producer.
+    ///
+    /// Under transaction version 2 every transaction has a new epoch, and so starts at zero.
+    pub(super) fn first_sequence_max(&self, append: &Append) -> Option<i32> {
+        if append.transaction.as_ref()?.adds {
+            return Some(0);
         }
+        let header = &append.batch.header;
+        self.first_sequences
+            .lowest((header.producer_id, header.producer_epoch))
     }
 
     /// This broker leads in another epoch now, or not any more.
@@ -91,28 +105,21 @@ impl PartitionActor {
         append: Append,
         ctx: &mut Context<Self>,
     ) {
+        let header = &append.batch.header;
+        let producer @ (producer_id, producer_epoch) = (header.producer_id, header.producer_epoch);
+        if !transaction.adds {
+            let sequences = &mut self.verifying.first_sequences;
+            sequences.note(producer, header.base_sequence, self.clock.now());
+        }
         let Some(verifier) = &self.verifying.verifier else {
             return self.pass_on(append);
         };
         if self.partition.check_leader(append.current_epoch).is_err() {
             return append.slot.answer(Err(AppendRefusal::NotLeader.into()));
         }
-        let header = &append.batch.header;
-        let (producer_id, producer_epoch) = (header.producer_id, header.producer_epoch);
-        let producer = (producer_id, producer_epoch);
-        let sequence = header.base_sequence;
-        match self.verifying.gate.enter(producer, sequence, append) {
+        match self.verifying.gate.enter(producer, append) {
             Entry::Open(append) => self.pass_on(append),
             Entry::Waits => {}
-            Entry::TooEarly(append, first) => {
-                let error = SequenceError::OutOfOrder {
-                    producer_id,
-                    sequence,
-                    last_sequence: first - 1,
-                };
-                let error = AppendError::Sequence(error);
-                append.slot.answer(Err(WriteError::Log(error)));
-            }
             Entry::Ask(question) => {
                 probe::reach(Point::TransactionVerifying);
                 let partition = ctx.address();
@@ -144,8 +151,11 @@ impl Handler<Verified> for PartitionActor {
             question,
             answer,
         } = verified;
+        if answer.is_err_and(|error| !is_retriable(error)) {
+            self.verifying.first_sequences.forget(producer);
+        }
         let gate = &mut self.verifying.gate;
-        for append in gate.handle_answer(producer, question, answer_of(&answer)) {
+        for append in gate.handle_answer(producer, question, answer.is_ok()) {
             match answer {
                 Ok(()) => self.pass_on(append),
                 Err(error) => refuse(append, error),
@@ -154,18 +164,15 @@ impl Handler<Verified> for PartitionActor {
     }
 }
 
-/// What an answer means to those who wait for it.
-pub fn answer_of(answer: &Result<(), TransactionError>) -> Answer {
-    match answer {
-        Ok(()) => Answer::Yes,
-        Err(
-            TransactionError::ConcurrentTransactions
+/// Whether the producer sends the same batch again after this error.
+fn is_retriable(error: TransactionError) -> bool {
+    matches!(
+        error,
+        TransactionError::ConcurrentTransactions
             | TransactionError::NotCoordinator
             | TransactionError::LoadInProgress
-            | TransactionError::CoordinatorNotAvailable,
-        ) => Answer::Later,
-        Err(_) => Answer::No,
-    }
+            | TransactionError::CoordinatorNotAvailable
+    )
 }
 
 fn refuse(append: Append, error: TransactionError) {

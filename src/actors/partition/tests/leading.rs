@@ -81,6 +81,7 @@ async fn a_log_refuses_what_was_accepted_in_another_epoch() {
     for epoch in [0, 1, 2] {
         let (mut slots, gathered) = gather(1);
         log.actor.do_send(AppendToLog {
+            first_sequence_max: None,
             append: Append {
                 batch: batch("a", EPOCH),
                 transaction: None,

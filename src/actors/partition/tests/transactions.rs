@@ -12,7 +12,7 @@ use crate::model::{Offset, ProducerEpoch, ProducerId};
 use crate::record::{BatchBuilder, EndTransactionMarker, Scratch, ValidBatch};
 use crate::storage::disk::MemoryDisk;
 
-fn in_transaction(producer: i64, sequence: i32) -> ValidBatch {
+pub(super) fn in_transaction(producer: i64, sequence: i32) -> ValidBatch {
     let builder = BatchBuilder::new().producer(ProducerId(producer), ProducerEpoch(0), sequence);
     let mut builder = builder.transactional();
     builder.append(EPOCH, None, Some(b"x"), &[]);
@@ -28,7 +28,7 @@ fn marker(producer: i64, committed: bool) -> ValidBatch {
     ValidBatch::from_builder(batch.unwrap(), &mut Scratch::new()).unwrap()
 }
 
-fn ends(producer: i64, epoch: i16, version: i8) -> Marker {
+pub(super) fn ends(producer: i64, epoch: i16, version: i8) -> Marker {
     Marker {
         producer_id: ProducerId(producer),
         producer_epoch: ProducerEpoch(epoch),
@@ -39,7 +39,7 @@ fn ends(producer: i64, epoch: i16, version: i8) -> Marker {
 }
 
 /// Has a coordinator's marker written; its offset, or what went wrong.
-async fn end(fixture: &Fixture, marker: Marker) -> Result<i64, String> {
+pub(super) async fn end(fixture: &Fixture, marker: Marker) -> Result<i64, String> {
     let (mut slots, gathered) = gather(1);
     let write = WriteMarker {
         marker,

@@ -1,6 +1,8 @@
 //! A host over one log directory, as a broker has it, without a broker.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -21,6 +23,7 @@ use crate::actors::partition::messages::{
     Append, AppendReply, DeleteRecords, DeleteRecordsError, Read, ReadReply,
 };
 use crate::actors::partition::settings::{BrokerRules, SettingsSource};
+use crate::actors::partition::verifying::Verify;
 use crate::actors::quorum::metadata::MetadataChanged;
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::disk_threads::{DiskThreads, JobsByHand, ThreadSource};
@@ -58,6 +61,23 @@ const OF_BROKER: BrokerRules = BrokerRules {
     replica_lag_time_max: Duration::from_secs(30),
 };
 
+type Verifications = Rc<RefCell<Vec<Verify>>>;
+
+/// Stands in for the transaction coordinator, and leaves the responses to the test.
+struct Verifier(Verifications);
+
+impl Actor for Verifier {
+    type Context = Context<Self>;
+}
+
+impl Handler<Verify> for Verifier {
+    type Result = ();
+
+    fn handle(&mut self, request: Verify, _: &mut Context<Self>) {
+        self.0.borrow_mut().push(request);
+    }
+}
+
 /// A life of a host.
 pub(in crate::actors) struct Fixture {
     pub(in crate::actors) disk: Arc<dyn Disk>,
@@ -70,6 +90,8 @@ pub(in crate::actors) struct Fixture {
     pub(in crate::actors) metrics: Metrics,
     /// How often the settings of a topic were worked out.
     pub(in crate::actors) settings_read: Arc<AtomicUsize>,
+    /// Requests to the transaction coordinator that a test has not answered yet.
+    pub(in crate::actors) verifications: Verifications,
     image: Arc<Image>,
     jobs: Option<JobsByHand>,
     rounds: Option<Addr<LogDirActor>>,
@@ -214,6 +236,7 @@ impl Fixture {
         let told: Arc<ArcSwap<Image>> = Arc::default();
         let metrics = Metrics::default();
         let settings_read = Arc::new(AtomicUsize::new(0));
+        let verifications = Verifications::default();
         let opening = Opening {
             broker: NODE,
             clock,
@@ -222,7 +245,7 @@ impl Fixture {
             told: Arc::clone(&told),
             of_broker: Arc::new(|_| OF_BROKER),
             isr_changes: mpsc::unbounded_channel().0,
-            verifier: None,
+            verifier: Some(Verifier(Rc::clone(&verifications)).start().recipient()),
             throttles: Arc::default(),
             on_panic: Arc::new(move |_| {
                 seen.fetch_add(1, Ordering::Relaxed);
@@ -241,6 +264,7 @@ impl Fixture {
             dirs,
             metrics,
             settings_read,
+            verifications,
             image: Arc::default(),
             jobs,
             rounds: None,
