@@ -207,6 +207,12 @@ impl Followers {
             .fold(stored_end, Offset::min)
     }
 
+    /// Whether every follower in the ISR has stored the records before `end`.
+    pub(super) fn isr_reaches(&self, assignment: &Assignment, end: Offset) -> bool {
+        let mut followers = assignment.isr.iter().filter(|id| **id != assignment.leader);
+        followers.all(|id| self.each.get(id).is_some_and(|it| it.log_end >= end))
+    }
+
     /// Where the logs of all followers begin that can be waited for.
     pub(super) fn log_start(&self) -> Offset {
         let heard = self.each.values().filter(|follower| !follower.is_silent);

@@ -371,6 +371,10 @@ impl Partition {
 
     /// A follower's log was cut back, or emptied, and ends there.
     pub fn handle_truncated(&mut self, end: Offset) {
+        assert!(
+            !self.is_led(),
+            "the log of an active leader was truncated to {end}"
+        );
         self.log_end = end;
         let unflushed = self.unflushed.filter(|(from, _)| *from < end);
         self.unflushed = unflushed.map(|(from, owed)| (from, owed.min(end)));
@@ -557,6 +561,17 @@ impl Partition {
     fn advance(&mut self, effects: &mut Vec<Effect>) {
         let committed_end = self.committed_end();
         if committed_end > self.high_watermark {
+            assert!(
+                committed_end <= self.log_end,
+                "offset {committed_end} would be committed beyond the log end {}",
+                self.log_end
+            );
+            debug_assert!(
+                self.followers
+                    .as_ref()
+                    .is_none_or(|followers| followers.isr_reaches(&self.assignment, committed_end)),
+                "offset {committed_end} would be committed before the whole ISR has it"
+            );
             self.high_watermark = committed_end;
             effects.push(Effect::Committed(committed_end));
         }

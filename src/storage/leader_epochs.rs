@@ -54,6 +54,12 @@ impl LeaderEpochs {
             epoch,
             start_offset,
         });
+        debug_assert!(
+            self.entries
+                .is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset <= b.start_offset),
+            "leader epochs and their start offsets increase: {:?}",
+            self.entries
+        );
         true
     }
 

@@ -179,6 +179,10 @@ impl MetadataActor {
         }
         let image = Arc::new(self.image.clone());
         let before = mem::replace(&mut self.told, Arc::clone(&image));
+        debug_assert!(
+            before.version <= image.version,
+            "listeners receive images in log order"
+        );
         let mut delta = match mem::take(&mut self.changes) {
             Changes::Touched(touched) => touched.delta(&before, &image),
             Changes::Everything => Delta::between(&before, &image),

@@ -90,14 +90,23 @@ impl Transaction {
                 _ => TransactionError::InvalidProducerIdMapping,
             });
         };
-        match request {
+        let decision = match request {
             Request::AddPartitions(request) => partitions::decide(known, request, now),
             Request::End(request) => ending::decide(known, request, now, fresh),
             // The shell explains: it knows who has not answered.
             Request::InitProducerId(_) | Request::Describe | Request::Explain { .. } => {
                 Decision::Answer(Reply::Describe(Description::of(known)))
             }
-        }
+        };
+        let stores = matches!(
+            decision,
+            Decision::Store(..) | Decision::StoreAndAskAgain(_)
+        );
+        assert!(
+            !(stores && is_ending(known)),
+            "a decided transaction changes only when its markers are written"
+        );
+        decision
     }
 
     /// The state to append if the transaction has been open for longer than its producer asked for: it

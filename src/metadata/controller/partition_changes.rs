@@ -81,6 +81,7 @@ impl<'a> Draft<'a> {
             self.choose_eligible();
         }
         self.keep_one_in_sync();
+        self.assert_invariants(leader);
         let before = self.before;
         // Who was a replica must not fetch as one any more, so the leader epoch rises also when the
         // leader stays.
@@ -104,6 +105,25 @@ impl<'a> Draft<'a> {
             replicas,
         };
         std::iter::once(change).chain(special).collect()
+    }
+
+    fn assert_invariants(&self, leader: BrokerId) {
+        let Draft { replicas, isr, .. } = self;
+        let eligible = &self.special.eligible;
+        assert!(
+            leader == BrokerId::NONE || isr.contains(&leader),
+            "leader {leader} is outside the ISR {isr:?}"
+        );
+        debug_assert!(
+            !isr.is_empty() && isr.iter().all(|id| replicas.contains(id)),
+            "the ISR {isr:?} is a non-empty subset of the replicas {replicas:?}"
+        );
+        debug_assert!(
+            eligible
+                .iter()
+                .all(|id| replicas.contains(id) && !isr.contains(id)),
+            "the eligible leaders {eligible:?} are replicas outside the ISR {isr:?}"
+        );
     }
 
     /// Ends the reassignment once all that it adds are in sync, and no fewer than `min.insync.replicas`.

@@ -300,6 +300,10 @@ impl Log {
             log_start_offset: Offset::ZERO,
         };
         let size = bytes.len() as u64;
+        debug_assert!(
+            header.next_offset() > self.log_end_offset,
+            "an append advances the log end offset"
+        );
         self.log_end_offset = header.next_offset();
         self.bytes_appended += size;
         self.unflushed_since.get_or_insert(now);

@@ -184,6 +184,10 @@ impl Log {
         if self.poisoned || done.generation != self.generation {
             return;
         }
+        debug_assert!(
+            done.upto <= self.log_end_offset,
+            "a flush covers only appended records"
+        );
         self.recovery_point = self.recovery_point.max(done.upto);
         self.bytes_flushed = self.bytes_flushed.max(done.bytes_appended);
     }

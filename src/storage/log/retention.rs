@@ -95,6 +95,16 @@ impl Log {
                 due.pop();
             }
         }
+        let first_kept = self
+            .shared
+            .view()
+            .segments
+            .get(due.len())
+            .map(|it| it.base_offset);
+        assert!(
+            due.is_empty() || first_kept.is_some_and(|start| start <= high_watermark),
+            "retention would delete up to {first_kept:?}, beyond the high watermark {high_watermark}"
+        );
         let mut deleted = Vec::new();
         for some in due.chunks(TAKEN_OUT_AT_A_TIME) {
             self.take_out_first(some.len());

@@ -62,6 +62,12 @@ impl Reconciliation<'_> {
                 Some(self.advance(self.target_epoch, is_subscribed, is_taken))
             }
         };
+        debug_assert!(
+            next.as_ref().is_none_or(|next| next.epoch == member.epoch
+                || matches!(member.state, MemberState::Unknown(_))
+                || next.pending_revocation.is_empty()),
+            "a member changes its epoch only after it has revoked its partitions"
+        );
         Ok(next.filter(|next| next != member))
     }
 
