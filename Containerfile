@@ -3,7 +3,7 @@
 #   docker run -p 9092:9092 -v milena:/var/lib/kafka/data milena
 #
 # Settings are the KAFKA_* variables of Apache Kafka's image; for clients on other machines
-# -e KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://HOST:9092
+# -e KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://HOST:9092. See "Containers" in docs/operating.md.
 FROM debian:trixie-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends \
         ca-certificates gcc libc6-dev make rustup \
@@ -14,16 +14,25 @@ RUN cargo build --locked --profile dist && strip target/dist/milena
 
 FROM debian:trixie-slim
 COPY --from=build /milena/target/dist/milena /usr/local/bin/milena
+COPY config/container/run /etc/kafka/docker/run
+# CA certificates verify an OAuth issuer. Health checks and init containers call Kafka's scripts by name.
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates \
+    && rm -r /var/lib/apt/lists/* \
+    && mkdir --parents /opt/kafka/bin /etc/kafka/secrets \
+    && milena link-scripts /opt/kafka/bin
 # The user of Apache Kafka's image, so that its volumes can be taken over.
 RUN useradd --uid 1000 --no-create-home appuser \
-    && install --directory --owner=appuser /var/lib/kafka/data
+    && install --directory --owner=appuser /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data
 USER appuser
 WORKDIR /var/lib/kafka
 VOLUME /var/lib/kafka/data
 EXPOSE 9092 9404
-ENV KAFKA_LISTENERS=PLAINTEXT://:9092 \
-    KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092 \
-    KAFKA_LOG_DIRS=/var/lib/kafka/data \
-    KAFKA_MILENA_HTTP_LISTENER=0.0.0.0:9404
-ENTRYPOINT ["milena", "--env"]
+ENV PATH=$PATH:/opt/kafka/bin
+# MILENA_DEFAULT_* applies only where no file, KAFKA_* variable or --override sets the key.
+ENV MILENA_DEFAULT_LISTENERS=PLAINTEXT://:9092 \
+    MILENA_DEFAULT_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092 \
+    MILENA_DEFAULT_LOG_DIRS=/var/lib/kafka/data \
+    MILENA_DEFAULT_MILENA_HTTP_LISTENER=0.0.0.0:9404 \
+    MILENA_CONFIG_FILES=/mnt/shared/config/server.properties:/bitnami/kafka/config/server.properties
+ENTRYPOINT ["/etc/kafka/docker/run"]
 HEALTHCHECK --start-period=1m CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9404 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [ \"$status\" = 200 ]"]

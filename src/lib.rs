@@ -46,6 +46,7 @@ pub mod coordination;
 pub mod metadata;
 pub mod model;
 pub mod net;
+mod properties;
 pub mod protocol;
 pub mod record;
 pub mod replication;

@@ -75,7 +75,7 @@ async fn list(session: &Session, with_fenced: bool) -> Done {
         ]);
     }
     match session.is_json() {
-        true => session.print_json(&table.json()),
+        true => session.print_json(&table.json(&["ID", "PORT"])),
         false => session.print_table(&table),
     }
     Ok(())

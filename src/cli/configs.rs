@@ -409,7 +409,8 @@ fn assignments(text: &str) -> Result<Vec<(String, String)>, String> {
     }
     parts.push(part);
     let pair = |part: String| {
-        let sentence = format!("--add-config {part} is not key=value, such as retention.ms=60000");
+        // The error does not quote the part, which may be the rest of a password with a comma.
+        let sentence = "an entry of --add-config is not key=value; put a value that contains commas in brackets, as in cleanup.policy=[compact,delete]";
         let (key, value) = part.split_once('=').ok_or(sentence)?;
         Ok((key.trim().to_owned(), value.trim().to_owned()))
     };

@@ -136,5 +136,5 @@ fn show(session: &Session, title: &str, tokens: Vec<DelegationToken>) {
         ]);
     }
     let text = format!("{title}\n{}", table.text(None));
-    session.tell(text.trim_end(), &table.json());
+    session.tell(text.trim_end(), &table.json(&[]));
 }

@@ -119,20 +119,31 @@ impl Versions {
                 "which features? Add --feature NAME=LEVEL, or --release-version 4.4".into(),
             );
         }
-        let level = |text: &String| {
-            let pair = text.split_once('=');
-            let pair =
-                pair.and_then(|(name, level)| Some((name.trim(), level.trim().parse().ok()?)));
-            let pair = pair.map(|(name, level)| (name.to_owned(), level));
-            let sentence = "is no feature with a version, such as transaction.version=2";
-            pair.ok_or_else(|| Failure::from(format!("--feature {text} {sentence}")))
-        };
-        self.feature.iter().map(level).collect()
+        Ok(self
+            .feature
+            .iter()
+            .map(|text| parse_level(text))
+            .collect::<Result<_, _>>()?)
     }
 }
 
+/// Parses the value of `--feature`.
+pub(super) fn parse_level(text: &str) -> Result<(String, i16), String> {
+    text.split_once('=')
+        .and_then(|(name, level)| Some((name.trim().to_owned(), level.trim().parse().ok()?)))
+        .ok_or_else(|| {
+            format!("--feature {text} is no feature with a version, such as transaction.version=2")
+        })
+}
+
+/// Returns the levels of all features in the newest known release.
+pub(super) fn of_latest_release() -> BTreeMap<String, i16> {
+    let latest = METADATA_VERSIONS.last().copied().unwrap_or_default();
+    of_release(latest).unwrap_or_default()
+}
+
 /// The levels of all features in a release of Kafka. The error is a sentence.
-fn of_release(release: &str) -> Result<BTreeMap<String, i16>, String> {
+pub(super) fn of_release(release: &str) -> Result<BTreeMap<String, i16>, String> {
     let named = (FIRST_LEVEL..).zip(METADATA_VERSIONS);
     // The last level of a release is what that was released with.
     let is_meant = |name: &str| name == release || name.starts_with(&format!("{release}-"));

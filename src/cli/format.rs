@@ -3,11 +3,13 @@
 //! Milena makes its directories itself. This one names the cluster beforehand, and gives it the users of whom the first
 //! has to be there before anybody can log in. Invariant: directories that were in use are left alone.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
 
+use super::features;
 use super::sources::SourceArguments;
 use super::users::credentials;
 use crate::broker::Environment;
@@ -36,6 +38,15 @@ pub(super) struct FormatArguments {
     /// Leave directories alone that are formatted already, and call that no mistake
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
+    /// The Kafka release of the initial feature levels; prints how to set those below the highest
+    #[arg(short = 'r', long, value_name = "RELEASE")]
+    release_version: Option<String>,
+    /// An initial feature level, as for --release-version; may be repeated
+    #[arg(short = 'f', long, value_name = "NAME=LEVEL")]
+    feature: Vec<String>,
+    /// The first voters, which must match controller.quorum.voters
+    #[arg(short = 'I', long, value_name = "ID@HOST:PORT:DIRECTORY", value_delimiter = ',', conflicts_with_all = ["standalone", "no_initial_controllers"])]
+    initial_controllers: Vec<String>,
     /// Who votes stands in the configuration
     #[arg(short = 's', long, hide = true)]
     standalone: bool,
@@ -62,6 +73,8 @@ fn format(arguments: &FormatArguments) -> Result<String, String> {
     let environment = Environment::system();
     let disk = environment.disk.as_ref();
     let users = users(&arguments.add_scram, &environment)?;
+    check_initial_controllers(&arguments.initial_controllers, &config)?;
+    let lower_levels = lower_feature_levels(arguments)?;
     let metadata = config.log_dirs.absolute_metadata();
     let found = read_meta_properties(disk, &metadata).map_err(sentence)?;
     if found.is_some() {
@@ -80,7 +93,78 @@ fn format(arguments: &FormatArguments) -> Result<String, String> {
     if let Some(cluster) = &arguments.cluster_id {
         name_cluster(disk, &config, cluster)?;
     }
+    if !lower_levels.is_empty() {
+        super::warn(&format!(
+            "a new cluster starts at the highest feature levels; when it runs, set the requested ones with: milena features downgrade --feature {}",
+            lower_levels.join(" --feature ")
+        ));
+    }
     Ok(format!("{} is formatted\n", metadata.display()))
+}
+
+/// Returns the requested levels, as `name=level`, that are lower than those of a new cluster.
+fn lower_feature_levels(arguments: &FormatArguments) -> Result<Vec<String>, String> {
+    /// Kafka's features for which Milena has no level to lower.
+    const ABSENT: [&str; 3] = ["kraft.version", "share.version", "streams.version"];
+    let highest = features::of_latest_release();
+    let release = arguments.release_version.as_deref();
+    let mut levels = release
+        .map(features::of_release)
+        .transpose()?
+        .unwrap_or_default();
+    for text in &arguments.feature {
+        let (name, level) = features::parse_level(text)?;
+        if !highest
+            .get(&name)
+            .is_some_and(|max| (0..=*max).contains(&level))
+        {
+            let known = highest.iter().map(|(name, max)| format!("{name}={max}"));
+            return Err(format!(
+                "--feature {text} is not supported; the highest levels are {}",
+                known.collect::<Vec<_>>().join(", ")
+            ));
+        }
+        levels.insert(name, level);
+    }
+    levels.retain(|name, level| !ABSENT.contains(&&**name) && highest.get(name) != Some(&*level));
+    Ok(levels
+        .iter()
+        .map(|(name, level)| format!("{name}={level}"))
+        .collect())
+}
+
+/// Fails unless the configuration forms the quorum that `--initial-controllers` describes. Milena takes its first
+/// voters from the configuration, so ignoring the option could start several separate clusters.
+fn check_initial_controllers(controllers: &[String], config: &ServerConfig) -> Result<(), String> {
+    let mut voters = Vec::new();
+    let mut ids = BTreeSet::new();
+    for controller in controllers {
+        let parsed = controller
+            .trim()
+            .rsplit_once(':')
+            .and_then(|(voter, directory)| {
+                directory.parse::<Uuid>().ok()?;
+                Some((voter.split_once('@')?.0.parse::<i32>().ok()?, voter))
+            });
+        let (id, voter) = parsed.ok_or_else(|| {
+            format!("--initial-controllers: {controller} is not ID@HOST:PORT:DIRECTORY")
+        })?;
+        ids.insert(id);
+        voters.push(voter);
+    }
+    let quorum = config.quorum_nodes().map_err(|error| error.to_string())?;
+    let configured: BTreeSet<i32> = if quorum.names_only_itself() {
+        BTreeSet::from([config.node.id.0])
+    } else {
+        quorum.voters.keys().map(|id| id.0).collect()
+    };
+    if ids.is_empty() || ids == configured {
+        return Ok(());
+    }
+    Err(format!(
+        "--initial-controllers does not match the configuration, from which Milena takes its first voters; set controller.quorum.voters={} on each of these nodes",
+        voters.join(",")
+    ))
 }
 
 fn sentence(error: StorageError) -> String {

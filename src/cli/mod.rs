@@ -9,6 +9,8 @@ mod brokers;
 mod cluster;
 mod configs;
 mod consume;
+mod container;
+mod daemon;
 mod delegation_tokens;
 mod delete_records;
 mod dump_log;
@@ -18,6 +20,7 @@ mod format;
 mod groups;
 mod host;
 mod import;
+mod java_options;
 mod log_dirs;
 mod names;
 mod offsets;
@@ -35,6 +38,7 @@ mod shell;
 mod sources;
 mod stops;
 mod storage;
+mod storage_info;
 mod table;
 mod terminal;
 mod topics;
@@ -43,6 +47,7 @@ mod users;
 mod verifiable;
 mod why;
 
+use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -147,6 +152,15 @@ enum Command {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
+    /// Create links with the names of Kafka's scripts, such as kafka-topics.sh, in a directory.
+    LinkScripts {
+        /// An existing directory, for example /opt/kafka/bin.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
+    /// Stop the brokers of the kafka-server-start.sh link in the same directory.
+    #[command(hide = true)]
+    ServerStop(daemon::StopArguments),
     /// Check a configuration, or print every key there is.
     Config {
         #[command(subcommand)]
@@ -184,6 +198,11 @@ enum StorageAction {
         #[command(flatten)]
         format: Box<format::FormatArguments>,
     },
+    /// Show whether the directories of a configuration are formatted, and for which cluster and node.
+    Info {
+        #[command(flatten)]
+        sources: SourceArguments,
+    },
     /// Print an id for a new cluster.
     RandomUuid,
 }
@@ -210,6 +229,9 @@ struct ServeArguments {
     /// What to log: error, warn, info, debug, trace or off, or by module: info,milena::net=debug
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
+    /// Run in the background, with the log in $LOG_DIR/kafkaServer.out
+    #[arg(long)]
+    daemon: bool,
     /// Stop when the process that started this one ends
     #[arg(long, hide = true)]
     with_parent: bool,
@@ -217,9 +239,7 @@ struct ServeArguments {
 
 /// Runs the command this process was started with.
 pub fn main() -> ExitCode {
-    let commands = Arguments::command();
-    let commands = commands.get_subcommands().map(clap::Command::get_name);
-    let words = match names::words(std::env::args_os(), commands.collect()) {
+    let words = match names::words(std::env::args_os(), Arguments::command()) {
         Ok(words) => words,
         Err(sentence) => return fail(&sentence),
     };
@@ -233,6 +253,15 @@ pub fn main() -> ExitCode {
         }
     };
     run(arguments)
+}
+
+/// Returns the configuration sources in the command line of a `kafka-server-start` process.
+fn serve_sources(command_line: Vec<OsString>) -> Option<SourceArguments> {
+    let words = names::words(command_line.into_iter(), Arguments::command()).ok()?;
+    match Arguments::try_parse_from(words).ok()?.command? {
+        Command::Serve { serve } => Some(serve.sources),
+        _ => None,
+    }
 }
 
 fn run(arguments: Arguments) -> ExitCode {
@@ -265,6 +294,8 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::DumpLog(arguments)) => dump_log::run(&arguments),
         Some(Command::Completions { shell }) => complete(shell),
         Some(Command::ManPages { directory }) => write_man_pages(&directory),
+        Some(Command::LinkScripts { directory }) => names::link_scripts(&directory),
+        Some(Command::ServerStop(arguments)) => daemon::stop(&arguments),
         Some(Command::Config {
             action: ConfigAction::Check { sources },
         }) => check(&sources),
@@ -283,6 +314,9 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Storage {
             action: StorageAction::RandomUuid,
         }) => format::random_uuid(),
+        Some(Command::Storage {
+            action: StorageAction::Info { sources },
+        }) => storage_info::run(&sources),
     }
 }
 
@@ -349,6 +383,11 @@ fn print(text: &str) -> ExitCode {
         }
         _ => ExitCode::SUCCESS,
     }
+}
+
+/// Prints a warning on standard error.
+fn warn(message: &str) {
+    let _ = writeln!(std::io::stderr().lock(), "warning: {message}");
 }
 
 /// One sentence on standard error, and status 1.

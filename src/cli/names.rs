@@ -3,12 +3,16 @@
 
 use std::ffi::OsString;
 use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{Arg, Command};
 
 use crate::config::nearest;
 
 /// Kafka's scripts, and the words that do the same here.
 const SCRIPTS: &[(&str, &[&str])] = &[
     ("kafka-server-start", &["serve"]),
+    ("kafka-server-stop", &["server-stop"]),
     ("kafka-topics", &["topics"]),
     ("kafka-cluster", &["brokers"]),
     ("kafka-delegation-tokens", &["delegation-tokens"]),
@@ -34,6 +38,32 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("kafka-metadata-shell", &["shell"]),
     ("kafka-dump-log", &["dump-log"]),
     ("kafka-storage", &["storage"]),
+];
+
+/// Kafka's scripts without a command here. A link with such a name must not start a broker.
+const UNSUPPORTED_SCRIPTS: &[&str] = &[
+    "connect-distributed",
+    "connect-mirror-maker",
+    "connect-plugin-path",
+    "connect-standalone",
+    "kafka-client-metrics",
+    "kafka-console-share-consumer",
+    "kafka-e2e-latency",
+    "kafka-jmx",
+    "kafka-mirror-maker",
+    "kafka-preferred-replica-election",
+    "kafka-replica-verification",
+    "kafka-run-class",
+    "kafka-share-consumer-perf-test",
+    "kafka-share-groups",
+    "kafka-streams-application-reset",
+    "kafka-streams-groups",
+    "kafka-verifiable-share-consumer",
+    "trogdor",
+    "zookeeper-security-migration",
+    "zookeeper-server-start",
+    "zookeeper-server-stop",
+    "zookeeper-shell",
 ];
 
 /// Options that Kafka's tools had once or that have no meaning here, the commands that do have one of that name,
@@ -94,22 +124,32 @@ const EXPLAINED: &[(&str, &[&str], &str)] = &[
 
 const OF_JAVA: &str = "leave it out: it needs classes of Java, which only Kafka's own script has";
 
-/// The words of a command line as this binary understands them. `commands` are the names there are. The
-/// error is a sentence.
+/// Rewrites a command line of Kafka's scripts into one that `root` parses. The error is a message for the user.
 pub(super) fn words(
     given: impl Iterator<Item = OsString>,
-    commands: Vec<&str>,
+    mut root: Command,
 ) -> Result<Vec<OsString>, String> {
     let mut words: Vec<OsString> = given.collect();
-    // Every script tells its version.
-    if words.len() == 2 && words[1] == "--version" {
+    // Every script prints its version.
+    if words.len() == 2 && (words[1] == "--version" || words[1] == "-version") {
+        words[1] = OsString::from("--version");
         return Ok(words);
     }
-    let script = words.first().and_then(|name| script(Path::new(name)));
-    if let Some(ours) = script {
+    if let Some(program) = words.first() {
+        let ours = script(Path::new(program))?;
         words.splice(1..1, ours.iter().map(OsString::from));
     }
     let text = |word: &OsString| word.to_str().map(str::to_owned);
+    if words
+        .iter()
+        .filter_map(text)
+        .any(|word| one_dash_name(&word).is_some())
+    {
+        // This adds the global options and --help to each subcommand.
+        root.build();
+        add_second_dashes(&mut words, &root);
+    }
+    let commands: Vec<&str> = root.get_subcommands().map(Command::get_name).collect();
     let command = words.get(1).and_then(text).unwrap_or_default();
     for word in words.iter().filter_map(text) {
         let option = word.split_once('=').map_or(&*word, |(option, _)| option);
@@ -132,12 +172,87 @@ pub(super) fn words(
     Ok(words)
 }
 
-/// What a script of this name does.
-fn script(path: &Path) -> Option<&'static [&'static str]> {
-    let name = path.file_name()?.to_str()?;
-    let name = name.strip_suffix(".sh").unwrap_or(name);
-    let found = SCRIPTS.iter().find(|(script, _)| *script == name);
-    found.map(|(_, ours)| *ours)
+/// Returns `name` of a word of the form `-name` or `-name=value`.
+fn one_dash_name(word: &str) -> Option<&str> {
+    let name = word.strip_prefix('-')?.split('=').next()?;
+    (name.len() > 2 && !name.starts_with('-')).then_some(name)
+}
+
+/// Rewrites `-topic` to `--topic`. Kafka's option parser accepts both, and abbreviations of both.
+fn add_second_dashes(words: &mut [OsString], root: &Command) {
+    let mut command = root;
+    let mut is_value = false;
+    for word in words.iter_mut().skip(1) {
+        let text = word.to_string_lossy().into_owned();
+        if std::mem::take(&mut is_value) {
+            continue;
+        }
+        if text == "--" {
+            return;
+        }
+        if let Some(subcommand) = command.find_subcommand(&text) {
+            command = subcommand;
+            continue;
+        }
+        let one_dash = one_dash_name(&text);
+        let Some(name) = one_dash.or(text.strip_prefix("--")) else {
+            continue;
+        };
+        let option = find_option(command, name);
+        let is_explained = EXPLAINED.iter().any(|(old, ..)| old[2..] == *name);
+        if one_dash.is_some() && (option.is_some() || is_explained) {
+            *word = OsString::from(format!("-{text}"));
+        }
+        let values = option.and_then(Arg::get_num_args);
+        is_value = !text.contains('=') && values.is_some_and(|count| count.min_values() > 0);
+    }
+}
+
+/// Returns the option with this long name or alias, or else one whose name begins with it.
+fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    let find = |matches: &dyn Fn(&str) -> bool| {
+        command.get_arguments().find(|option| {
+            let aliases = option.get_all_aliases().unwrap_or_default();
+            option.get_long().into_iter().chain(aliases).any(matches)
+        })
+    };
+    find(&|long| long == name).or_else(|| find(&|long| long.starts_with(name)))
+}
+
+/// Returns the file name of a program without `.sh` or `.bat`.
+pub(super) fn script_name(program: &Path) -> Option<&str> {
+    let name = program.file_name()?.to_str()?;
+    let stem = name.strip_suffix(".sh").or(name.strip_suffix(".bat"));
+    Some(stem.unwrap_or(name))
+}
+
+/// Returns the command for a program name; it is empty unless that is the name of one of Kafka's scripts.
+fn script(program: &Path) -> Result<&'static [&'static str], String> {
+    let name = script_name(program).unwrap_or_default();
+    if let Some((_, ours)) = SCRIPTS.iter().find(|(script, _)| *script == name) {
+        return Ok(ours);
+    }
+    let has_suffix = program.file_name().is_some_and(|file| file != name);
+    if UNSUPPORTED_SCRIPTS.contains(&name) || has_suffix && name.starts_with("kafka-") {
+        return Err(format!(
+            "Milena has no command for {name}; use the script of Apache Kafka, or see milena --help"
+        ));
+    }
+    Ok(&[])
+}
+
+/// Creates a link to this binary for each supported script. Existing files are not replaced.
+pub(super) fn link_scripts(directory: &Path) -> ExitCode {
+    let linked = SCRIPTS.iter().try_for_each(|(script, _)| {
+        let binary = std::env::current_exe().map_err(|error| error.to_string())?;
+        let link = directory.join(format!("{script}.sh"));
+        if link.read_link().is_ok_and(|target| target == binary) {
+            return Ok(());
+        }
+        std::os::unix::fs::symlink(binary, &link)
+            .map_err(|error| format!("cannot create {}: {error}", link.display()))
+    });
+    linked.map_or_else(|message| super::fail(&message), |()| ExitCode::SUCCESS)
 }
 
 #[cfg(test)]
@@ -146,18 +261,68 @@ mod tests {
 
     fn told(line: &str) -> Result<String, String> {
         let given = line.split(' ').map(OsString::from);
-        let words = words(given, vec!["topics", "groups", "log-dirs"])?;
+        let words = words(
+            given,
+            <crate::cli::Arguments as clap::CommandFactory>::command(),
+        )?;
         let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
         Ok(words.join(" "))
     }
 
     #[test]
     fn a_link_with_the_name_of_a_script_does_what_that_does() {
-        for name in ["/opt/bin/kafka-topics.sh", "kafka-topics"] {
+        for name in [
+            "/opt/bin/kafka-topics.sh",
+            "kafka-topics",
+            "kafka-topics.bat",
+        ] {
             let line = told(&format!("{name} --list")).unwrap();
             assert_eq!(line, format!("{name} topics --list"));
         }
         assert_eq!(told("milena a.properties").unwrap(), "milena a.properties");
+    }
+
+    #[test]
+    fn no_other_script_starts_a_broker() {
+        for name in [
+            "kafka-run-class",
+            "zookeeper-server-start.sh",
+            "kafka-new-tool.bat",
+        ] {
+            assert!(told(name).unwrap_err().contains("no command for"), "{name}");
+        }
+        assert_eq!(
+            told("kafka-broker a.properties").unwrap(),
+            "kafka-broker a.properties"
+        );
+    }
+
+    #[test]
+    fn long_options_may_have_one_dash() {
+        for (given, expected) in [
+            (
+                "topics -create -topic=t -bootstrap a:1",
+                "topics --create --topic=t --bootstrap a:1",
+            ),
+            ("topics -topic -list -help", "topics --topic -list --help"),
+            (
+                "storage format -config a -tABCD -g",
+                "storage format --config a -tABCD -g",
+            ),
+            (
+                "produce -request-required-acks -1 -sync",
+                "produce --request-required-acks -1 --sync",
+            ),
+            ("-daemon -- -env", "--daemon -- -env"),
+        ] {
+            let line = told(&format!("milena {given}")).unwrap();
+            assert_eq!(line, format!("milena {expected}"));
+        }
+        assert!(
+            told("milena topics -zookeeper a:1")
+                .unwrap_err()
+                .contains("ZooKeeper")
+        );
     }
 
     #[test]

@@ -216,7 +216,14 @@ fn replication(session: &Session, info: &QuorumInfo, is_human: bool) {
             status.to_owned(),
         ]);
     }
-    session.print_records(&table);
+    let numeric = [
+        "NodeId",
+        "LogEndOffset",
+        "Lag",
+        "LastFetchTimestamp",
+        "LastCaughtUpTimestamp",
+    ];
+    session.print_records(&table, &numeric);
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::service::ServiceManager;
 use super::sources::SourceArguments;
 use super::stops::{HANGUP, Stops};
-use super::{ServeArguments, fail, host};
+use super::{ServeArguments, daemon, fail, host};
 use crate::broker::connection_limits::connections_beside_logs;
 use crate::broker::{Broker, BrokerHandle, Environment};
 use crate::config::{Notice, ServerConfig};
@@ -22,8 +22,14 @@ use crate::telemetry::log_setup;
 /// Room for less than this is worth a line although nobody asked for more.
 const FEW_CONNECTIONS: usize = 1000;
 
+/// The messages of Apache Kafka that Testcontainers and start scripts wait for.
+const KAFKA_READY_MESSAGES: &str = "Transitioning from RECOVERY to RUNNING; Kafka Server started";
+
 /// Runs a broker until it is told to stop.
 pub(super) fn run(arguments: &ServeArguments) -> ExitCode {
+    if arguments.daemon && !daemon::detach() {
+        return daemon::start(&arguments.sources);
+    }
     let levels = match log_setup::install(arguments.log_level.as_deref()) {
         Ok(levels) => levels,
         Err(sentence) => return fail(&sentence),
@@ -118,6 +124,7 @@ async fn serve(
         true => controllers.collect(),
         false => Vec::new(),
     };
+    let node = config.node.id;
     let started = tokio::select! {
         started = start(config, levels) => started,
         (name, status) = stops.next() => {
@@ -141,6 +148,7 @@ async fn serve(
         directories.join(",")
     );
     log::info!("{ready}");
+    log::info!("node {node}: {KAFKA_READY_MESSAGES}");
     // Nobody has to read it: a closed standard output is no reason to end.
     let _ = writeln!(std::io::stdout().lock(), "{ready}");
     manager.ready();

@@ -14,12 +14,14 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::fail;
 use super::table::Table;
 use super::terminal::Style;
-use crate::client::{Admin, Client, ClientError};
-use crate::config::{encoding, properties};
+use super::{fail, java_options, warn};
+use crate::client::{Admin, Client, ClientError, keys};
+use crate::config::properties;
 use crate::model::shown;
+use crate::properties::encoding;
+use crate::security::sasl::Mechanism;
 
 /// How long a broker is looked for: one that was just started is there by then.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -161,11 +163,44 @@ pub(super) fn properties_of(
         all.extend(found.into_iter().map(|one| (one.name, one.value)));
     }
     for text in given {
+        // The error does not quote the text, which may be part of a password.
         let pair = text.split_once('=');
-        let (key, value) = pair.ok_or_else(|| format!("{text} is not key=value"))?;
+        let (key, value) = pair.ok_or("a property on the command line is not key=value")?;
         all.push((key.trim().to_owned(), value.to_owned()));
     }
     Ok(all)
+}
+
+/// Prints a warning for each client setting that is misspelt or names a Java class.
+pub(super) fn warn_about_ignored(settings: &[(String, String)]) {
+    for (key, value) in settings {
+        if let Some(warning) = keys::warning(key, value) {
+            warn(&warning);
+        }
+    }
+}
+
+fn last_value<'a>(settings: &'a [(String, String)], key: &str) -> Option<&'a str> {
+    let last = settings.iter().rfind(|(name, _)| name == key);
+    last.map(|(_, value)| value.trim())
+        .filter(|value| !value.is_empty())
+}
+
+/// Takes the login from the JAAS file of `KAFKA_OPTS`, if the settings use SASL and have no `sasl.jaas.config`.
+fn add_jaas_file_login(settings: &mut Vec<(String, String)>) -> Result<(), String> {
+    const JAAS: &str = "sasl.jaas.config";
+    let upper_case = |key| {
+        last_value(settings, key)
+            .unwrap_or_default()
+            .to_ascii_uppercase()
+    };
+    let needs_login = upper_case("security.protocol").starts_with("SASL_")
+        && last_value(settings, JAAS).is_none();
+    if needs_login && let Some(mechanism) = Mechanism::of(&upper_case("sasl.mechanism")) {
+        let login = java_options::client_login(mechanism)?;
+        settings.extend(login.map(|login| (JAAS.to_owned(), login)));
+    }
+    Ok(())
 }
 
 impl SessionArguments {
@@ -178,6 +213,8 @@ impl SessionArguments {
         if let Some(server) = &self.bootstrap_server {
             settings.push((key.to_owned(), server.clone()));
         }
+        warn_about_ignored(&settings);
+        add_jaas_file_login(&mut settings)?;
         Ok(settings)
     }
 
@@ -263,8 +300,7 @@ impl Session {
 
     /// Whether somebody has set this key of the clients.
     pub(super) fn has_setting(&self, key: &str) -> bool {
-        let last = self.settings.iter().rfind(|(name, _)| name == key);
-        last.is_some_and(|(_, value)| !value.is_empty())
+        last_value(&self.settings, key).is_some()
     }
 
     /// Whether JSON is asked for.
@@ -310,10 +346,11 @@ impl Session {
         self.print(rows);
     }
 
-    /// Prints a table whose columns are parted by tabs where a program reads it, or as JSON.
-    pub(super) fn print_records(&self, table: &Table) {
+    /// Prints a table whose columns are parted by tabs where a program reads it, or as JSON with numbers in the
+    /// `numeric` columns.
+    pub(super) fn print_records(&self, table: &Table, numeric: &[&str]) {
         if self.is_json() {
-            self.print_json(&table.json());
+            self.print_json(&table.json(numeric));
         } else if self.is_terminal() {
             self.print_table(table);
         } else {

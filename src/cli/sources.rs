@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::host;
+use super::{container, host, java_options};
 use crate::config::properties::parse;
-use crate::config::variables::{unread, variables};
-use crate::config::{ServerConfig, Sources, StaticValues};
+use crate::config::variables::{defaults, unread, variables};
+use crate::config::{ProcessSettings, ServerConfig, Sources, StaticValues};
 
 /// What is said of the configuration on the command line.
 #[derive(Debug, Args)]
@@ -37,9 +37,9 @@ impl SourceArguments {
             .iter()
             .map(|text| split_override(text))
             .collect::<Result<_, _>>()?;
-        let file = match self.file.as_ref().or(self.config.as_ref()) {
+        let file = match self.path() {
             None => None,
-            Some(path) => Some((path.display().to_string(), read_file(path)?)),
+            Some(path) => Some((path.display().to_string(), read_file(&path)?)),
         };
         let sources = Sources {
             file: file
@@ -49,13 +49,19 @@ impl SourceArguments {
             host_name: &host::name(),
         };
         let given = variables(host::environment());
-        let (read, left) = if self.env {
-            (given, Vec::new())
+        let (read, defaults, left) = if self.env {
+            let read = [container::secret_variables(&given)?, given].concat();
+            (read, defaults(host::environment()), Vec::new())
         } else {
-            (Vec::new(), given)
+            (Vec::new(), Vec::new(), given)
+        };
+        let process = ProcessSettings {
+            variables: &read,
+            defaults: &defaults,
+            jaas_file: java_options::jaas_file(),
         };
         let mut config =
-            ServerConfig::load_with_variables(sources, &read).map_err(|error| error.to_string())?;
+            ServerConfig::load_for_process(sources, &process).map_err(|error| error.to_string())?;
         if let Some((name, bytes)) = sources.file
             && is_something_else(name, bytes, &config.values)
         {
@@ -66,12 +72,29 @@ impl SourceArguments {
         config.notices.extend(unread(&left));
         Ok(config)
     }
+
+    fn path(&self) -> Option<PathBuf> {
+        let named = self.file.clone().or_else(|| self.config.clone());
+        named.or_else(|| self.env.then(container::mounted_file).flatten())
+    }
+
+    /// Returns the last value that the file or an override gives one of `keys`, without validating anything.
+    pub(super) fn written_value(&self, keys: &[&str], working_directory: &Path) -> Option<String> {
+        let file = self.path().map(|path| working_directory.join(path));
+        let settings = super::session::properties_of(file.as_deref(), &self.overrides).ok()?;
+        let last = settings
+            .into_iter()
+            .rfind(|(key, _)| keys.contains(&&**key));
+        last.map(|(_, value)| value)
+    }
 }
 
 /// Whether a file that was read without a mistake says things, and none to a broker.
 fn is_something_else(name: &str, bytes: &[u8], values: &StaticValues) -> bool {
     let names = parse(name, bytes).unwrap_or_default();
-    !names.is_empty() && !names.iter().any(|one| values.get_set(&one.name).is_some())
+    let is_of_broker =
+        |name: &str| values.get_set(name).is_some() || name.starts_with("listener.name.");
+    !names.is_empty() && !names.iter().any(|one| is_of_broker(&one.name))
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, String> {
@@ -91,7 +114,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, String> {
 
 fn split_override(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or_else(|| {
-        format!("--override {text} is not key=value; write for example --override node.id=1")
+        "an --override is not key=value; write for example --override node.id=1".to_owned()
     })?;
     Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
@@ -108,7 +131,7 @@ mod tests {
         );
         assert_eq!(
             split_override("a").unwrap_err(),
-            "--override a is not key=value; write for example --override node.id=1"
+            "an --override is not key=value; write for example --override node.id=1"
         );
     }
 

@@ -63,15 +63,18 @@ impl Table {
         std::iter::once(names).chain(rows).collect()
     }
 
-    /// An object for each row, with the names of the columns.
-    pub(super) fn json(&self) -> Value {
+    /// Returns an object for each row, keyed by column name. Only the `numeric` columns have numbers: a name such
+    /// as `007` stays a string.
+    pub(super) fn json(&self, numeric: &[&str]) -> Value {
         let rows = self.rows.iter().map(|row| {
-            let names = self.columns.iter().map(|(name, _)| (*name).to_owned());
-            let cells = row.iter().map(|cell| match cell.parse::<i64>() {
-                Ok(number) => Value::from(number),
-                Err(_) => Value::from(cell.as_str()),
+            let fields = self.columns.iter().zip(row).map(|((name, _), cell)| {
+                let value = match cell.parse::<i64>() {
+                    Ok(number) if numeric.contains(name) => Value::from(number),
+                    _ => Value::from(cell.as_str()),
+                };
+                ((*name).to_owned(), value)
             });
-            Value::Object(names.zip(cells).collect())
+            Value::Object(fields.collect())
         });
         rows.collect()
     }

@@ -11,6 +11,25 @@ use super::table::Table;
 use crate::client::{AbortTransactionSpec, ProducerState, TransactionFilter};
 use crate::model::{BrokerId, Offset, TopicPartition};
 
+/// The columns of this command's tables that are numbers in JSON.
+const NUMERIC_COLUMNS: &[&str] = &[
+    "Coordinator",
+    "CoordinatorEpoch",
+    "CoordinatorId",
+    "CurrentTransactionStartOffset",
+    "CurrentTransactionStartTimeMs",
+    "Duration(min)",
+    "LastSequence",
+    "LastTimestamp",
+    "LatestCoordinatorEpoch",
+    "Partition",
+    "ProducerEpoch",
+    "ProducerId",
+    "StartOffset",
+    "TransactionDurationMs",
+    "TransactionTimeoutMs",
+];
+
 /// What is to be done with transactions.
 #[derive(Debug, Args)]
 pub(super) struct TransactionsArguments {
@@ -170,7 +189,7 @@ async fn list(session: &Session, filter: TransactionFilter) -> Done {
             ]);
         }
     }
-    session.print_records(&table);
+    session.print_records(&table, NUMERIC_COLUMNS);
     Ok(())
 }
 
@@ -204,7 +223,7 @@ async fn describe(session: &Session, id: &str) -> Done {
             partitions.collect::<Vec<_>>().join(","),
         ]);
     }
-    session.print_records(&table);
+    session.print_records(&table, NUMERIC_COLUMNS);
     Ok(())
 }
 
@@ -247,7 +266,7 @@ async fn describe_producers(
             or_none(one.transaction_start_offset.map(|offset| offset.0)),
         ]);
     }
-    session.print_records(&table);
+    session.print_records(&table, NUMERIC_COLUMNS);
     Ok(())
 }
 
@@ -342,7 +361,7 @@ async fn find_hanging(
             (now().saturating_sub(one.last_timestamp) / 60_000).to_string(),
         ]);
     }
-    session.print_records(&table);
+    session.print_records(&table, NUMERIC_COLUMNS);
     Ok(())
 }
 

@@ -15,6 +15,7 @@ mod consumer;
 mod error;
 mod group_offsets;
 pub(crate) mod internal_records;
+pub(crate) mod keys;
 mod producer;
 pub(crate) mod settings;
 mod thread;
@@ -85,6 +86,9 @@ impl Client {
 
     /// A client with these keys of Kafka's clients, which its producers and consumers have as well.
     ///
+    /// With `config.providers`, values can refer to files and environment variables of this process. Do not pass
+    /// settings from an untrusted source.
+    ///
     /// # Errors
     /// [`ClientError::Invalid`] for a value that cannot be, or without `bootstrap.servers`.
     pub fn with(settings: &[(&str, &str)]) -> Result<Client, ClientError> {
@@ -96,7 +100,7 @@ impl Client {
         network: Arc<dyn Network>,
         settings: &[(&str, &str)],
     ) -> Result<Client, ClientError> {
-        let settings = Settings::new(settings);
+        let settings = Settings::default().configure(settings)?;
         settings.common()?;
         let issuer_network = Arc::clone(&network);
         let network = tls::protected(network, &settings)?;

@@ -10,7 +10,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::ClientError;
+use super::keys;
 use crate::net::issuer_tls_settings;
+use crate::properties::providers::{ProviderError, Providers};
 use crate::security::sasl::{ClientLogin, Jaas, Mechanism};
 
 /// See the module. The later of two values counts.
@@ -78,6 +80,33 @@ impl Settings {
         let given = settings.iter();
         all.extend(given.map(|(key, value)| ((*key).to_owned(), value.trim().to_owned())));
         Settings(all)
+    }
+
+    /// As [`Settings::and`], for settings from the user: resolves their references to config providers, and logs a
+    /// warning for each one that is ignored.
+    pub(crate) fn configure(&self, settings: &[(&str, &str)]) -> Result<Settings, ClientError> {
+        let mut all = self.and(settings);
+        let providers = Providers::new(|key| all.text(key));
+        for (key, value) in Settings::new(settings).0 {
+            if let Some(warning) = keys::warning(&key, &value) {
+                log::warn!("{warning}");
+            }
+            if !keys::is_known(&key) {
+                continue;
+            }
+            let resolved = match providers.resolve(&value) {
+                Ok(resolved) => resolved,
+                // Kafka allows any text as a name, and names are no credentials.
+                Err(ProviderError::Undeclared)
+                    if key.ends_with(".id") && !key.starts_with("sasl.") =>
+                {
+                    continue;
+                }
+                Err(error) => return Err(ClientError::Invalid(format!("{key}: {error}"))),
+            };
+            all.0.insert(key, resolved.trim().to_owned());
+        }
+        Ok(all)
     }
 
     /// The text of a key, if it is set.
@@ -184,10 +213,11 @@ impl Settings {
     }
 }
 
-/// Keys alone: a value may be a secret.
+/// Shows only known keys: a value or an unknown key may be a secret.
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
+        let known = self.0.keys().filter(|key| keys::is_known(key));
+        f.debug_set().entries(known).finish()
     }
 }
 
@@ -204,6 +234,12 @@ fn bootstrap(text: &str) -> Result<Vec<(String, u16)>, ClientError> {
 }
 
 fn server(text: &str) -> Result<(String, u16), ClientError> {
+    if text.contains('@') {
+        return Err(ClientError::Invalid(
+            "bootstrap.servers must not contain a user or a password; put them in sasl.jaas.config"
+                .to_owned(),
+        ));
+    }
     let address = text.split_once("://").map_or(text, |(_, address)| address);
     let parts = address.rsplit_once(':').and_then(|(host, port)| {
         let host = host
@@ -272,8 +308,36 @@ mod tests {
     }
 
     #[test]
+    fn a_password_in_an_address_is_not_repeated() {
+        let error = common(&[("bootstrap.servers", "kafka://a:secret@b:1")]).unwrap_err();
+        assert!(!error.contains("secret"), "{error}");
+    }
+
+    #[test]
+    fn the_providers_of_a_client_resolve_the_settings_of_its_consumers() {
+        let class = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+        let declared = [
+            ("config.providers", "env"),
+            ("config.providers.env.class", class),
+        ];
+        let client = Settings::default().configure(&declared).unwrap();
+        let consumer = [("group.id", "${env:PATH}"), ("client.id", "${app:x}")];
+        let consumer = client.configure(&consumer).unwrap();
+        assert_eq!(
+            consumer.text("group.id"),
+            std::env::var("PATH").ok().as_deref()
+        );
+        assert_eq!(consumer.text("client.id"), Some("${app:x}"));
+        assert!(
+            client
+                .configure(&[("ssl.key.password", "${app:x}")])
+                .is_err()
+        );
+    }
+
+    #[test]
     fn settings_show_no_values() {
-        let settings = Settings::new(&[("sasl.jaas.config", "secret")]);
+        let settings = Settings::new(&[("sasl.jaas.config", "secret"), ("secret", "")]);
         assert_eq!(format!("{settings:?}"), r#"{"sasl.jaas.config"}"#);
     }
 }

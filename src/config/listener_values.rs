@@ -64,7 +64,10 @@ impl StaticValues {
             };
             listeners.iter().any(of)
         };
-        let astray = self.of_listeners.iter().filter(|(name, _)| !is_read(name));
+        let astray = self
+            .of_listeners
+            .iter()
+            .filter(|(name, value)| !is_read(name) && !matches!(value.place, Place::Derived(_)));
         let told = astray.map(|(name, value)| {
             Notice::Warned(format!(
                 "{}: {name} does nothing: it names no listener of {}, or none of its mechanisms",

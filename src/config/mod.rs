@@ -2,13 +2,14 @@
 //!
 //! Stands above every module it knows, because each declares what it needs and only this one knows what
 //! the keys are called. `cli` and embedding programs load; `broker` hands sections out. Invariant:
-//! nothing in here opens a file or a socket.
+//! nothing in here opens a socket, and only config providers open files.
 
 mod addresses;
 mod authorizer;
 mod cluster;
-pub(crate) mod encoding;
 mod error;
+mod jaas_file;
+mod java_classes;
 pub mod keys;
 mod listener_values;
 mod listeners;
@@ -21,23 +22,23 @@ mod removed;
 mod rules;
 mod sasl;
 mod server_config;
-mod suggest;
 mod tls;
 mod unknown;
 mod values;
 pub mod variables;
 
+pub use crate::properties::suggest::nearest;
 pub use addresses::Address;
 pub(crate) use cluster::QuorumNodes;
 pub use error::ConfigError;
 pub use listeners::{Listener, Listeners, SecurityProtocol};
 pub use monitoring::MonitoringConfig;
 pub use notice::Notice;
+pub(crate) use reading::ProcessSettings;
 pub use reading::Sources;
 pub use sasl::{JwksSource, SaslConfig};
 pub use server_config::{
     EngineConfig, LimitsConfig, LogDirsConfig, NodeConfig, QuorumConfig, ServerConfig,
     SocketConfig, TopicsConfig, UpkeepConfig,
 };
-pub use suggest::nearest;
 pub use values::{Place, StaticValue, StaticValues};

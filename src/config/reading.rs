@@ -13,7 +13,11 @@ use super::values::{Place, StaticValues};
 use super::variables::Variable;
 use super::{keys, properties};
 use crate::metadata::config_check::check_value;
+use crate::model::ProviderReference;
 use crate::model::config_key::{Allowed, ConfigKey, ConfigType};
+use crate::properties::is_safe_to_show;
+use crate::properties::providers::{CONFIG_PROVIDERS, Providers};
+use crate::security::sasl::JaasFile;
 
 /// What a configuration is made of, before it is read.
 #[derive(Debug, Clone, Copy, Default)]
@@ -26,55 +30,133 @@ pub struct Sources<'a> {
     pub host_name: &'a str,
 }
 
-/// The values of all sources, later ones above earlier ones, and what is to be said of them.
+/// The settings that a broker takes from the environment of its process.
+#[derive(Default)]
+pub(crate) struct ProcessSettings<'a> {
+    /// Variables that outrank the file.
+    pub(crate) variables: &'a [Variable],
+    /// The defaults of a container image, which every other source outranks.
+    pub(crate) defaults: &'a [Variable],
+    /// The JAAS file that `KAFKA_OPTS` names, or the reason why it cannot be loaded.
+    pub(crate) jaas_file: Option<Result<JaasFile, String>>,
+}
+
+/// One key and value of a source, before validation.
+struct Entry<'a> {
+    name: &'a str,
+    value: &'a str,
+    place: Place,
+}
+
+impl Entry<'_> {
+    fn of_variable(variable: &Variable) -> Entry<'_> {
+        Entry {
+            name: &variable.key,
+            value: variable.value.trim(),
+            place: Place::File(variable.name.clone(), 0),
+        }
+    }
+}
+
+/// Returns the values of all sources, later ones above earlier ones, and the notices about them.
 pub(super) fn read(
     sources: Sources<'_>,
-    variables: &[Variable],
+    process: &ProcessSettings<'_>,
 ) -> Result<(StaticValues, Vec<Notice>), ConfigError> {
+    let mut notices = Vec::new();
+    let (file, bytes) = sources.file.unwrap_or_default();
+    let properties = properties::parse(file, bytes)?;
+    if sources.file.is_some() && properties.is_empty() {
+        let sentence = format!("{file} sets no key, so each has its default");
+        notices.push(Notice::Warned(sentence));
+    }
+    let of_file = properties.iter().map(|property| Entry {
+        name: &property.name,
+        value: &property.value,
+        place: Place::File(file.to_owned(), property.line),
+    });
+    let mut variables: Vec<&Variable> = process.variables.iter().collect();
+    // Bitnami's form outranks the plain one.
+    variables.sort_by_key(|variable| variable.name.starts_with("KAFKA_CFG_"));
+    let overrides = sources.overrides.iter().map(|(name, value)| Entry {
+        name,
+        value: value.trim(),
+        place: Place::Override,
+    });
+    let entries: Vec<Entry<'_>> = of_file
+        .chain(variables.into_iter().map(Entry::of_variable))
+        .chain(overrides)
+        .collect();
+    let last = |name: &str| entries.iter().rfind(|entry| entry.name == name);
+    let providers = Providers::new(|name| Some(last(name)?.value));
+    providers
+        .validate()
+        .map_err(|error| ConfigError::combination(format!("{CONFIG_PROVIDERS}: {error}")))?;
     let mut reader = Reader {
         values: StaticValues::new(Arc::new(keys::broker_table())),
-        notices: Vec::new(),
+        notices,
+        providers,
     };
-    if let Some((file, bytes)) = sources.file {
-        let properties = properties::parse(file, bytes)?;
-        if properties.is_empty() {
-            let sentence = format!("{file} sets no key, so each has its default");
-            reader.notices.push(Notice::Warned(sentence));
-        }
-        for property in properties {
-            let place = Place::File(file.to_owned(), property.line);
-            reader.take(&property.name, &property.value, place)?;
+    for entry in &entries {
+        // As in Kafka, a reference need not resolve if a later source replaces its value.
+        let is_replaced = last(entry.name).is_some_and(|last| !std::ptr::eq(last, entry));
+        if !is_replaced || ProviderReference::find(entry.value).is_none() {
+            reader.take(entry)?;
         }
     }
-    for variable in variables {
-        let place = Place::File(variable.name.clone(), 0);
-        reader.take(&variable.key, variable.value.trim(), place)?;
-    }
-    for (name, value) in sources.overrides {
-        reader.take(name, value.trim(), Place::Override)?;
-    }
-    if variables.iter().any(|one| one.key == ADVERTISED) {
+    let is_container = process.defaults.iter().any(|one| one.key == LISTENERS);
+    let is_advertised = reader.values.get_set(ADVERTISED).is_some();
+    if (is_container && is_advertised) || process.variables.iter().any(|one| one.key == ADVERTISED)
+    {
         reader.listen_where_advertised();
     }
+    reader.take_defaults(process.defaults)?;
     Ok((reader.values, reader.notices))
 }
 
+const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
+/// Keys that decide whether clients must authenticate. A variable that changes the file's value causes a warning.
+const ACCESS_KEYS: [&str; 2] = [LISTENERS, "listener.security.protocol.map"];
 
 struct Reader {
     values: StaticValues,
     notices: Vec<Notice>,
+    providers: Providers,
 }
 
 impl Reader {
+    /// Takes the defaults of the keys that are not set under any of their names.
+    fn take_defaults(&mut self, defaults: &[Variable]) -> Result<(), ConfigError> {
+        let is_set = |name: &str| self.values.get_set(name).is_some();
+        let applies = |name: &str| match name {
+            // The default addresses fit only each other.
+            LISTENERS | ADVERTISED => !is_set(LISTENERS) && !is_set(ADVERTISED),
+            _ => {
+                let key = self.values.table().get(name);
+                let aliases = key.map_or(&[][..], |key| key.aliases);
+                !is_set(name) && !aliases.iter().any(|(alias, _)| is_set(alias))
+            }
+        };
+        let applicable: Vec<_> = defaults.iter().filter(|one| applies(&one.key)).collect();
+        applicable
+            .into_iter()
+            .try_for_each(|default| self.take(&Entry::of_variable(default)))
+    }
+
     /// Takes one value; an unknown name is a notice, a bad value an error.
-    fn take(&mut self, written: &str, value: &str, place: Place) -> Result<(), ConfigError> {
-        let written = written.trim_ascii();
+    fn take(&mut self, entry: &Entry<'_>) -> Result<(), ConfigError> {
+        let place = entry.place.clone();
+        let written = entry.name.trim_ascii();
         let name = written.trim_matches(is_invisible);
         let of_listener = self.values.key_of_listener(name);
         let known = of_listener.or_else(|| self.values.table().get(name));
         let Some(key) = known else {
-            self.warn(&place, &explain(written, self.values.table()));
+            if !self.providers.reads(name) {
+                let is_variable = matches!(place, Place::File(_, 0));
+                let may_show = is_variable || is_safe_to_show(name, entry.value);
+                self.warn(&place, &explain(written, may_show, self.values.table()));
+            }
             return Ok(());
         };
         if name != written {
@@ -84,34 +166,63 @@ impl Reader {
                 &format!("{written} is read as {name}; take the invisible letter out"),
             );
         }
-        let odd = oddity(value);
-        if let Err(problem) = check_value(key, value) {
-            let way_out = odd.map_or_else(String::new, |odd| format!("; {odd}"));
-            return Err(ConfigError::Value {
-                place: place.to_string(),
-                problem: without_secret(key, &problem.to_string()) + &way_out,
-            });
-        }
-        if let Some(odd) = odd {
+        let value = self.resolve(key, entry)?;
+        if let Some(odd) = oddity(key, entry.value) {
             self.warn(&place, &format!("{name} is taken as it is written; {odd}"));
         }
-        if let (Some(earlier), Place::File(_, 1..)) = (self.values.get_set(name), &place) {
-            let earlier = earlier.place.to_string();
-            self.warn(
-                &place,
-                &format!("{name} is set again, and this value counts, not that of {earlier}"),
-            );
+        if let Some(earlier) = self.values.get_set(name) {
+            let is_reported = match (&earlier.place, &place) {
+                (_, Place::File(_, 1..)) => true,
+                (Place::File(_, 1..), Place::File(_, 0)) => {
+                    ACCESS_KEYS.contains(&name) && earlier.text != value
+                }
+                _ => false,
+            };
+            if is_reported {
+                let earlier = earlier.place.to_string();
+                self.warn(
+                    &place,
+                    &format!("{name} is set again, and this value counts, not that of {earlier}"),
+                );
+            }
         }
         // Readers compare with `true` and `false`, and Kafka shows them so.
         let text = match key.config_type {
             ConfigType::Boolean => value.to_ascii_lowercase(),
-            _ => value.to_owned(),
+            _ => value,
         };
         match of_listener {
             Some(_) => self.values.set_of_listener(name, text, place),
             None => self.values.set(key, text, place),
         }
         Ok(())
+    }
+
+    /// Returns the value of an entry with its provider references replaced, if the key allows that value.
+    fn resolve(&self, key: &ConfigKey, entry: &Entry<'_>) -> Result<String, ConfigError> {
+        let error = |problem| ConfigError::Value {
+            place: entry.place.to_string(),
+            problem,
+        };
+        let name = key.name;
+        let value = self.providers.resolve(entry.value);
+        let value = value.map_err(|problem| error(format!("{name}: {problem}")))?;
+        // The values of other keys appear in the log and in DescribeConfigs.
+        if key.config_type != ConfigType::Password && value.contains("PRIVATE KEY-----") {
+            return Err(error(format!(
+                "{name} contains a private key; put the key in ssl.keystore.key, or the path of its file in ssl.keystore.location"
+            )));
+        }
+        match check_value(key, &value) {
+            Ok(()) => Ok(value.trim().to_owned()),
+            Err(_) if value != entry.value => Err(error(format!(
+                "the config provider returned an invalid value for {name}; config/reference.md lists the valid ones"
+            ))),
+            Err(problem) => {
+                let remedy = oddity(key, &value).map_or_else(String::new, |odd| format!("; {odd}"));
+                Err(error(without_secret(key, &problem.to_string()) + &remedy))
+            }
+        }
     }
 
     fn warn(&mut self, place: &Place, sentence: &str) {
@@ -139,8 +250,17 @@ impl Reader {
 }
 
 /// What is in a value although nobody wants it there, and the way out.
-fn oddity(value: &str) -> Option<&'static str> {
-    if value.chars().any(is_invisible) {
+fn oddity(key: &ConfigKey, value: &str) -> Option<&'static str> {
+    let is_secret = key.config_type == ConfigType::Password;
+    if is_secret && value.contains("${") && ProviderReference::find(value).is_none() {
+        return Some("${NAME} is not expanded; use a config provider, as in ${env:NAME}");
+    }
+    // PEM blocks and JAAS entries span lines.
+    let is_layout = |letter| is_secret && matches!(letter, '\n' | '\r' | '\t');
+    if value
+        .chars()
+        .any(|letter| is_invisible(letter) && !is_layout(letter))
+    {
         return Some(
             "a letter that nobody sees is part of the value, type it anew and save the file as UTF-8",
         );

@@ -33,6 +33,21 @@ pub(super) fn reason(name: &str) -> Option<&'static str> {
         | "log.message.downconversion.enable"
         | "inter.broker.protocol.version"
         | "log.message.timestamp.difference.max.ms" => OLD_FORMATS,
+        "client.users"
+        | "client.passwords"
+        | "client.listener.name"
+        | "inter.broker.user"
+        | "inter.broker.password"
+        | "controller.user"
+        | "controller.password" => {
+            "only the scripts of Bitnami's image read it; set users in a JAAS file or in listener.name.NAME.MECHANISM.sasl.jaas.config"
+        }
+        "certificate.password" | "tls.type" | "tls.client.auth" | "tls.truststore.file" => {
+            "only the scripts of Bitnami's image read it; set ssl.keystore.*, ssl.truststore.* and ssl.client.auth"
+        }
+        name if name.starts_with("config.providers.") => {
+            "a provider must be listed in config.providers, and has only the keys class, param.allowed.paths and param.allowlist.pattern"
+        }
         "delegation.token.master.key" => "its name is delegation.token.secret.key",
         "leader.imbalance.per.broker.percentage"
         | "offsets.commit.required.acks"

@@ -104,7 +104,7 @@ fn what_cannot_be_is_told_with_the_way_out() {
         listener SASL_PLAINTEXT asks for SASL, and sasl.enabled.mechanisms has plain, which is no mechanism here; set it to some of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
         listener SASL_PLAINTEXT asks for SASL, and sasl.enabled.mechanisms is empty; set it to SCRAM-SHA-256, for example
         listener SASL_PLAINTEXT has PLAIN and nobody who could log in by it; set listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="PASSWORD";
-        listener.name.sasl_plaintext.plain.sasl.jaas.config cannot be used: the semicolon at its end is missing; write it as org.apache.kafka.common.security.plain.PlainLoginModule required username="NAME" password="PASSWORD";
+        listener.name.sasl_plaintext.plain.sasl.jaas.config cannot be used: the semicolon at its end is missing (in a properties file, end each continued line with a backslash); write it as org.apache.kafka.common.security.plain.PlainLoginModule required username="NAME" password="PASSWORD";
         listener.name.sasl_plaintext.plain.sasl.jaas.config cannot be used: sasl.jaas.config names ScramLoginModule, and PLAIN wants PlainLoginModule
         listener SASL_PLAINTEXT asks for SASL, and sasl.mechanism.inter.broker.protocol has GSSAPI, which is Kerberos and not there; set it to some of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
         this node has to log in to others at listener SASL_PLAINTEXT, and nothing says as whom; set username and password in listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config

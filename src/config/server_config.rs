@@ -1,7 +1,7 @@
 //! The configuration of one server, read, judged and typed: what `Broker::start` is given.
 //!
-//! Built from a file's bytes and overrides by `cli`, by tests and by embedding programs; nothing
-//! here opens a file. Invariant: a [`ServerConfig`] that exists can be run; every value was judged,
+//! Built from a file's bytes and overrides by `cli`, by tests and by embedding programs; only
+//! config providers open files. Invariant: a [`ServerConfig`] that exists can be run; every value was judged,
 //! and what goes against another value was refused with a sentence.
 
 use std::collections::BTreeMap;
@@ -15,12 +15,12 @@ use super::error::ConfigError;
 use super::listeners::{Listeners, listeners};
 use super::monitoring::{MonitoringConfig, choose_port, monitoring};
 use super::notice::Notice;
-use super::reading::{Sources, read};
+use super::reading::{ProcessSettings, Sources, read};
 use super::rules;
 use super::sasl::{SaslConfig, sasl};
 use super::values::{Place, StaticValues};
 use super::variables::Variable;
-use super::{cluster, keys, tls};
+use super::{cluster, jaas_file, java_classes, keys, tls};
 use crate::metadata::ConfigTables;
 use crate::metadata::config_check::{CORDONED_LOG_DIRS, check_cordoned};
 use crate::model::BrokerId;
@@ -219,7 +219,7 @@ enum Purpose {
 impl ServerConfig {
     /// Reads and judges a configuration.
     pub fn load(sources: Sources<'_>) -> Result<ServerConfig, ConfigError> {
-        ServerConfig::judge(sources, &[], Purpose::Server)
+        ServerConfig::judge(sources, &ProcessSettings::default(), Purpose::Server)
     }
 
     /// As [`ServerConfig::load`], with variables of the environment above the file and below the
@@ -231,15 +231,28 @@ impl ServerConfig {
         sources: Sources<'_>,
         variables: &[Variable],
     ) -> Result<ServerConfig, ConfigError> {
-        ServerConfig::judge(sources, variables, Purpose::Server)
+        let process = ProcessSettings {
+            variables,
+            ..ProcessSettings::default()
+        };
+        ServerConfig::load_for_process(sources, &process)
+    }
+
+    /// As [`ServerConfig::load`], with everything that the environment of a process adds.
+    pub(crate) fn load_for_process(
+        sources: Sources<'_>,
+        process: &ProcessSettings<'_>,
+    ) -> Result<ServerConfig, ConfigError> {
+        ServerConfig::judge(sources, process, Purpose::Server)
     }
 
     fn judge(
         sources: Sources<'_>,
-        variables: &[Variable],
+        process: &ProcessSettings<'_>,
         purpose: Purpose,
     ) -> Result<ServerConfig, ConfigError> {
-        let (mut values, mut notices) = read(sources, variables)?;
+        let (mut values, mut notices) = read(sources, process)?;
+        notices.extend(java_classes::ignore(&mut values));
         let embedded = purpose == Purpose::Embedded;
         if embedded {
             listen_nowhere_unless_told(&mut values);
@@ -252,6 +265,9 @@ impl ServerConfig {
         cluster::judge_listeners(&values, &listeners)?;
         tls::judge(&values, &listeners)?;
         cluster::replicate_internal_topics(&mut values, &listeners)?;
+        if let Some(file) = &process.jaas_file {
+            jaas_file::apply(file, &mut values, &listeners, &mut notices)?;
+        }
         let sasl = sasl(&values, &listeners)?;
         let authorizer = authorizer(&values, &listeners, &mut notices)?;
         let is_server = purpose == Purpose::Server;
@@ -310,7 +326,7 @@ impl ServerConfig {
             host_name: "localhost",
             ..Sources::default()
         };
-        ServerConfig::judge(sources, &[], purpose)
+        ServerConfig::judge(sources, &ProcessSettings::default(), purpose)
     }
 }
 

@@ -4,12 +4,14 @@
 //! Called by `reading`. Invariant: every sentence says that the line does nothing, and shows letters
 //! that nobody sees.
 
-use super::{keys, removed, suggest};
+use super::{keys, removed};
 use crate::model::config_key::ConfigTable;
 use crate::model::is_hidden;
+use crate::properties::{HIDDEN_KEY, suggest};
 
-/// The sentence about `name`, which `table` does not have.
-pub(super) fn explain(name: &str, table: &ConfigTable) -> String {
+/// Returns the warning about `name`, which `table` does not have. Unless `may_show` is set, the warning contains the
+/// name only if it is a known key or close to one.
+pub(super) fn explain(name: &str, may_show: bool, table: &ConfigTable) -> String {
     let shown = visible(name);
     if let Some(reason) = removed::reason(name) {
         return format!("{shown} does nothing: {reason}");
@@ -24,6 +26,9 @@ pub(super) fn explain(name: &str, table: &ConfigTable) -> String {
     }
     match nearest_of(name, table) {
         Some(near) => format!("no key is called {shown}, and it does nothing; was {near} meant?"),
+        None if !may_show => format!(
+            "{HIDDEN_KEY} is ignored; if it continues the previous line, end that line with a backslash"
+        ),
         None => format!(
             "no key is called {shown}, and it does nothing; config/reference.md lists them all"
         ),
@@ -110,7 +115,9 @@ mod tests {
             "something.else",
         ];
         let table = keys::broker_table();
-        let told: String = names.map(|name| explain(name, &table) + "\n").concat();
+        let told: String = names
+            .map(|name| explain(name, true, &table) + "\n")
+            .concat();
         expect![[r#"
             port does nothing: where to listen stands in listeners, for example listeners=PLAINTEXT://127.0.0.1:9092, and what clients are told in advertised.listeners
             host.name does nothing: where to listen stands in listeners, for example listeners=PLAINTEXT://127.0.0.1:9092, and what clients are told in advertised.listeners
@@ -137,7 +144,11 @@ mod tests {
 
     #[test]
     fn a_throttle_in_the_file_is_told_where_it_is_set() {
-        let told = explain("leader.replication.throttled.rate", &keys::broker_table());
+        let told = explain(
+            "leader.replication.throttled.rate",
+            true,
+            &keys::broker_table(),
+        );
         assert!(told.contains("set it while the broker runs"), "{told}");
     }
 }

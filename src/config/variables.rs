@@ -33,6 +33,17 @@ pub fn variables(environment: impl IntoIterator<Item = (String, String)>) -> Vec
     found
 }
 
+/// Returns the defaults of a container image: `MILENA_DEFAULT_LOG_DIRS` is the default of `log.dirs`.
+pub(crate) fn defaults(environment: impl IntoIterator<Item = (String, String)>) -> Vec<Variable> {
+    environment
+        .into_iter()
+        .filter_map(|(name, value)| {
+            let key = key_of(name.strip_prefix("MILENA_DEFAULT_")?);
+            Some(Variable { name, key, value })
+        })
+        .collect()
+}
+
 /// What to say when these variables are there and are not read.
 pub fn unread(variables: &[Variable]) -> Option<Notice> {
     let table = keys::broker_table();

@@ -7,6 +7,7 @@ mod explanation;
 mod ids;
 pub(crate) mod java_regex;
 mod log_values;
+mod provider_reference;
 mod recent;
 mod shown;
 mod topic_name;
@@ -21,6 +22,7 @@ pub use ids::{
     Uuid,
 };
 pub use log_values::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+pub(crate) use provider_reference::ProviderReference;
 pub use recent::{RECENT_MAX, Recent, RecentCount};
 pub(crate) use shown::{is_hidden, shown, shown_path};
 pub use topic_name::{

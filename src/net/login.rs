@@ -38,6 +38,24 @@ pub struct LoggingIn {
     /// The network to the OAuth issuer.
     issuer_network: Arc<dyn Network>,
     tokens: Arc<TokenCache>,
+    rejections: Arc<Mutex<Rejections>>,
+}
+
+/// The message of each peer that rejected the last login.
+type Rejections = BTreeMap<(String, u16), String>;
+
+/// Why a login did not complete.
+enum LoginError {
+    /// The broker rejected the mechanism or the credentials. A retry would fail too.
+    Rejected(String),
+    /// Any other cause, such as a closed connection.
+    Failed(String),
+}
+
+impl From<String> for LoginError {
+    fn from(reason: String) -> LoginError {
+        LoginError::Failed(reason)
+    }
 }
 
 /// How long each peer let the last connection be used.
@@ -53,6 +71,7 @@ impl LoggingIn {
             login: Arc::new(login),
             random,
             lifetimes: Arc::default(),
+            rejections: Arc::default(),
         }
     }
 
@@ -62,6 +81,13 @@ impl LoggingIn {
             issuer_network,
             ..self
         }
+    }
+
+    /// Returns the message with which a peer rejected the last connection attempt, if it did.
+    pub(crate) fn rejection(&self, host: &str, port: u16) -> Option<String> {
+        let rejections = self.rejections.lock();
+        let rejections = rejections.unwrap_or_else(PoisonError::into_inner);
+        rejections.get(&(host.to_owned(), port)).cloned()
     }
 }
 
@@ -80,11 +106,20 @@ impl Network for LoggingIn {
         let (lifetimes, peer) = (Arc::clone(&self.lifetimes), (host.to_owned(), port));
         let issuer_network = Arc::clone(&self.issuer_network);
         let tokens = Arc::clone(&self.tokens);
+        let rejections = Arc::clone(&self.rejections);
         Box::pin(async move {
+            let rejections = || rejections.lock().unwrap_or_else(PoisonError::into_inner);
+            rejections().remove(&peer);
             let mut is_cached_token = false;
             let begun = match login.credentials() {
                 Some(credentials) => {
-                    let token = tokens.get(credentials, issuer_network).await?;
+                    let token = tokens.get(credentials, issuer_network).await;
+                    let token = token.inspect_err(|error| {
+                        if error.kind() == io::ErrorKind::PermissionDenied {
+                            let message = format!("authentication failed for {login:?}: {error}");
+                            rejections().insert(peer.clone(), message);
+                        }
+                    })?;
                     is_cached_token = !token.is_new;
                     ClientExchange::begin_with_token(credentials, &token.value)
                 }
@@ -92,15 +127,19 @@ impl Network for LoggingIn {
             };
             let mut transport = connecting.await?;
             let lifetime = log_in(&mut transport, &login, begun).await;
-            let lifetime = lifetime.map_err(|reason| {
+            let lifetime = lifetime.map_err(|error| {
                 tokens.discard();
-                // A cached token may have expired, so the next attempt can succeed with a new one.
-                let kind = if is_cached_token {
-                    io::ErrorKind::Other
-                } else {
-                    io::ErrorKind::PermissionDenied
-                };
-                io::Error::new(kind, format!("the login as {login:?} failed: {reason}"))
+                match error {
+                    // A cached token may have expired, so the next attempt can succeed with a new one.
+                    LoginError::Rejected(reason) if !is_cached_token => {
+                        let message = format!("authentication failed for {login:?}: {reason}");
+                        rejections().insert(peer.clone(), message.clone());
+                        io::Error::new(io::ErrorKind::PermissionDenied, message)
+                    }
+                    LoginError::Rejected(reason) | LoginError::Failed(reason) => {
+                        io::Error::other(format!("the login as {login:?} failed: {reason}"))
+                    }
+                }
             })?;
             let mut lifetimes = lifetimes.lock().unwrap_or_else(PoisonError::into_inner);
             match lifetime {
@@ -118,12 +157,12 @@ impl Network for LoggingIn {
     }
 }
 
-/// Logs in, and gives how long that holds; `None` is for ever. The error is a sentence.
+/// Logs in, and gives how long that holds; `None` is for ever.
 async fn log_in(
     transport: &mut Transport,
     login: &ClientLogin,
     (mut client, mut said): (ClientExchange, Vec<u8>),
-) -> Result<Option<Duration>, String> {
+) -> Result<Option<Duration>, LoginError> {
     let mechanism = login.mechanism.name();
     let handshake = message!(SaslHandshakeRequest {
         mechanism: StrBytes::from(mechanism),
@@ -132,7 +171,9 @@ async fn log_in(
     if answer.error_code != 0 {
         let enabled: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
         let enabled = enabled.join(", ");
-        return Err(format!("the broker has only {enabled}"));
+        return Err(LoginError::Rejected(format!(
+            "the broker has only {enabled}"
+        )));
     }
     loop {
         let token = message!(SaslAuthenticateRequest {
@@ -141,10 +182,10 @@ async fn log_in(
         let answer = exchange(transport, token).await?;
         if answer.error_code != 0 {
             let reason = answer.error_message;
-            return Err(reason.map_or_else(
+            return Err(LoginError::Rejected(reason.map_or_else(
                 || format!("error {}", answer.error_code),
                 |reason| reason.to_string(),
-            ));
+            )));
         }
         match client.answer(&answer.auth_bytes)? {
             Some(next) => said = next,
@@ -246,6 +287,6 @@ mod tests {
         });
         let (connected, _) = connect(refused).await;
         let error = connected.unwrap_err().to_string();
-        assert_eq!(error, "the login as alice by PLAIN failed: no");
+        assert_eq!(error, "authentication failed for alice by PLAIN: no");
     }
 }

@@ -21,6 +21,8 @@ const MODULES: &[(&str, &[&str])] = &[
         &["model", "record", "protocol", "assignment"],
     ),
     ("storage", &["model", "record", "protocol"]),
+    // configuration syntax of brokers and clients
+    ("properties", &["model"]),
     // connections and actors
     ("telemetry", &["model"]),
     ("net", &["model", "protocol", "security", "telemetry"]),
@@ -65,12 +67,20 @@ const MODULES: &[(&str, &[&str])] = &[
             "protocol",
             "security",
             "assignment",
+            "properties",
             "net",
         ],
     ),
     (
         "config",
-        &["model", "security", "metadata", "storage", "net"],
+        &[
+            "model",
+            "security",
+            "metadata",
+            "storage",
+            "properties",
+            "net",
+        ],
     ),
     (
         "cli",
@@ -78,6 +88,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "model",
             "record",
             "security",
+            "properties",
             "config",
             "telemetry",
             "client",

@@ -153,7 +153,7 @@ fn a_mistake_in_the_configuration_is_one_sentence_and_status_1() {
             ],
             &["advertised.listeners", "0.0.0.0"],
         ),
-        (&["nonsense"], &["nonsense", "key=value"]),
+        (&["nonsense"], &["--override", "key=value"]),
         (
             &[
                 "listeners=SSL://127.0.0.1:0",

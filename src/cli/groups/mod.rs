@@ -3,6 +3,7 @@
 //! [`describe`] shows how far groups are, [`reset`] has them go on elsewhere.
 
 mod describe;
+mod offsets_csv;
 mod reset;
 
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@ use chrono::{DateTime, Utc};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{GroupsArguments, chosen, partitions};
+use super::{GroupsArguments, chosen, offsets_csv, partitions};
 use crate::cli::session::{Done, Failure, Session, read_file};
 use crate::cli::table::Table;
 use crate::client::{IsolationLevel, OffsetAndMetadata, OffsetSpec};
@@ -113,9 +113,15 @@ fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Off
         });
         session.print_json(&Value::Array(rows.collect()));
     } else if reset.export {
-        let lines = rows.map(|(id, topic, partition, offset)| match plans.len() {
-            1 => format!("{topic},{partition},{offset}\n"),
-            _ => format!("{id},{topic},{partition},{offset}\n"),
+        let lines = rows.map(|(id, topic, partition, offset)| {
+            let fields = [
+                id.as_str(),
+                topic,
+                &partition.to_string(),
+                &offset.to_string(),
+            ];
+            // A file for one group omits the group.
+            offsets_csv::line(&fields[usize::from(plans.len() == 1)..])
         });
         session.print(&lines.collect::<String>());
     } else {
@@ -144,8 +150,14 @@ async fn plan(
 ) -> Result<Offsets, Failure> {
     let reset = &arguments.reset;
     if let Some(path) = &reset.from_file {
-        let text = String::from_utf8_lossy(&read_file(path)?).into_owned();
-        let wanted = of_csv(&text, id, is_one)?;
+        let wanted = offsets_csv::parse(&read_file(path)?, id, is_one)
+            .map_err(|error| format!("{}, {error}", path.display()))?;
+        if wanted.is_empty() {
+            session.note(&format!(
+                "note: {} has no offsets for group {id}",
+                path.display()
+            ));
+        }
         return within(session, wanted).await;
     }
     let committed = session
@@ -234,26 +246,6 @@ async fn within(session: &Session, wanted: Offsets) -> Result<Offsets, Failure> 
     Ok(within.collect())
 }
 
-/// What a file says of a group. The error is a sentence.
-fn of_csv(text: &str, id: &str, is_one: bool) -> Result<Offsets, String> {
-    let mut offsets = Offsets::new();
-    for line in text.lines().filter(|line| !line.trim().is_empty()) {
-        let fields: Vec<&str> = line.split(',').map(str::trim).collect();
-        let (group, topic, partition, offset) = match fields[..] {
-            [topic, partition, offset] if is_one => (id, topic, partition, offset),
-            [group, topic, partition, offset] => (group, topic, partition, offset),
-            _ => return Err(format!("`{line}` is not topic,partition,offset")),
-        };
-        let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
-            return Err(format!("`{line}` has no partition and offset"));
-        };
-        if group == id {
-            offsets.insert(TopicPartition::new(topic, partition), Offset(offset));
-        }
-    }
-    Ok(offsets)
-}
-
 fn date_time(text: &str) -> Result<Timestamp, String> {
     let in_utc = format!("{text}Z");
     let found = DateTime::parse_from_rfc3339(text)
@@ -313,14 +305,5 @@ mod tests {
             assert_eq!(date_time(text), Ok(Timestamp(1500)), "{text}");
         }
         assert!(date_time("yesterday").is_err());
-    }
-
-    #[test]
-    fn a_file_may_name_the_group() {
-        let at = |topic| TopicPartition::new(topic, 0);
-        let expected = Offsets::from([(at("a"), Offset(5))]);
-        assert_eq!(of_csv("a,0,5\n", "me", true), Ok(expected.clone()));
-        assert_eq!(of_csv("me,a,0,5\nyou,b,0,6\n", "me", false), Ok(expected));
-        assert!(of_csv("a,0", "me", true).is_err());
     }
 }

@@ -85,6 +85,7 @@ impl PerfProduceArguments {
     /// The producer, and how long its transactions are if it has any; the first one is begun.
     async fn producer(&self, session: &Session) -> Result<(Producer, Option<Duration>), Failure> {
         let props = properties_of(None, &self.props)?;
+        session::warn_about_ignored(&props);
         let mut props: Vec<(&str, &str)> = props.iter().map(|(k, v)| (&**k, &**v)).collect();
         props.extend(
             self.transactional_id

@@ -1,11 +1,11 @@
 //! `milena produce`: lines of standard input become records, as with `kafka-console-producer`.
 //!
-//! [`lines`] takes a line apart. Invariant: whoever sees status 0 knows that every line is stored; each one
+//! [`input`] reads lines, and [`lines`] parses one. Invariant: whoever sees status 0 knows that every line is stored; each one
 //! that is not is named by its number.
 
+mod input;
 mod lines;
 
-use std::io::{BufRead as _, BufReader, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc;
@@ -17,9 +17,6 @@ use super::session::{self, Done, Failure, Session, SessionArguments, properties_
 use super::stops::Stops;
 use crate::client::{ClientError, Producer};
 use crate::record::ProducerRecord;
-
-/// Lines that are read ahead.
-const LINES_AT_ONCE: usize = 1000;
 
 /// Where lines go, and how they are read.
 #[derive(Debug, Args)]
@@ -132,14 +129,14 @@ impl Sending<'_> {
     /// stops it again.
     async fn run(self, session: &Session, producer: Producer) -> Done {
         let mut stops = Stops::listen().map_err(|error| format!("signals: {error}"))?;
-        let mut lines = read_ahead();
+        let mut lines = input::read_ahead(producer.max_request_size());
         let (mut number, mut stopped) = (0, None);
         let wrong = loop {
             let next = async {
                 let Some(some) = lines.recv().await else {
                     return Ok(false);
                 };
-                let some = some.map_err(|error| format!("standard input: {error}"))?;
+                let some = some.map_err(|error| format!("line {}: {error}", number + 1))?;
                 self.send(&producer, &some, &mut number)
                     .await
                     .map(|()| true)
@@ -206,51 +203,4 @@ impl Sending<'_> {
         }
         Ok(())
     }
-}
-
-type Lines = std::io::Result<Vec<Vec<u8>>>;
-
-/// Reads standard input on a thread of its own, which ends with the process.
-fn read_ahead() -> tokio::sync::mpsc::Receiver<Lines> {
-    let (tell, told) = tokio::sync::mpsc::channel(2);
-    std::thread::spawn(move || {
-        let is_terminal = std::io::stdin().is_terminal();
-        let mut input = BufReader::with_capacity(1 << 16, std::io::stdin());
-        loop {
-            if is_terminal {
-                super::print(">");
-            }
-            let lines = next_lines(&mut input);
-            if matches!(&lines, Ok(lines) if lines.is_empty()) {
-                return;
-            }
-            let has_failed = lines.is_err();
-            if tell.blocking_send(lines).is_err() || has_failed {
-                return;
-            }
-        }
-    });
-    told
-}
-
-/// The next line, and those that came with it; none at the end.
-fn next_lines(input: &mut BufReader<std::io::Stdin>) -> Lines {
-    let mut lines = Vec::new();
-    while lines.len() < LINES_AT_ONCE {
-        let mut line = Vec::new();
-        if input.read_until(b'\n', &mut line)? == 0 {
-            break;
-        }
-        if line.ends_with(b"\n") {
-            line.pop();
-            if line.ends_with(b"\r") {
-                line.pop();
-            }
-        }
-        lines.push(line);
-        if input.buffer().is_empty() {
-            break;
-        }
-    }
-    Ok(lines)
 }

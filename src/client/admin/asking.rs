@@ -127,6 +127,7 @@ impl Call {
                 answered => return Ok(answered?),
             }
         }
+        self.cluster.check_authentication()?;
         let tried = failures.join("; ");
         Err(ClientError::Unreachable(format!(
             "no broker was reached in time ({tried})"

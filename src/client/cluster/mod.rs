@@ -43,6 +43,8 @@ pub(crate) struct Cluster(Rc<Shared>);
 struct Shared {
     place: Place,
     settings: CommonSettings,
+    /// The SASL layer of `place.network`, if there is one.
+    login: Option<Arc<LoggingIn>>,
     view: RefCell<ClusterView>,
     /// How often the view was learnt, so that nobody asks for what just came.
     learnt: Cell<u64>,
@@ -90,15 +92,18 @@ pub(crate) enum Topics {
 impl Cluster {
     /// Nothing is connected yet. Lives on this thread.
     pub(crate) fn new(mut place: Place, settings: CommonSettings) -> Cluster {
-        if let Some(login) = settings.login.clone() {
+        let login = settings.login.clone().map(|login| {
             let random = Arc::clone(&place.random);
-            let network = LoggingIn::over(place.network, login, random);
-            place.network =
-                Arc::new(network.with_issuer_network(Arc::clone(&place.issuer_network)));
+            let network = LoggingIn::over(Arc::clone(&place.network), login, random);
+            Arc::new(network.with_issuer_network(Arc::clone(&place.issuer_network)))
+        });
+        if let Some(login) = &login {
+            place.network = Arc::<LoggingIn>::clone(login);
         }
         Cluster(Rc::new(Shared {
             place,
             settings,
+            login,
             view: RefCell::default(),
             learnt: Cell::new(0),
             asking: tokio::sync::Mutex::default(),
@@ -224,11 +229,27 @@ impl Cluster {
                     break;
                 }
             }
+            self.check_authentication()?;
             if !retry.wait().await {
                 let tried = failures.join("; ");
                 let reason = format!("no broker answered in time ({tried})");
                 return Err(ClientError::Unreachable(reason));
             }
+        }
+    }
+
+    /// Fails if a broker rejected the last login. Called when no broker could be used, to end the retries.
+    pub(crate) fn check_authentication(&self) -> Result<(), ClientError> {
+        let Some(login) = &self.0.login else {
+            return Ok(());
+        };
+        let mut candidates = self.candidates().into_iter();
+        match candidates.find_map(|(host, port)| login.rejection(&host, port)) {
+            None => Ok(()),
+            message => Err(ClientError::Refused {
+                code: ErrorCode::SaslAuthenticationFailed,
+                message,
+            }),
         }
     }
 

@@ -84,7 +84,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Invalid`] for a value that cannot be.
     pub fn consumer(&self, settings: &[(&str, &str)]) -> Result<Consumer, ClientError> {
-        let settings = self.settings.and(settings);
+        let settings = self.settings.configure(settings)?;
         let (common, settings) = (settings.common()?, ConsumerSettings::new(&settings)?);
         let (events, to_come) = mpsc::unbounded_channel();
         let pulse = Arc::new(Pulse::new(Instant::now()));

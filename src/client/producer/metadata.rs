@@ -54,11 +54,17 @@ impl ProducerActor {
     /// Finds places for records that wait with their topics.
     pub(super) fn place_parked(&mut self, now: Instant) {
         for (name, topic) in &self.parked {
-            let refused = {
-                let view = self.cluster.view();
-                let known = view.topics.get(&**name);
-                known.and_then(|known| refusal(name, known))
-            };
+            let refused =
+                {
+                    let view = self.cluster.view();
+                    let known = view.topics.get(&**name);
+                    match known {
+                        Some(known) => refusal(name, known),
+                        None => self.metadata.last_error.clone().filter(|error| {
+                            error.code() == Some(ErrorCode::SaslAuthenticationFailed)
+                        }),
+                    }
+                };
             let lasting = refused.as_ref().filter(|error| !error.is_retriable());
             let last = refused.as_ref().or(self.metadata.last_error.as_ref());
             let is_unknown = self.accumulator.place_parked(topic, now, lasting, last);

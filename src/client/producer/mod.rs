@@ -133,7 +133,7 @@ impl Client {
         settings: &[(&str, &str)],
         partitioning: Option<Partitioning>,
     ) -> Result<Producer, ClientError> {
-        let settings = self.settings.and(settings);
+        let settings = self.settings.configure(settings)?;
         let mut common = settings.common()?;
         let own = ProducerSettings::new(&settings, &common)?;
         common.requests_in_flight_max = own.in_flight_max;
@@ -175,6 +175,11 @@ fn request_bytes_max(settings: &ProducerSettings) -> usize {
 }
 
 impl Producer {
+    /// Returns `max.request.size`.
+    pub(crate) fn max_request_size(&self) -> usize {
+        self.0.accumulator.settings.max_request_size
+    }
+
     /// Sends a record; gives a future of where it is stored. A text or bytes alone are a record with this
     /// value. The topic may be one that the cluster makes on first use.
     ///

@@ -101,7 +101,8 @@ pub(super) const CONSUMER: &[ConfigKey] = &[
         .doc("The most members of a consumer group."),
     list("group.consumer.assignors", "uniform,range").doc(
         "The assignors a consumer group may use; the first is the one when a member names none.",
-    ),
+    )
+    .deviates("Assignors other than `uniform` and `range` are ignored with a warning: Java classes cannot be loaded."),
     string("group.consumer.migration.policy", "bidirectional")
         .one_of(&[
             "bidirectional",

@@ -3,7 +3,7 @@
 //!
 //! Invariant: names, types and bounds are those a Kafka 4.4 broker describes; what differs says so.
 
-use super::entry::{NO_CLASSES, NO_POOL, NO_PURGATORY, boolean, class, int, list, long, unset};
+use super::entry::{NO_POOL, NO_PURGATORY, boolean, class, int, list, long, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
 /// The keys.
@@ -81,6 +81,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
     class("create.topic.policy.class.name").doc("In Kafka, a class that may refuse a new topic."),
     class("alter.config.policy.class.name").doc("In Kafka, a class that may refuse a configuration change."),
     list("config.providers", "")
-        .only("", NO_CLASSES)
-        .doc("In Kafka, classes that fetch configuration values from elsewhere."),
+        .doc("The names of the providers that resolve `${NAME:PATH:KEY}` in other values. `config.providers.NAME.class` selects each one.")
+        .deviates("Only Kafka's file, directory and environment variable providers exist. A reference that cannot be resolved is an error, and so is one in a dynamic change."),
 ];

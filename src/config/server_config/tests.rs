@@ -405,7 +405,7 @@ fn bad_values_are_refused_with_key_value_and_way_out() {
             server.properties, line 1: Invalid value brotli for configuration compression.type: String must be one of: uncompressed, zstd, lz4, snappy, gzip, producer
             server.properties, line 1: Invalid value erase for configuration log.cleanup.policy: String must be one of: compact, delete
             server.properties, line 1: Invalid value [] for configuration log.dirs: List must not be empty
-            server.properties, line 1: \u12 is not \u and four hexadecimal digits
+            server.properties, line 1: \u must be followed by four hexadecimal digits; write a backslash as \\
         "#]],
     );
 }

@@ -21,7 +21,7 @@ use crate::metadata::min_isr::{self, MIN_ISR};
 use crate::metadata::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::metadata::refusal::Refusal;
 use crate::model::config_key::{ConfigKey, ConfigType, UpdateMode};
-use crate::model::{BrokerId, shown, validate_topic_name};
+use crate::model::{BrokerId, ProviderReference, shown, validate_topic_name};
 
 impl Planner<'_, '_> {
     pub(super) fn alter_configs(
@@ -245,6 +245,7 @@ impl Planner<'_, '_> {
         before: &ConfigValues,
         after: &ConfigValues,
     ) -> Result<(), Refusal> {
+        reject_provider_references(before, after)?;
         let tables = &self.config().tables;
         let new = || {
             after
@@ -298,6 +299,19 @@ impl Planner<'_, '_> {
             .map_err(|error| Refusal::InvalidRequest(error.0))?;
         check_broker(tables, &now, &then).map_err(|error| Refusal::InvalidRequest(error.0))
     }
+}
+
+/// Rejects new references to config providers. Resolving one would let a client read the broker's files and
+/// environment through DescribeConfigs, and storing it unresolved would make its text the value.
+fn reject_provider_references(before: &ConfigValues, after: &ConfigValues) -> Result<(), Refusal> {
+    for (key, value) in after {
+        if before.get(key) != Some(value) && ProviderReference::find(value).is_some() {
+            return Err(Refusal::InvalidRequest(format!(
+                "The value of {key} refers to a config provider, which only the broker's static configuration can do; send the value itself."
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Judges what is asked, whatever the resource.

@@ -88,11 +88,7 @@ impl Mechanism {
     /// # Errors
     /// If it is one.
     pub fn judge(self, jaas: &Jaas) -> Result<(), String> {
-        let module = match self {
-            Mechanism::Plain => "PlainLoginModule",
-            Mechanism::Scram(_) => "ScramLoginModule",
-            Mechanism::OauthBearer => "OAuthBearerLoginModule",
-        };
+        let module = self.login_module();
         match jaas.module == module {
             true => Ok(()),
             false => Err(format!(

@@ -29,7 +29,7 @@ pub use bearer::{BearerRules, Denied};
 pub use client::{ClientExchange, ClientLogin};
 pub(crate) use client_credentials::{AccessToken, ClientCredentials, token_error_code};
 pub use exchange::{Exchange, Rules, Step, Users};
-pub use jaas::{InvalidJaas, Jaas};
+pub use jaas::{InvalidJaas, InvalidJaasFile, Jaas, JaasFile};
 pub use jwks::Jwks;
 pub use plain::PlainUsers;
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, made_up, new_salt};
@@ -68,6 +68,15 @@ impl Mechanism {
             Mechanism::Plain => "PLAIN",
             Mechanism::Scram(scram) => scram.name(),
             Mechanism::OauthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// Returns the class name of its JAAS login module, without the package.
+    pub(crate) const fn login_module(self) -> &'static str {
+        match self {
+            Mechanism::Plain => "PlainLoginModule",
+            Mechanism::Scram(_) => "ScramLoginModule",
+            Mechanism::OauthBearer => "OAuthBearerLoginModule",
         }
     }
 

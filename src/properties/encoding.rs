@@ -1,4 +1,4 @@
-//! What the bytes of a configuration file are as text. Called by `properties`.
+//! What the bytes of a configuration file are as text. Called by `parser`, `providers` and `cli`.
 //!
 //! Invariant: bytes that are not text, or text whose encoding cannot be told, are an error and never a
 //! file that seems to say nothing.
