@@ -54,6 +54,7 @@ mod cluster_min_isr;
 mod connection_acceptor;
 pub(crate) mod connection_limits;
 mod directories;
+mod disk_watchdog;
 mod disks;
 mod embedded_cluster;
 mod ending;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::actors::partition::leader_lease::LeaderLease;
 use crate::metadata::{BrokerImage, Endpoint, Image, PartitionImage};
 use crate::model::{BrokerId, ErrorCode};
 
@@ -30,12 +31,25 @@ pub(super) struct PartitionView {
 pub(super) struct ClusterView<'a> {
     image: &'a Image,
     listener: &'a str,
+    lease: Option<&'a LeaderLease>,
 }
 
 impl<'a> ClusterView<'a> {
     /// The view from a listener.
     pub(super) fn new(image: &'a Image, listener: &'a str) -> ClusterView<'a> {
-        ClusterView { image, listener }
+        ClusterView {
+            image,
+            listener,
+            lease: None,
+        }
+    }
+
+    /// Shows the partitions that this broker's lease suspends as having no leader.
+    pub(super) fn with_lease(self, lease: &'a LeaderLease) -> ClusterView<'a> {
+        ClusterView {
+            lease: Some(lease),
+            ..self
+        }
     }
 
     /// The live brokers that can be reached through the listener, in order of id.
@@ -72,7 +86,12 @@ impl<'a> ClusterView<'a> {
 
     /// One partition.
     pub(super) fn partition(self, partition: &PartitionImage) -> PartitionView {
-        let leader = partition.leader;
+        let is_suspended = self.lease.is_some_and(|lease| lease.suspends(partition));
+        let leader = if is_suspended {
+            BrokerId::NONE
+        } else {
+            partition.leader
+        };
         let reachable = self.can_reach(leader);
         let error = match (reachable, self.is_alive(leader)) {
             (true, _) => ErrorCode::None,

@@ -59,7 +59,8 @@ pub(super) async fn handle(
     let limit = gateway.facts.partitions_per_answer_max;
     let mut page = Page {
         image: &image,
-        view: ClusterView::new(&image, &context.connection.listener),
+        view: ClusterView::new(&image, &context.connection.listener)
+            .with_lease(gateway.data.router.lease()),
         context,
         start: start.as_ref(),
         remaining: request.response_partition_limit.min(limit).max(1),

@@ -54,6 +54,10 @@ pub(super) fn handle(
         };
         let is_follower = request.replica_id != CONSUMER;
         context.connection.note_follower(is_follower);
+        if is_follower {
+            let lease = gateway.data.router.lease();
+            lease.record_fetch(request.replica_id, &gateway.image.load());
+        }
         if !ISOLATION_LEVELS.contains(&request.isolation_level) {
             let refused = fetch_answer::refuse(&gateway, identity, ErrorCode::InvalidRequest);
             return refused.unwrap_or_else(|error| Reply::Close(error.to_string()));

@@ -13,6 +13,7 @@ use super::groups::bounded;
 use super::internal_topics::see_to;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use crate::actors::coordinator::router::partition_of;
+use crate::actors::partition::leader_lease::LeaderLease;
 use crate::message;
 use crate::metadata::{Endpoint, Image};
 use crate::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, TRANSACTION_STATE, shown};
@@ -51,8 +52,9 @@ pub(super) async fn handle(
     }
     let image = gateway.image.load_full();
     let listener = &*context.connection.listener;
+    let lease = gateway.data.router.lease();
     let coordinators = keys.into_iter().zip(judged).map(|(key, kind)| {
-        let found = kind.and_then(|kind| find(&image, kind, &key, listener));
+        let found = kind.and_then(|kind| find(&image, lease, kind, &key, listener));
         coordinator(key, found)
     });
     let coordinators: Vec<Coordinator> = coordinators.collect();
@@ -109,6 +111,7 @@ fn tell_operator(gateway: &Gateway, context: &RequestContext, error: &ApiError) 
 
 fn find<'a>(
     image: &'a Image,
+    lease: &LeaderLease,
     kind: Kind,
     id: &str,
     listener: &'a str,
@@ -116,7 +119,7 @@ fn find<'a>(
     let leader = image.topic(kind.topic()).and_then(|topic| {
         let count = i32::try_from(topic.partitions.len()).ok()?;
         let partition = topic.partition(partition_of(id, count)?)?;
-        Some(partition.leader)
+        (!lease.suspends(partition)).then_some(partition.leader)
     });
     let mut brokers = ClusterView::new(image, listener).brokers();
     let found = brokers.find(|(broker, _)| Some(broker.id) == leader);

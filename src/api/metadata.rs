@@ -11,11 +11,12 @@ use super::request_context::{
     OPERATIONS_NOT_ASKED, Operation, RequestContext, Resource, authorize, authorized_operations,
     may_see,
 };
+use crate::actors::partition::leader_lease::LeaderLease;
 use crate::message;
 use crate::metadata::controller::{NewTopic, Reply, Request};
 use crate::metadata::topic_defaults::TopicDefaults;
 use crate::metadata::{Image, TopicImage};
-use crate::model::{ErrorCode, is_internal, validate_topic_name};
+use crate::model::{BrokerId, ErrorCode, is_internal, validate_topic_name};
 use crate::net::in_turns;
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
 use crate::protocol::messages::metadata_response::{
@@ -66,10 +67,13 @@ pub(super) async fn handle(
     let listener = &*context.connection.listener;
     let creates = request.allow_auto_topic_creation && gateway.facts.creates_topics;
     let with_operations = request.include_topic_authorized_operations;
-    let topics = match wanted(request.topics, version) {
+    let lease = gateway.data.router.lease();
+    let wanted = wanted(request.topics, version);
+    let names_topics = matches!(wanted, Wanted::Some(_));
+    let topics = match wanted {
         Wanted::All => {
             let image = gateway.image.load_full();
-            let answers = TopicAnswers::new(&image, listener, version, with_operations, context);
+            let answers = TopicAnswers::new(&image, lease, version, with_operations, context);
             let topics = image
                 .topic_ids
                 .keys()
@@ -85,7 +89,7 @@ pub(super) async fn handle(
             }
             // The image of now, not of before: it has what was just created.
             let image = gateway.image.load_full();
-            let answers = TopicAnswers::new(&image, listener, version, with_operations, context);
+            let answers = TopicAnswers::new(&image, lease, version, with_operations, context);
             in_turns(
                 topics
                     .into_iter()
@@ -96,10 +100,33 @@ pub(super) async fn handle(
     };
     let mut response = cluster(gateway, listener);
     response.topics = topics;
+    if names_topics && lease.is_expired() {
+        omit_if_useless(&mut response, gateway.facts.broker_id);
+    }
     if WITH_CLUSTER_OPERATIONS.contains(&version) && request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = authorized_operations(context, Resource::Cluster);
     }
     response
+}
+
+/// Removes this broker, which has lost the controller, from a response in which it leads nothing and a leader is
+/// missing. Clients prefer a connected broker for their next Metadata request, and would never learn the new leader.
+fn omit_if_useless(response: &mut MetadataResponse, own: BrokerId) {
+    let has_leader = |id: BrokerId| {
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.any(|partition| partition.leader_id == id.0)
+    };
+    let other = response
+        .brokers
+        .iter()
+        .find(|broker| broker.node_id != own.0);
+    if let Some(other) = other
+        && has_leader(BrokerId::NONE)
+        && !has_leader(own)
+    {
+        response.controller_id = other.node_id;
+        response.brokers.retain(|broker| broker.node_id != own.0);
+    }
 }
 
 /// The answer to a request that names topics by id before ids are served: nothing but the error.
@@ -261,14 +288,14 @@ struct TopicAnswers<'a> {
 impl<'a> TopicAnswers<'a> {
     fn new(
         image: &'a Image,
-        listener: &'a str,
+        lease: &'a LeaderLease,
         version: i16,
         with_operations: bool,
         context: &'a RequestContext,
     ) -> TopicAnswers<'a> {
         TopicAnswers {
             image,
-            view: ClusterView::new(image, listener),
+            view: ClusterView::new(image, &context.connection.listener).with_lease(lease),
             version,
             with_operations,
             context,

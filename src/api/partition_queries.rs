@@ -131,5 +131,12 @@ pub(super) async fn look(
         any_replica,
         slot,
     };
-    ask(gateway, asked, question, errors::fetch_refusal_code).await
+    let image = gateway.image.load_full();
+    let lease = gateway.data.router.lease();
+    let unless_suspended = |(target, epoch): &(Target, LeaderEpoch)| match target {
+        Ok(key) if lease.suspends_key(&image, key) => (Err(ErrorCode::NotLeaderOrFollower), *epoch),
+        _ => (*target, *epoch),
+    };
+    let asked: Vec<_> = asked.iter().map(unless_suspended).collect();
+    ask(gateway, &asked, question, errors::fetch_refusal_code).await
 }

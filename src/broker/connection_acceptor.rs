@@ -168,6 +168,7 @@ impl ConnectionAcceptor {
             let bytes = random();
             u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
         };
+        let lease = Arc::clone(parts.router.lease());
         let data = DataPath::new(
             parts.router,
             parts.clock,
@@ -182,11 +183,13 @@ impl ConnectionAcceptor {
         );
         let groups = Groups {
             router: parts.groups,
+            lease: Arc::clone(&lease),
             image: Arc::clone(&parts.image),
             random: parts.random,
         };
         let transactions = Transactions {
             router: parts.transactions,
+            lease,
             image: Arc::clone(&parts.image),
             clock: parts.clock,
         };

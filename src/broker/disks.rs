@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
+use super::disk_watchdog::DiskWatchdog;
 use super::world::World;
 use super::{Environment, StartError};
 use crate::actors::log_dir::assignment::LogDirs;
@@ -44,6 +45,7 @@ pub(super) struct Disks {
     pub(super) last_epoch: Option<i64>,
     /// Copies that moves of the last broker have left.
     pub(super) copies: Vec<LeftCopy>,
+    pub(super) watchdog: DiskWatchdog,
     disk: Arc<dyn Disk>,
     random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     rounds: Vec<Addr<LogDirActor>>,
@@ -122,11 +124,11 @@ impl Disks {
             dir.startup.note_left(left, unclean);
             dirs.push(dir);
         }
-        let rounds = dirs.iter().enumerate();
+        let watchdog = DiskWatchdog::start(config, world, disk.as_ref(), &locks, &dirs);
+        let watchdog = watchdog.map_err(StartError::Threads)?;
         let metrics = &environment.metrics;
-        let rounds =
-            rounds.map(|(index, dir)| start_rounds(config, dir, index == 0, metrics, world));
-        let rounds = rounds.collect();
+        let start = |(index, dir)| start_rounds(config, dir, index == 0, metrics, world);
+        let rounds = dirs.iter().enumerate().map(start).collect();
         let log_dirs = LogDirs::new(dirs, found.first).with_trouble(unusable, found.again, gone);
         Ok(Disks {
             cluster_id,
@@ -134,6 +136,7 @@ impl Disks {
             unclean,
             last_epoch,
             copies,
+            watchdog,
             disk,
             random: Arc::clone(random),
             rounds,
@@ -196,6 +199,7 @@ impl Disks {
 
     /// Ends the threads of every directory once they have done what was begun.
     pub(super) async fn end_threads(&self) {
+        self.watchdog.stop().await;
         for dir in self.log_dirs.all() {
             dir.device.threads().end().await;
         }

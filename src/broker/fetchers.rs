@@ -7,11 +7,11 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 
 use super::Environment;
+use super::disks::Disks;
 use super::world::World;
 use crate::actors::fetcher::{
     FetcherCount, FetcherParts, Repairer, RepairerParts, ReplicaFetchers,
 };
-use crate::actors::log_dir::assignment::LogDirs;
 use crate::actors::partition::host::PartitionRouter;
 use crate::actors::partition::throttles::{Rates, Throttles};
 use crate::actors::runtime::placement::Placement;
@@ -29,12 +29,13 @@ pub(super) fn start(
     tables: &ConfigTables,
     (router, throttles): (&PartitionRouter, &Arc<Throttles>),
     places: Vec<Placement>,
-    (dirs, image): (&LogDirs, &Arc<ArcSwap<Image>>),
+    (disks, image): (&Disks, &Arc<ArcSwap<Image>>),
 ) -> Addr<ReplicaFetchers> {
     let file = EffectiveConfig::of_file(tables);
     let metrics = environment.metrics.clone();
     let parts = FetcherParts {
         broker: config.node.id,
+        cluster_id: disks.cluster_id.clone(),
         router: router.clone(),
         clock: world.clock,
         network: world.to_brokers(config, environment),
@@ -60,13 +61,14 @@ pub(super) fn start(
     };
     let repairs = RepairerParts {
         broker: parts.broker,
+        cluster_id: parts.cluster_id.clone(),
         listener: Arc::clone(&parts.listener),
         image: Arc::clone(image),
         network: Arc::clone(&parts.network),
         random: Arc::clone(&parts.random),
         timeout: parts.timeout,
     };
-    let repairers = dirs.all().iter();
+    let repairers = disks.log_dirs.all().iter();
     let repairers = repairers.map(|dir| Repairer::new(Arc::clone(dir), repairs.clone()));
     let repairers = repairers.collect();
     ReplicaFetchers::new(parts).repairing(repairers).start()

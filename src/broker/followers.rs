@@ -56,9 +56,17 @@ impl Followers {
             starting::opening(config, environment, disks, clock, &tables, isr_changes);
         let transactions = TransactionRouter::default();
         let (told, coordinators) = (&opening.told, &transactions);
-        let verifier = transactions::start_verifier(config, environment, world, told, coordinators);
+        let verifier = transactions::start_verifier(
+            config,
+            environment,
+            world,
+            &disks.cluster_id,
+            told,
+            coordinators,
+        );
         opening.verifier = Some(verifier);
-        let router = starting::start_hosts(&places, &opening);
+        let lease = starting::leader_lease(&tables, &opening);
+        let router = starting::start_hosts(&places, &opening).with_lease(lease);
         let mut settings = groups::settings(config, environment, &tables, &opening.settings);
         settings.verifier = opening.verifier.clone();
         let groups = groups::start_hosts(&places, clock, &router, &settings);
@@ -66,6 +74,7 @@ impl Followers {
             config,
             environment,
             world,
+            &disks.cluster_id,
             &settings,
             (&router, &transactions),
             &places,
@@ -78,7 +87,7 @@ impl Followers {
             &tables,
             (&router, &opening.throttles),
             places,
-            (&disks.log_dirs, &opening.told),
+            (disks, &opening.told),
         );
         let hosts = router.hosts().iter();
         let hosts = hosts.map(|host| host.clone().recipient()).collect();

@@ -13,6 +13,7 @@ mod forming;
 mod heartbeats;
 mod node;
 mod node_messages;
+mod rejections;
 mod visitors;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use self::channel::ControllerChannel;
 pub(super) use self::cluster::Cluster;
 use self::heartbeats::{Heartbeats, SessionTimes};
 use self::node::{Answering, QuorumNode};
+use super::disk_watchdog::StalledDirectories;
 use super::world::World;
 use super::{Environment, Fatal, StartError, ending};
 use crate::actors::quorum::controller::{
@@ -213,6 +215,14 @@ impl Quorum {
                 Ok(Err(_)) => return Err(late()),
                 Err(_) => return Err("it has ended".to_owned()),
             }
+        }
+    }
+
+    /// Makes the node pause its heartbeats while a directory is stalled, and leave the quorum alone while that of the
+    /// metadata log is. The others then take over as if it were cut off.
+    pub(super) fn withdraw_while(&self, stalled: StalledDirectories) {
+        if let Some(cluster) = &self.cluster {
+            cluster.node.state().stalled = stalled;
         }
     }
 

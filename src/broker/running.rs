@@ -290,6 +290,8 @@ impl Running {
             image: Arc::clone(&self.image),
             log_dirs: Arc::clone(&self.disks.log_dirs),
             tables: config.tables(),
+            lease: Arc::clone(self.router.lease()),
+            stalled: self.disks.watchdog.stalled.clone(),
             quorum: self.quorum.own_status(),
             token_keys: Default::default(),
         };

@@ -16,6 +16,7 @@ use super::running::Running;
 use super::{Environment, Fatal, listeners};
 use crate::actors::partition::host::{PartitionHost, PartitionRouter, Share};
 use crate::actors::partition::isr_changes::IsrChanges;
+use crate::actors::partition::leader_lease::LeaderLease;
 use crate::actors::partition::opening::Opening;
 use crate::actors::partition::settings::{BrokerRules, BrokerRulesSource, SettingsSource};
 use crate::actors::quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
@@ -82,6 +83,15 @@ pub(super) fn start_hosts(threads: &[Placement], opening: &Opening) -> Partition
     PartitionRouter::new(hosts.collect(), Arc::clone(&opening.told))
 }
 
+/// The lease under which the broker leads. A follower has a third of the session timeout for its next fetch, beyond
+/// the time for which the last one may have waited.
+pub(super) fn leader_lease(tables: &ConfigTables, opening: &Opening) -> LeaderLease {
+    let file = EffectiveConfig::of_file(tables);
+    let fetch_timeout =
+        file.millis("replica.fetch.wait.max.ms") + file.millis("broker.session.timeout.ms") / 3;
+    LeaderLease::new(opening.broker, opening.clock, fetch_timeout)
+}
+
 /// As what this run of the broker registers.
 pub(super) fn registration(
     config: &ServerConfig,
@@ -114,6 +124,9 @@ pub(super) async fn enter(
 ) -> Result<i64, String> {
     let registration = running.registration.clone();
     let health = &running.monitoring.health;
+    running
+        .quorum
+        .withdraw_while(running.disks.watchdog.stalled.clone());
     let entered = async {
         if !running.is_broker {
             running.quorum.wait_for_leader().await?;
@@ -130,7 +143,8 @@ pub(super) async fn enter(
         metadata.do_send(BrokerStarted);
         if let Some(heartbeats) = &running.quorum.heartbeats {
             running.quorum.wait_for_vote().await;
-            heartbeats.begin(Arc::clone(&running.image), broker, epoch);
+            let lease = Arc::clone(running.router.lease());
+            heartbeats.begin(Arc::clone(&running.image), broker, epoch, lease);
             let let_in = be_seen(&running.image, metadata, broker, |known| !known.fenced);
             patiently(health, "the controller lets it lead", let_in).await?;
         }

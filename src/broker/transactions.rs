@@ -28,6 +28,7 @@ pub(super) fn start_verifier(
     config: &ServerConfig,
     environment: &Environment,
     world: &World,
+    cluster_id: &str,
     told: &Arc<ArcSwap<Image>>,
     router: &TransactionRouter,
 ) -> Recipient<Verify> {
@@ -44,6 +45,7 @@ pub(super) fn start_verifier(
     };
     let parts = VerifierParts {
         broker: config.node.id,
+        cluster_id: cluster_id.to_owned(),
         told: Arc::clone(told),
         router: router.clone(),
         clock: world.clock,
@@ -66,6 +68,7 @@ pub(super) fn start_hosts(
     config: &ServerConfig,
     environment: &Environment,
     world: &World,
+    cluster_id: &str,
     groups: &CoordinatorSettings,
     (partitions, router): (&PartitionRouter, &TransactionRouter),
     threads: &[Placement],
@@ -73,6 +76,7 @@ pub(super) fn start_hosts(
     let settings = settings(config, environment, groups);
     let markers = MarkerParts {
         broker: config.node.id,
+        cluster_id: cluster_id.to_owned(),
         partitions: partitions.clone(),
         clock: world.clock,
         network: world.to_brokers(config, environment),

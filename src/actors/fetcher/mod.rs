@@ -32,7 +32,7 @@ use super::runtime::clock::Clock;
 use super::runtime::panic_watch::{OnPanic, PanicWatch};
 use super::runtime::placement::Placement;
 use crate::metadata::{Delta, Image};
-use crate::model::{BrokerId, LeaderEpoch};
+use crate::model::{BrokerId, ClusterId, LeaderEpoch};
 use crate::net::Network;
 use crate::net::connector::Random;
 use crate::replication::fetcher::FetchLimits;
@@ -46,6 +46,8 @@ pub type FetcherCount = Arc<dyn Fn(&Image) -> usize + Send + Sync>;
 pub struct FetcherParts {
     /// This broker.
     pub broker: BrokerId,
+    /// The cluster that other brokers must belong to.
+    pub cluster_id: ClusterId,
     /// The way to its partitions.
     pub router: PartitionRouter,
     /// The time.

@@ -16,9 +16,9 @@ use crate::actors::log_dir::LogDir;
 use crate::actors::log_dir::open_logs::OpenLog;
 use crate::actors::partition::messages::PartitionKey;
 use crate::metadata::Image;
-use crate::model::{BrokerId, Offset, TopicPartition};
+use crate::model::{BrokerId, ClusterId, Offset, TopicPartition};
 use crate::net::Network;
-use crate::net::connector::{Connector, ConnectorOptions, Random};
+use crate::net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
 use crate::record::batches;
 use crate::storage::Damage;
 
@@ -32,6 +32,8 @@ const REPAIR_BYTES_MAX: u64 = 128 << 20;
 pub struct RepairerParts {
     /// This broker.
     pub broker: BrokerId,
+    /// The cluster that other brokers must belong to.
+    pub cluster_id: ClusterId,
     /// The listener through which brokers reach each other.
     pub listener: Arc<str>,
     /// The newest metadata.
@@ -129,7 +131,7 @@ impl Repairer {
             return false;
         };
         for (key, id, (host, port)) in others {
-            let found = match self.ask(*key, damage, host, *port).await {
+            let found = match self.ask(*key, damage, *id, (host, *port)).await {
                 Ok(found) => found,
                 Err(why) => {
                     log::info!("{name}: broker {id} does not help with damaged bytes: {why}");
@@ -161,8 +163,8 @@ impl Repairer {
         &self,
         key: PartitionKey,
         damage: &Damage,
-        host: &str,
-        port: u16,
+        broker: BrokerId,
+        address: (&str, u16),
     ) -> Result<Bytes, String> {
         let wanted = damage.end.saturating_sub(damage.position);
         if wanted > REPAIR_BYTES_MAX {
@@ -177,7 +179,8 @@ impl Repairer {
             Arc::clone(&self.parts.network),
             Arc::clone(&self.parts.random),
         );
-        let connector = Connector::start(network, host, port, options, random);
+        let check = PeerCheck::broker(&self.parts.cluster_id, broker);
+        let connector = Connector::start_checked(network, address, check, options, random);
         let mut found = BytesMut::new();
         let mut offset = damage.first_offset;
         while offset < damage.next_offset {

@@ -22,7 +22,7 @@ use crate::actors::partition::messages::{FetchingReplica, LogStartMoved, Partiti
 use crate::actors::runtime::gather::Slot;
 use crate::actors::runtime::panic_watch::PanicWatch;
 use crate::model::{BrokerId, LeaderEpoch, Moment};
-use crate::net::connector::{Connector, ConnectorOptions};
+use crate::net::connector::{Connector, ConnectorOptions, PeerCheck};
 use crate::record::BatchHeader;
 use crate::replication::fetcher::{Fetch, FetchEnd, Fetcher, Position, Step, Task};
 
@@ -108,8 +108,9 @@ impl ReplicaFetcher {
         };
         let (network, random) = (Arc::clone(&parts.network), Arc::clone(&parts.random));
         let (host, port) = leader.address;
+        let check = PeerCheck::broker(&parts.cluster_id, leader.id);
         ReplicaFetcher {
-            connector: Connector::start(network, &host, port, options, random),
+            connector: Connector::start_checked(network, (&host, port), check, options, random),
             fetcher: Fetcher::new(parts.limits),
             leader: leader.id,
             lags: Lags::new(parts.lag_records.clone()),

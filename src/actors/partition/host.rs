@@ -23,6 +23,7 @@ use self::questions::{AwaitOpen, Question, ToPartitions};
 use self::replica_gauges::{Counted, ReplicaGauges};
 use super::PartitionActor;
 use super::closing::close_all;
+use super::leader_lease::LeaderLease;
 use super::messages::PartitionKey;
 use super::opening::{HostedPartition, Opening};
 use crate::actors::log_dir::device::DirectoryFailed;
@@ -164,6 +165,7 @@ impl Handler<DirectoryFailed> for PartitionHost {
 pub struct PartitionRouter {
     hosts: Arc<[Addr<PartitionHost>]>,
     told: Arc<ArcSwap<Image>>,
+    lease: Arc<LeaderLease>,
 }
 
 impl PartitionRouter {
@@ -173,7 +175,19 @@ impl PartitionRouter {
         PartitionRouter {
             hosts: hosts.into(),
             told,
+            lease: Arc::default(),
         }
+    }
+
+    /// Makes the router refuse client requests for the partitions that `lease` suspends.
+    pub fn with_lease(self, lease: LeaderLease) -> PartitionRouter {
+        let lease = Arc::new(lease);
+        PartitionRouter { lease, ..self }
+    }
+
+    /// The lease under which this broker leads its partitions.
+    pub fn lease(&self) -> &Arc<LeaderLease> {
+        &self.lease
     }
 
     /// The newest metadata there is: `published`, or what the hosts are acting on before that is
@@ -188,12 +202,19 @@ impl PartitionRouter {
     }
 
     /// Sends questions, one message per host. Order is kept per partition.
-    pub fn send<M>(&self, questions: Vec<(PartitionKey, M)>)
+    pub fn send<M>(&self, mut questions: Vec<(PartitionKey, M)>)
     where
         M: Question,
         PartitionActor: Handler<M>,
         <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
     {
+        if self.lease.is_expired() {
+            let image = self.told.load();
+            let suspended = questions.extract_if(.., |(key, question)| {
+                question.needs_lease() && self.lease.suspends_key(&image, key)
+            });
+            suspended.for_each(|(_, question)| question.refuse());
+        }
         let count = self.hosts.len();
         if let [only] = &*self.hosts {
             return only.do_send(ToPartitions(questions));

@@ -11,6 +11,7 @@ mod following;
 pub mod gauges;
 pub mod host;
 pub mod isr_changes;
+pub mod leader_lease;
 mod machine;
 mod markers;
 pub mod messages;

@@ -11,7 +11,7 @@ use crate::actors::partition::messages::Marker;
 use crate::message;
 use crate::metadata::Image;
 use crate::model::{BrokerId, ErrorCode, ProducerId};
-use crate::net::connector::{Connector, ConnectorOptions};
+use crate::net::connector::{Connector, ConnectorOptions, PeerCheck};
 use crate::protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
@@ -54,7 +54,7 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    pub(super) fn start(parts: &MarkerParts, address: LeaderAddress) -> Leader {
+    pub(super) fn start(parts: &MarkerParts, broker: BrokerId, address: LeaderAddress) -> Leader {
         let (entries, to_come) = mpsc::unbounded_channel();
         let options = ConnectorOptions {
             client_id: format!("transactions-{}", parts.broker),
@@ -62,8 +62,14 @@ impl Leader {
             ..ConnectorOptions::default()
         };
         let (network, random) = (Arc::clone(&parts.network), Arc::clone(&parts.random));
-        let (host, port) = (&address.host, address.port);
-        let connector = Connector::start(network, host, port, options, random);
+        let check = PeerCheck::broker(&parts.cluster_id, broker);
+        let connector = Connector::start_checked(
+            network,
+            (&address.host, address.port),
+            check,
+            options,
+            random,
+        );
         actix_rt::spawn(speak(connector, to_come));
         Leader { address, entries }
     }

@@ -24,7 +24,7 @@ use crate::actors::runtime::gather::gather;
 use crate::actors::runtime::probe::{self, Point};
 use crate::coordination::transaction::{Ending, MissingMarker};
 use crate::metadata::Image;
-use crate::model::{BrokerId, LeaderEpoch, shown};
+use crate::model::{BrokerId, ClusterId, LeaderEpoch, shown};
 use crate::net::Network;
 use crate::net::connector::Random;
 use crate::storage::AppendError;
@@ -43,6 +43,8 @@ pub(super) type Partition = (Arc<str>, i32);
 pub struct MarkerParts {
     /// This broker.
     pub broker: BrokerId,
+    /// The cluster that other brokers must belong to.
+    pub cluster_id: ClusterId,
     /// The way to its partitions.
     pub partitions: PartitionRouter,
     /// The time.
@@ -248,7 +250,7 @@ impl Markers {
             let mut leaders = self.0.leaders.borrow_mut();
             let known = leaders.get(&leader).filter(|known| known.is_at(&address));
             if known.is_none() {
-                leaders.insert(leader, Leader::start(parts, address));
+                leaders.insert(leader, Leader::start(parts, leader, address));
             }
             match leaders.get(&leader) {
                 Some(leader) => leader.write(marker, partitions.clone()),

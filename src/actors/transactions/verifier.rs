@@ -20,7 +20,7 @@ use crate::actors::partition::verifying::Verify;
 use crate::actors::runtime::clock::Clock;
 use crate::coordination::transaction::messages::{AddPartitions, ClientVersion, TransactionError};
 use crate::metadata::Image;
-use crate::model::{BrokerId, ProducerEpoch, ProducerId};
+use crate::model::{BrokerId, ClusterId, ProducerEpoch, ProducerId};
 use crate::net::Network;
 use crate::net::connector::Random;
 
@@ -28,6 +28,8 @@ use crate::net::connector::Random;
 pub struct VerifierParts {
     /// This broker.
     pub broker: BrokerId,
+    /// The cluster that other brokers must belong to.
+    pub cluster_id: ClusterId,
     /// The metadata that hosts were told last.
     pub told: Arc<ArcSwap<Image>>,
     /// The coordinators that are here.

@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 
 use crate::actors::groups::messages::{AskGroup, ListGroups};
 use crate::actors::groups::router::{GroupRouter, partition_of};
+use crate::actors::partition::leader_lease::LeaderLease;
 use crate::actors::runtime::gather::{Gathered, gather};
 use crate::coordination::messages as group;
 use crate::coordination::messages::{GroupError, Reply, Request, Summary};
@@ -48,6 +49,8 @@ pub struct Groups {
     pub router: GroupRouter,
     /// The metadata, which says how many shards there are.
     pub image: Arc<ArcSwap<Image>>,
+    /// Requests for a shard whose partition it suspends fail with NOT_COORDINATOR.
+    pub lease: Arc<LeaderLease>,
     /// For ids of members.
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
 }
@@ -64,7 +67,11 @@ impl Groups {
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
         let (slots, gathered) = gather(questions.len());
         for ((group, request), slot) in questions.zip(slots) {
-            if let Some(partition) = partition_of(&group, partitions) {
+            if let Some(partition) = partition_of(&group, partitions)
+                && !self
+                    .lease
+                    .suspends_named(&image, CONSUMER_OFFSETS, partition)
+            {
                 let question = AskGroup {
                     group,
                     request,

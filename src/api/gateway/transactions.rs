@@ -6,6 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use crate::actors::coordinator::router::partition_of;
+use crate::actors::partition::leader_lease::LeaderLease;
 use crate::actors::runtime::clock::Clock;
 use crate::actors::runtime::gather::gather;
 use crate::actors::transactions::messages::{AskTransaction, ListTransactions};
@@ -48,6 +49,8 @@ pub struct Transactions {
     pub router: TransactionRouter,
     /// The metadata, which says how many shards there are.
     pub image: Arc<ArcSwap<Image>>,
+    /// Requests for a shard whose partition it suspends fail with NOT_COORDINATOR.
+    pub lease: Arc<LeaderLease>,
     /// The time.
     pub clock: Clock,
 }
@@ -59,7 +62,11 @@ impl AskTransactions for Transactions {
         let partitions = partitions.map_or(0, |topic| topic.partitions.len());
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
         let (mut slots, gathered) = gather(1);
-        if let (Some(partition), Some(slot)) = (partition_of(id, partitions), slots.pop()) {
+        if let (Some(partition), Some(slot)) = (partition_of(id, partitions), slots.pop())
+            && !self
+                .lease
+                .suspends_named(&image, TRANSACTION_STATE, partition)
+        {
             let ask = AskTransaction {
                 id: Arc::from(id),
                 request: question.request,

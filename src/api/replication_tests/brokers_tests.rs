@@ -334,6 +334,7 @@ impl Life {
     fn fetcher_parts(&self, router: &PartitionRouter) -> FetcherParts {
         FetcherParts {
             broker: self.id,
+            cluster_id: self.authority.fixture.gateway.facts.cluster_id.clone(),
             router: router.clone(),
             clock: self.clock,
             network: Arc::new(self.network.clone()),
@@ -378,6 +379,7 @@ impl Life {
             Box::new(move || random.lock().unwrap().next() as u32),
         );
         let facts = BrokerFacts {
+            broker_id: self.id,
             selects_by_rack: true,
             ..(*self.authority.fixture.gateway.facts).clone()
         };

@@ -8,9 +8,9 @@ use std::time::Duration;
 use crate::actors::log_dir::assignment::LogDirs;
 use crate::message;
 use crate::metadata::Image;
-use crate::model::{BrokerId, Offset, TopicPartition};
+use crate::model::{BrokerId, ClusterId, Offset, TopicPartition};
 use crate::net::Network;
-use crate::net::connector::{Connector, ConnectorOptions, Random};
+use crate::net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
 use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
@@ -25,6 +25,7 @@ pub(super) type Ends = BTreeMap<TopicPartition, Offset>;
 
 /// With what other leaders are asked.
 pub(super) struct Peers {
+    pub(super) cluster_id: ClusterId,
     pub(super) network: Arc<dyn Network>,
     pub(super) random: Random,
     /// The listener through which brokers reach each other.
@@ -106,7 +107,9 @@ impl EndOffsets {
             Arc::clone(&self.peers.network),
             Arc::clone(&self.peers.random),
         );
-        let connector = Connector::start(network, &address.0, address.1, options, random);
+        let check = PeerCheck::broker(&self.peers.cluster_id, leader);
+        let connector =
+            Connector::start_checked(network, (&address.0, address.1), check, options, random);
         let kept = connector.clone();
         let known = Leader {
             address,

@@ -1,9 +1,14 @@
-//! How far a broker is, for `/health/ready`: it may be asked when it is registered, its logs are open and the
-//! controller lets it lead.
+//! The readiness of a broker, for `/health/ready`: it is registered and not fenced, its logs are open, its disks
+//! respond, and it either reaches a controller or can serve its partitions without one.
 
 use std::sync::{Mutex, PoisonError};
 
 use super::Watched;
+use crate::metadata::Image;
+
+/// Describes an expired leader lease.
+pub(super) const NO_CONTROLLER: &str =
+    "no controller has responded within broker.session.timeout.ms";
 
 /// What a broker is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +53,12 @@ impl Health {
 
 /// Whether the cluster counts on this run of the broker.
 fn is_in(watched: &Watched) -> Result<(), String> {
+    if let Some(path) = watched.stalled.first() {
+        return Err(format!(
+            "the directory {} has not completed a write within milena.disk.stall.timeout.ms",
+            path.display()
+        ));
+    }
     if !watched.is_broker {
         return Ok(());
     }
@@ -68,6 +79,27 @@ fn is_in(watched: &Watched) -> Result<(), String> {
             "the controller has fenced the broker, because it does not hear from it in time"
                 .to_owned(),
         ),
+        Some(_) if watched.lease.is_expired() => serves_without_controller(watched, &image),
         Some(_) => Ok(()),
+    }
+}
+
+/// A broker without a controller is ready if it leads partitions and can serve all of them.
+fn serves_without_controller(watched: &Watched, image: &Image) -> Result<(), String> {
+    let led = || {
+        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+        partitions.filter(|partition| partition.leader == watched.broker)
+    };
+    let suspended = led()
+        .filter(|partition| watched.lease.suspends(partition))
+        .count();
+    match (suspended, led().count()) {
+        (_, 0) => Err(format!(
+            "{NO_CONTROLLER}, and the broker leads no partition"
+        )),
+        (0, _) => Ok(()),
+        (suspended, led) => Err(format!(
+            "{NO_CONTROLLER}, and followers have stopped fetching; the broker has stopped leading {suspended} of its {led} partitions"
+        )),
     }
 }

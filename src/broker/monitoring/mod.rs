@@ -28,9 +28,11 @@ pub(super) use self::health::{Health, Stage};
 use self::lag::{LagParts, LagReport, LagWatch};
 use self::site::BrokerSite;
 use super::Environment;
+use super::disk_watchdog::StalledDirectories;
 use super::world::World;
 use crate::actors::groups::router::GroupRouter;
 use crate::actors::log_dir::assignment::LogDirs;
+use crate::actors::partition::leader_lease::LeaderLease;
 use crate::actors::quorum::QuorumStatus;
 use crate::api::sasl::TokenKeys;
 use crate::config::{Address, ServerConfig};
@@ -54,6 +56,8 @@ pub(super) struct Watched {
     pub(super) image: Arc<ArcSwap<Image>>,
     pub(super) log_dirs: Arc<LogDirs>,
     pub(super) tables: ConfigTables,
+    pub(super) lease: Arc<LeaderLease>,
+    pub(super) stalled: StalledDirectories,
     /// The quorum as this node sees it.
     pub(super) quorum: Recipient<QuorumStatus>,
     /// The OAUTHBEARER keys of each listener that accepts tokens.
@@ -128,6 +132,7 @@ impl Monitoring {
             partitions_max: config.monitoring.partitions_max,
         };
         let peers = Peers {
+            cluster_id: watched.cluster_id.clone(),
             network: world.to_brokers(config, environment),
             random: Arc::clone(&environment.random),
             listener: config.listeners.inter_broker.as_str().into(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::health::NO_CONTROLLER;
 use super::lag::LagReport;
 use super::scrape::Scrape;
 use super::{Health, Watched};
@@ -68,7 +69,11 @@ impl BrokerSite {
         if let Err(reason) = self.health.ready(watched.as_deref()) {
             return Page::text(503, format!("not ready: {reason}\n"));
         }
+        let has_no_controller = watched
+            .as_ref()
+            .is_some_and(|watched| watched.lease.is_expired());
         let ready = match self.metrics.partitions_offline.get() {
+            0 if has_no_controller => format!("ready, but {NO_CONTROLLER}\n"),
             0 => "ready\n".to_owned(),
             offline => format!("ready, but {offline} partitions are offline; the log says why\n"),
         };

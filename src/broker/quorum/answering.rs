@@ -14,6 +14,7 @@ use super::channel::ControllerChannel;
 use super::controller_messages::{Message, Outcome};
 use super::node::{Answering, Contact, Log, QuorumNode};
 use super::node_messages::{self, Introduction, Question, Sender};
+use super::rejections::WRONG_NODE;
 use super::visitors::{Fetch, InUse, write_question};
 use crate::actors::quorum::controller::{AskForBroker, ControllerUnavailable};
 use crate::actors::quorum::{
@@ -55,7 +56,7 @@ impl QuorumNode {
             return Err(Refused {
                 code: ErrorCode::InconsistentVoterSet,
                 reason: format!(
-                    "node {} answers at the address of node {to}; correct controller.quorum.voters",
+                    "node {} {WRONG_NODE} {to}; if this persists, check DNS and controller.quorum.voters",
                     self.id
                 ),
             });
@@ -143,6 +144,9 @@ impl QuorumNode {
     async fn answer_question(&self, body: Bytes) -> Result<Vec<u8>, Refused> {
         let (question, sender, bytes) = node_messages::read(body).map_err(invalid)?;
         self.judge(&sender)?;
+        if let Some(reason) = self.withdrawal() {
+            return Err(unavailable(reason));
+        }
         if question == Question::Introduce {
             return encode(&self.introduce(&sender).await).map_err(unavailable);
         }

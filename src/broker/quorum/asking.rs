@@ -12,16 +12,19 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::controller_messages::{Message, Outcome};
-use super::node::{Contact, Log, QuorumNode, Refusal};
+use super::node::{Contact, Log, QuorumNode};
 use super::node_messages::{self, Introduction, Question, Sender};
+use super::rejections;
 use crate::actors::quorum::controller::ControllerUnavailable;
 use crate::actors::quorum::{ChangeMember, MemberError, PEER_MESSAGE_BYTES_MAX, QuorumDescription};
 use crate::api::controller_listener;
 use crate::config::Address;
 use crate::metadata::controller::Request;
-use crate::model::{BrokerId, ErrorCode};
+use crate::model::BrokerId;
 use crate::net::Network;
-use crate::net::connector::{CallError, Connector, ConnectorOptions, EncodedRequest, Random};
+use crate::net::connector::{
+    CallError, Connector, ConnectorOptions, EncodedRequest, PeerCheck, Random,
+};
 use crate::protocol::ProtocolError;
 use crate::storage::quorum_log::codec::{decode, encode};
 
@@ -31,8 +34,11 @@ const SMALL_BYTES_MAX: usize = 64 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
+/// How long a connection to a bootstrap server is reused. Any node responds there, so only a new connection shows that
+/// the name leads to another node now.
+const BOOTSTRAP_CONNECTION_AGE_MAX: Duration = Duration::from_secs(1);
 /// A voter that has not answered its leader for so long counts for no majority: Kafka's check of the quorum.
-const SILENT_MS_MAX: u64 = 3000;
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How many nodes are asked one after the other for the one that leads.
 const LEADERS_ASKED_MAX: usize = 4;
 
@@ -72,12 +78,16 @@ impl Purpose {
     }
 }
 
-/// The connections to other nodes, by address.
+/// The address, the node expected there if one is, and the purpose of a connection.
+type ConnectorKey = (String, Option<BrokerId>, Purpose);
+
+/// The connections to other nodes.
 pub(super) struct Connectors {
     id: BrokerId,
     network: Arc<dyn Network>,
     random: Random,
-    open: Mutex<BTreeMap<(String, Purpose), Connector>>,
+    /// Each with the time of its creation.
+    open: Mutex<BTreeMap<ConnectorKey, (Connector, Instant)>>,
 }
 
 impl Connectors {
@@ -90,10 +100,15 @@ impl Connectors {
         }
     }
 
-    fn get(&self, address: &Address, purpose: Purpose) -> Connector {
+    fn get(&self, address: &Address, to: Option<BrokerId>, purpose: Purpose) -> Connector {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (address.to_string(), purpose);
-        let connector = open.entry(key).or_insert_with(|| {
+        let key = (address.to_string(), to, purpose);
+        let is_old =
+            |(_, created): &(Connector, Instant)| created.elapsed() >= BOOTSTRAP_CONNECTION_AGE_MAX;
+        if to.is_none() && open.get(&key).is_some_and(is_old) {
+            open.remove(&key);
+        }
+        let (connector, _) = open.entry(key).or_insert_with(|| {
             let (request_timeout, stall) = purpose.timeouts();
             let options = ConnectorOptions {
                 client_id: format!("node-{}", self.id),
@@ -107,18 +122,35 @@ impl Connectors {
                 ..ConnectorOptions::default()
             };
             let (network, random) = (Arc::clone(&self.network), Arc::clone(&self.random));
-            Connector::start(network, &address.host, address.port, options, random)
+            let check = PeerCheck::Responses(rejections::is_from_wrong_node);
+            let address = (address.host.as_str(), address.port);
+            let connector = Connector::start_checked(network, address, check, options, random);
+            (connector, Instant::now())
         });
         connector.clone()
     }
 }
 
-/// What nodes are told that do not belong together.
-const FOREIGN: [ErrorCode; 3] = [
-    ErrorCode::InconsistentClusterId,
-    ErrorCode::InconsistentVoterSet,
-    ErrorCode::DuplicateBrokerRegistration,
-];
+/// How long ago a majority of the voters last confirmed the leader of this status; `None` if it never did.
+pub(super) fn majority_silence(status: &QuorumDescription) -> Option<Duration> {
+    let leader = status.leader?;
+    let mut silent_ms: Vec<u64> = status
+        .voters
+        .iter()
+        .filter_map(|voter| {
+            if voter.id == leader {
+                Some(0)
+            } else {
+                status.silent_ms.get(&voter.id).copied()
+            }
+        })
+        .collect();
+    silent_ms.sort_unstable();
+    silent_ms
+        .get(status.voters.len() / 2)
+        .copied()
+        .map(Duration::from_millis)
+}
 
 /// Why another node gave no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -129,6 +161,9 @@ pub(super) enum NoAnswer {
     /// It may have done what it was asked.
     #[error("{0}")]
     Unknown(String),
+    /// A node of another cluster rejected the request, perhaps only because a name is stale.
+    #[error("{0}")]
+    OtherCluster(String),
     /// The two do not belong together.
     #[error("{0}")]
     Refused(String),
@@ -144,7 +179,13 @@ impl QuorumNode {
             NoAnswer::NotAsked(reason)
         })?;
         // It has just answered there, whatever others call it.
-        self.learn_from_others(introduction.node, &contact.address.to_string());
+        let address = contact.address.to_string();
+        if matches!(self.state().log, Log::Empty) {
+            // An earlier response may have come through a stale name, and founders write these addresses to the log.
+            self.learn(introduction.node, &address);
+        } else {
+            self.learn_from_others(introduction.node, &address);
+        }
         for (node, address) in &introduction.addresses {
             self.learn_from_others(*node, address);
         }
@@ -186,12 +227,7 @@ impl QuorumNode {
                 None => status.leader = None,
             }
         }
-        let answers = |id: &BrokerId| {
-            let silent_ms = status.silent_ms.get(id);
-            status.leader == Some(*id) || silent_ms.is_some_and(|ms| *ms < SILENT_MS_MAX)
-        };
-        let answering = status.voters.iter().filter(|voter| answers(&voter.id));
-        if 2 * answering.count() <= status.voters.len() {
+        if majority_silence(&status).is_none_or(|silence| silence >= SILENCE_MAX) {
             status.leader = None;
         }
         status
@@ -247,7 +283,7 @@ impl QuorumNode {
         match self.ask(leader, Question::Members, change.into()).await {
             Ok(answer) => decode(&answer).unwrap_or(Err(MemberError::Undecided)),
             // It may be gone for good, and another one lead.
-            Err(NoAnswer::NotAsked(_)) => Err(not_leader),
+            Err(NoAnswer::NotAsked(_) | NoAnswer::OtherCluster(_)) => Err(not_leader),
             Err(NoAnswer::Refused(reason)) => Err(not_done(reason)),
             Err(NoAnswer::Unknown(_)) => Err(MemberError::Undecided),
         }
@@ -270,6 +306,11 @@ impl QuorumNode {
         question: Question,
         bytes: Bytes,
     ) -> Result<Bytes, NoAnswer> {
+        if question == Question::Vote
+            && let Some(reason) = self.withdrawal()
+        {
+            return Err(NoAnswer::NotAsked(reason));
+        }
         let fetches = question == Question::Vote && self.state().without_listener.contains(&node);
         if !fetches && let Some(address) = self.address_of(node) {
             return self.ask_at(&address, Some(node), question, bytes).await;
@@ -291,7 +332,7 @@ impl QuorumNode {
         bytes: Bytes,
     ) -> Result<Bytes, NoAnswer> {
         let purpose = Purpose::of(question, bytes.len());
-        let connector = self.connectors.get(address, purpose);
+        let connector = self.connectors.get(address, to, purpose);
         let sender = Sender {
             cluster: self.state().cluster.clone(),
             node: self.id,
@@ -315,42 +356,12 @@ impl QuorumNode {
             CallError::OutcomeUnknown(_) => NoAnswer::Unknown(error.to_string()),
             _ => NoAnswer::NotAsked(error.to_string()),
         })?;
-        let answer = controller_listener::read_answer(answer.body);
-        self.note(
-            address,
-            purpose,
-            answer.map_err(|refused| (refused.code, refused.reason)),
-        )
-    }
-
-    /// Remembers who refuses this node.
-    fn note(
-        &self,
-        address: &Address,
-        purpose: Purpose,
-        answer: Result<Bytes, (ErrorCode, String)>,
-    ) -> Result<Bytes, NoAnswer> {
-        let refusals = &mut self.state().refusals;
-        let place = (address.to_string(), purpose);
-        match answer {
-            Ok(answer) => {
-                refusals.remove(&place);
-                Ok(answer)
-            }
-            Err((code, reason)) if !FOREIGN.contains(&code) => Err(NoAnswer::NotAsked(reason)),
-            Err((code, reason)) => {
-                let known = refusals.get(&place);
-                if known.is_none_or(|known| known.reason != reason) {
-                    log::warn!("{address} refuses this node: {reason}");
-                    let refusal = Refusal {
-                        code,
-                        reason: reason.clone(),
-                        since: Instant::now(),
-                    };
-                    refusals.insert(place, refusal);
-                }
-                Err(NoAnswer::Refused(reason))
-            }
+        let response = controller_listener::read_answer(answer.body);
+        if let (Some(node), Err(refused)) = (to, &response)
+            && rejections::is_wrong_node(refused)
+        {
+            self.forget_address(node, address);
         }
+        self.state().rejections.record(address, purpose, response)
     }
 }

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::answering::SharedNode;
 use super::asking::NoAnswer;
 use super::node::QuorumNode;
-use super::{attending, forming};
+use super::{LEADER_BACKOFF, attending, forming};
 use crate::actors::log_dir::opening::{ConfiguredDirectories, find_cluster};
 use crate::actors::runtime::connection::ConnectionActor;
 use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
@@ -25,6 +25,7 @@ use crate::broker::jwks;
 use crate::broker::tls::Tls;
 use crate::broker::{Environment, StartError, World, connection_acceptor, listeners};
 use crate::config::{Listener as ListenerConfig, QuorumNodes, ServerConfig};
+use crate::metadata::EffectiveConfig;
 use crate::model::{BrokerId, ClusterId, Uuid};
 use crate::net::listener::{Accepted, Listener};
 use crate::net::tls::TlsAcceptor;
@@ -77,7 +78,15 @@ impl Cluster {
         };
         let network = world.to_controllers(config, environment);
         let random = Arc::clone(&environment.random);
-        let node = Arc::new(QuorumNode::new(config.node.id, nodes, network, random));
+        let timeout = EffectiveConfig::of_file(&config.tables())
+            .millis("initial.broker.registration.timeout.ms");
+        let node = Arc::new(QuorumNode::new(
+            config.node.id,
+            nodes,
+            timeout,
+            network,
+            random,
+        ));
         if let Some(cluster) = &known {
             node.join(cluster.clone());
         }
@@ -135,8 +144,13 @@ impl Cluster {
             return Ok(());
         }
         for contact in self.node.contacts() {
-            if let Err(NoAnswer::Refused(reason)) = self.node.meet(&contact).await {
-                return Err(reason);
+            loop {
+                match self.node.meet(&contact).await {
+                    Err(NoAnswer::Refused(reason)) => return Err(reason),
+                    // Either the name is stale, or this becomes a refusal after the timeout.
+                    Err(NoAnswer::OtherCluster(_)) => tokio::time::sleep(LEADER_BACKOFF).await,
+                    _ => break,
+                }
             }
         }
         Ok(())

@@ -32,6 +32,7 @@ pub(super) struct Missing {
     what: &'static str,
     nodes: Vec<String>,
     next_told: Instant,
+    since: Instant,
 }
 
 impl Missing {
@@ -40,6 +41,7 @@ impl Missing {
             what,
             nodes: Vec::new(),
             next_told: Instant::now() + SILENCE,
+            since: Instant::now(),
         }
     }
 
@@ -49,6 +51,11 @@ impl Missing {
             Some(node) => format!("node {node} at {address} ({reason})"),
             None => format!("a controller at {address} ({reason})"),
         });
+    }
+
+    /// Whether the wait is still short enough for stale names to explain it.
+    fn may_be_stale(&self, node: &QuorumNode) -> bool {
+        self.since.elapsed() < node.stale_name_timeout
     }
 
     /// Whether it is time to say for whom.
@@ -83,8 +90,21 @@ async fn ask_all(node: &QuorumNode, missing: &mut Missing) -> Result<Round, Stri
         is_complete: true,
         is_founder: node.state().founders.is_some(),
     };
+    // Its own address is left out where the letters say that it is its own.
+    let own = |server: &Address| server.to_string() == node.address;
+    let is_listed = node.servers.iter().any(own);
+    let mut responded = BTreeSet::from_iter(is_listed.then_some(node.run));
     for contact in node.contacts() {
+        let is_server = contact.node.is_none();
         match node.meet(&contact).await {
+            // One node responds under two names, so a founder may be hidden behind a stale one.
+            Ok(met) if is_server && !responded.insert(met.run) && missing.may_be_stale(node) => {
+                round.is_complete = false;
+                missing.add(
+                    &contact,
+                    &format!("node {} responds here and at another address", met.node),
+                );
+            }
             Ok(met) if met.run == node.run => round.is_founder = true,
             Ok(met) => round.met.push(met),
             Err(NoAnswer::Refused(reason)) => return Err(reason),
@@ -94,9 +114,7 @@ async fn ask_all(node: &QuorumNode, missing: &mut Missing) -> Result<Round, Stri
             }
         }
     }
-    // Its own address is left out where the letters say that it is its own.
-    let own = |server: &Address| server.to_string() == node.address;
-    round.is_founder |= node.servers.iter().any(own);
+    round.is_founder |= is_listed;
     round.is_founder &= !node.address.is_empty();
     Ok(round)
 }

@@ -2,7 +2,8 @@
 //!
 //! Only where there are other brokers. A heartbeat is always at the controller; the next one takes its place
 //! after `broker.heartbeat.interval.ms`. The first ones let the broker in, which was registered as fenced.
-//! Invariant: one that stops serves until others lead what it led, unless nobody else can.
+//! Their responses renew the [`LeaderLease`]. None is sent while a directory hangs, so that the controller fences
+//! the broker. Invariant: one that stops serves until others lead what it led, unless nobody else can.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,15 +11,18 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::asking::majority_silence;
 use super::channel::ControllerChannel;
+use crate::actors::partition::leader_lease::LeaderLease;
 use crate::actors::quorum::controller::ControllerUnavailable;
 use crate::broker::{Fatal, ending};
 use crate::config::ServerConfig;
 use crate::metadata::controller::{Heartbeat, Reply, Request};
 use crate::metadata::{EffectiveConfig, Image, Refusal};
 use crate::model::BrokerId;
+use crate::net::LocalBoxFuture;
 
 /// The shortest time from one heartbeat to the next, whatever the configuration says.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -31,6 +35,9 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 const REDIRECT_TIME: Duration = Duration::from_millis(250);
 /// How often it looks whether there are others at all.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// The outcome of a heartbeat.
+type Response = Result<Result<(), Refusal>, ControllerUnavailable>;
 
 /// The times of a session, as the configuration has them.
 #[derive(Debug, Clone, Copy)]
@@ -61,7 +68,7 @@ impl SessionTimes {
 /// See the module.
 pub(in crate::broker) struct Heartbeats {
     controller: ControllerChannel,
-    interval: Duration,
+    times: SessionTimes,
     tell_fatal: watch::Sender<Option<Fatal>>,
     begun: OnceLock<(Speaker, JoinHandle<()>)>,
 }
@@ -90,7 +97,7 @@ impl Heartbeats {
     ) -> Heartbeats {
         Heartbeats {
             controller,
-            interval: times.interval,
+            times,
             tell_fatal,
             begun: OnceLock::new(),
         }
@@ -102,6 +109,7 @@ impl Heartbeats {
         image: Arc<ArcSwap<Image>>,
         broker: BrokerId,
         broker_epoch: i64,
+        lease: Arc<LeaderLease>,
     ) {
         let speaker = Speaker {
             controller: self.controller.clone(),
@@ -110,7 +118,9 @@ impl Heartbeats {
             broker_epoch,
         };
         self.begun.get_or_init(|| {
-            let living = speaker.clone().live(self.interval, self.tell_fatal.clone());
+            let living = speaker
+                .clone()
+                .run(self.times, lease, self.tell_fatal.clone());
             (speaker, actix_rt::spawn(living))
         });
     }
@@ -136,7 +146,7 @@ impl Heartbeats {
 }
 
 impl Speaker {
-    async fn say(&self, wants_to_stop: bool) -> Result<Result<(), Refusal>, ControllerUnavailable> {
+    async fn say(&self, wants_to_stop: bool) -> Response {
         let request = Request::Heartbeat(Heartbeat {
             broker: self.broker,
             broker_epoch: self.broker_epoch,
@@ -149,19 +159,94 @@ impl Speaker {
         }
     }
 
-    /// Speaks until it is not believed any more.
-    async fn live(self, interval: Duration, tell_fatal: watch::Sender<Option<Fatal>>) {
+    async fn run(
+        self,
+        times: SessionTimes,
+        lease: Arc<LeaderLease>,
+        tell_fatal: watch::Sender<Option<Fatal>>,
+    ) {
+        let (responded, responses) = watch::channel(Instant::now());
+        tokio::select! {
+            biased;
+            () = self.live(times.interval, &responded, tell_fatal) => {}
+            () = self.renew_lease(times, &lease, responses) => {}
+        }
+    }
+
+    /// Renews the lease after each heartbeat response. A controller that has lost its majority still responds, so the
+    /// lease counts from the time at which a majority last confirmed it.
+    async fn renew_lease(
+        &self,
+        times: SessionTimes,
+        lease: &LeaderLease,
+        mut responses: watch::Receiver<Instant>,
+    ) {
+        lease.renew(times.timeout);
+        let mut was_expired = false;
+        loop {
+            if let Ok(Ok(())) = timeout(times.timeout / 2, responses.changed()).await {
+                let responded_at = *responses.borrow_and_update();
+                let status = self.controller.node.status_of_leader().await;
+                if let Some(silence) = majority_silence(&status) {
+                    let age = responded_at.elapsed() + silence;
+                    lease.renew(times.timeout.saturating_sub(age));
+                }
+            }
+            let is_expired = lease.is_expired();
+            if is_expired && !was_expired {
+                log::warn!(
+                    "no controller has responded to this broker's heartbeats for {} ms; it stops leading partitions whose followers have stopped fetching",
+                    times.timeout.as_millis()
+                );
+            } else if was_expired && !is_expired {
+                log::info!("a controller responds to this broker's heartbeats again");
+            }
+            was_expired = is_expired;
+        }
+    }
+
+    /// Sends heartbeats until the broker must end, and publishes the time of each successful response.
+    async fn live(
+        &self,
+        interval: Duration,
+        responded: &watch::Sender<Instant>,
+        tell_fatal: watch::Sender<Option<Fatal>>,
+    ) {
+        let mut held: Option<LocalBoxFuture<'_, Response>> = None;
         loop {
             let is_missed = self.controller.node.state().is_missed.take();
             if let Some(reason) = is_missed {
                 return ending::end(&tell_fatal, reason);
             }
-            // One that is still there after that is answered when the next one comes.
-            let Ok(answer) = timeout(interval, self.say(false)).await else {
+            let is_stalled = self.controller.node.state().stalled.first().is_some();
+            if is_stalled {
+                sleep(interval).await;
+                continue;
+            }
+            // The controller holds each heartbeat, and responds to it when the next one arrives.
+            let previous = held.take();
+            let await_previous = async {
+                if let Some(previous) = previous
+                    && let Ok(Ok(())) = previous.await
+                {
+                    responded.send_replace(Instant::now());
+                }
+                std::future::pending().await
+            };
+            let mut current = Box::pin(self.say(false));
+            let answer = tokio::select! {
+                biased;
+                answer = timeout(interval, &mut current) => answer,
+                never = await_previous => never,
+            };
+            let Ok(answer) = answer else {
+                held = Some(current);
                 continue;
             };
             match answer {
-                Ok(Ok(())) => {}
+                Ok(Ok(())) => {
+                    responded.send_replace(Instant::now());
+                }
                 Ok(Err(Refusal::StaleBrokerEpoch(_))) => {
                     let reason = format!(
                         "another broker with node.id={} has taken its place in the cluster",

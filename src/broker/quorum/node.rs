@@ -10,14 +10,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix::Addr;
-use tokio::time::Instant;
 
-use super::asking::{Connectors, Purpose};
+use super::asking::Connectors;
+use super::rejections::Rejections;
 use super::visitors::Visitors;
 use crate::actors::quorum::controller::ControllerActor;
 use crate::actors::quorum::{QuorumActor, QuorumDescription, QuorumStatus};
+use crate::broker::disk_watchdog::StalledDirectories;
 use crate::config::{Address, QuorumNodes};
-use crate::model::{BrokerId, ClusterId, ErrorCode, Uuid};
+use crate::model::{BrokerId, ClusterId, Uuid};
 use crate::net::Network;
 use crate::net::connector::Random;
 
@@ -55,20 +56,10 @@ pub(super) struct State {
     in_log: BTreeMap<BrokerId, String>,
     /// Those that it has listen nowhere, wherever they were as controllers.
     pub(super) without_listener: BTreeSet<BrokerId>,
-    /// At which addresses somebody says that this node does not belong there, and why. Who is not refused
-    /// for one purpose may be for another.
-    pub(super) refusals: BTreeMap<(String, Purpose), Refusal>,
-}
-
-/// How long an earlier run of this node may seem to be there.
-const EARLIER_RUN: Duration = Duration::from_secs(3);
-
-/// Somebody says that this node does not belong there.
-#[derive(Debug, Clone)]
-pub(super) struct Refusal {
-    pub(super) code: ErrorCode,
-    pub(super) reason: String,
-    pub(super) since: Instant,
+    pub(super) rejections: Rejections,
+    pub(super) stalled: StalledDirectories,
+    /// Whether the other voters form a majority without this node.
+    is_dispensable: bool,
 }
 
 /// Somebody who may know the cluster.
@@ -93,6 +84,8 @@ pub(super) struct QuorumNode {
     pub(super) voters: BTreeMap<BrokerId, Address>,
     /// `controller.quorum.bootstrap.servers`.
     pub(super) servers: Vec<Address>,
+    /// How long a starting node assumes that names may be stale: `initial.broker.registration.timeout.ms`.
+    pub(super) stale_name_timeout: Duration,
     pub(super) connectors: Connectors,
     pub(super) visitors: Visitors,
     state: Mutex<State>,
@@ -108,6 +101,7 @@ impl QuorumNode {
     pub(super) fn new(
         id: BrokerId,
         nodes: QuorumNodes,
+        stale_name_timeout: Duration,
         network: Arc<dyn Network>,
         random: Random,
     ) -> QuorumNode {
@@ -126,10 +120,12 @@ impl QuorumNode {
             votes: nodes.votes,
             voters: nodes.voters,
             servers: nodes.servers,
+            stale_name_timeout,
             connectors: Connectors::new(id, network, random),
             visitors: Visitors::default(),
             state: Mutex::new(State {
                 founders,
+                rejections: Rejections::new(stale_name_timeout),
                 ..State::default()
             }),
         }
@@ -179,6 +175,19 @@ impl QuorumNode {
         }
     }
 
+    /// Another node responded at the address of `node`. If that address was learned, perhaps through a stale name, the
+    /// one in the metadata log replaces it.
+    pub(super) fn forget_address(&self, node: BrokerId, address: &Address) {
+        let mut state = self.state();
+        if state.addresses.get(&node) != Some(address) {
+            return;
+        }
+        match state.in_log.get(&node).and_then(|text| Address::read(text)) {
+            Some(in_log) => state.addresses.insert(node, in_log),
+            None => state.addresses.remove(&node),
+        };
+    }
+
     /// The metadata log of this node says where one is. When that changes, the node has moved.
     fn learn_from_log(&self, node: BrokerId, address: &str) {
         let known = self.state().in_log.get(&node).map(|known| known == address);
@@ -189,6 +198,14 @@ impl QuorumNode {
             Some(false) => self.learn(node, address),
             Some(true) | None => self.learn_from_others(node, address),
         }
+    }
+
+    /// Why this node takes no part in the quorum at the moment, if so. An active controller whose disk hangs could
+    /// otherwise stay the leader without committing anything. One that cannot be replaced keeps accepting heartbeats.
+    pub(super) fn withdrawal(&self) -> Option<String> {
+        let state = self.state();
+        let withdraws = state.is_dispensable && state.stalled.includes_metadata();
+        withdraws.then(|| format!("the metadata directory of node {} hangs", self.id))
     }
 
     pub(super) fn join(&self, cluster: ClusterId) {
@@ -230,6 +247,8 @@ impl QuorumNode {
         for (node, address) in &status.addresses {
             self.learn_from_log(*node, address);
         }
+        let others = status.voters.iter().filter(|voter| voter.id != self.id);
+        self.state().is_dispensable = 2 * others.count() > status.voters.len();
         let observers = status.observers.iter().map(|observer| observer.id);
         let nowhere = |id: &BrokerId| status.addresses.get(id).is_some_and(String::is_empty);
         self.state().without_listener = observers.filter(nowhere).collect();
@@ -240,15 +259,6 @@ impl QuorumNode {
     /// knows another node with its id.
     pub(super) fn refusal(&self) -> Option<String> {
         let known = self.contacts().len();
-        let state = self.state();
-        let in_use = |refusal: &&Refusal| refusal.code == ErrorCode::DuplicateBrokerRegistration;
-        let (in_use, foreign): (Vec<_>, Vec<_>) = state.refusals.values().partition(in_use);
-        let lasting = |refusal: &&Refusal| refusal.since.elapsed() >= EARLIER_RUN;
-        let reason = in_use.into_iter().find(lasting);
-        let mut refusing: Vec<&String> = state.refusals.keys().map(|(at, _)| at).collect();
-        refusing.dedup();
-        let is_foreign = refusing.len() > known / 2;
-        let reason = reason.or_else(|| foreign.first().copied().filter(|_| is_foreign));
-        reason.map(|refusal| refusal.reason.clone())
+        self.state().rejections.fatal_reason(known)
     }
 }

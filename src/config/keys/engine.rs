@@ -18,6 +18,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .between(1, 256)
         .doc("Threads per log directory for what can block: flushes, cold reads, recovery, deletion.")
         .deviates(OURS),
+    long("milena.disk.stall.timeout.ms", "20000")
+        .at_least(0)
+        .doc("How long a small write to a log or metadata directory may hang before the node gives up its leaderships and reports that it is not ready, until the write completes. 0 disables these probes.")
+        .deviates(OURS),
     long("milena.unflushed.bytes.max", "268435456")
         .at_least(1_048_576)
         .doc("Bytes of a log directory that may be written but not yet on the disk while appends go straight to the page cache; above it they queue behind the directory's disk threads.")

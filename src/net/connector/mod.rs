@@ -27,6 +27,7 @@
 
 mod backoff;
 mod calls;
+mod peer_check;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 use self::calls::Call;
+pub use self::peer_check::PeerCheck;
 use self::task::{Peer, Task};
 use super::network::Network;
 use crate::protocol::messages::{Request, RequestResponsePair};
@@ -160,6 +162,28 @@ impl Connector {
         options: ConnectorOptions,
         random: Random,
     ) -> Connector {
+        Connector::spawn(network, (host, port), None, options, random)
+    }
+
+    /// Like [`start`](Connector::start), for connections between nodes: a connection that reaches another node than the
+    /// expected one is closed, and the name is resolved again.
+    pub fn start_checked(
+        network: Arc<dyn Network>,
+        address: (&str, u16),
+        check: PeerCheck,
+        options: ConnectorOptions,
+        random: Random,
+    ) -> Connector {
+        Connector::spawn(network, address, Some(check), options, random)
+    }
+
+    fn spawn(
+        network: Arc<dyn Network>,
+        (host, port): (&str, u16),
+        check: Option<PeerCheck>,
+        options: ConnectorOptions,
+        random: Random,
+    ) -> Connector {
         let (calls, to_come) = mpsc::unbounded_channel();
         let room = options.request_bytes_max.min(Semaphore::MAX_PERMITS);
         let connector = Connector {
@@ -171,6 +195,7 @@ impl Connector {
             network,
             host: host.to_owned(),
             port,
+            check,
             options,
         };
         tokio::task::spawn_local(Task::new(peer, to_come, random).run());

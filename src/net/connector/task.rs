@@ -10,9 +10,9 @@ use tokio::time::{Instant, Sleep};
 
 use super::backoff::Backoff;
 use super::calls::{Call, Calls};
-use super::versions::{self, Versions};
+use super::versions::{self, ConnectError, Versions};
 use super::wire::Wire;
-use super::{ConnectorOptions, Random};
+use super::{ConnectorOptions, PeerCheck, Random};
 use crate::net::network::Network;
 use crate::net::transport::Transport;
 
@@ -21,6 +21,7 @@ pub(super) struct Peer {
     pub(super) network: Arc<dyn Network>,
     pub(super) host: String,
     pub(super) port: u16,
+    pub(super) check: Option<PeerCheck>,
     pub(super) options: ConnectorOptions,
 }
 
@@ -31,6 +32,8 @@ pub(super) struct Task {
     calls: Calls,
     backoff: Backoff,
     random: Random,
+    /// Whether the last attempt to connect reached the wrong broker, which is logged once.
+    reached_wrong_node: bool,
 }
 
 /// Nobody holds the connector any more.
@@ -45,6 +48,7 @@ impl Task {
             peer: Arc::new(peer),
             to_come,
             random,
+            reached_wrong_node: false,
         }
     }
 
@@ -65,7 +69,9 @@ impl Task {
             }
             peer.connect().await
         };
-        match self.meanwhile(connecting).await? {
+        let connected = self.meanwhile(connecting).await?;
+        self.log_wrong_node(connected.as_ref().err());
+        match connected {
             Ok((transport, versions)) => self.converse(transport, versions).await,
             Err(reason) => {
                 self.failed();
@@ -75,6 +81,19 @@ impl Task {
                 Ok(())
             }
         }
+    }
+
+    fn log_wrong_node(&mut self, error: Option<&ConnectError>) {
+        let wrong_node = error.filter(|error| matches!(error, ConnectError::WrongNode { .. }));
+        if let Some(error) = wrong_node.filter(|_| !self.reached_wrong_node) {
+            log::warn!(
+                "{} closed its connection to {}:{} and will resolve the name again: {error}; if this persists, check DNS and advertised.listeners",
+                self.peer.options.client_id,
+                self.peer.host,
+                self.peer.port
+            );
+        }
+        self.reached_wrong_node = wrong_node.is_some();
     }
 
     fn failed(&mut self) {
@@ -114,7 +133,8 @@ impl Task {
         let now = Instant::now();
         let lifetime = peer.network.lifetime(&peer.host, peer.port);
         let retires = lifetime.and_then(|lifetime| now.checked_add(lifetime * 4 / 5));
-        let mut wire = Wire::new(transport, versions, options.answer_bytes_max, retires, now);
+        let mut wire = Wire::new(transport, versions, options.answer_bytes_max, retires, now)
+            .checked_by(peer.check.clone());
         let mut timer = pin!(tokio::time::sleep_until(now));
         let reason = poll_fn(|cx| {
             loop {
@@ -137,7 +157,7 @@ impl Task {
         let reason = format!("the connection to {host}:{port} ended: {reason}");
         log::debug!("{reason}");
         self.calls.disconnected(&reason, wire.written());
-        if wire.has_answered() {
+        if wire.was_useful() {
             self.backoff.succeeded();
         } else {
             self.failed();
@@ -155,17 +175,23 @@ impl Task {
 
 impl Peer {
     /// Connects, and asks what the peer knows.
-    async fn connect(&self) -> Result<(Transport, Versions), String> {
+    async fn connect(&self) -> Result<(Transport, Versions), ConnectError> {
         let connect = async {
             let connecting = self.network.connect(&self.host, self.port);
-            let mut transport = connecting.await.map_err(|error| error.to_string())?;
-            let versions = versions::ask(&mut transport, &self.options.client_id).await?;
+            let mut transport = connecting
+                .await
+                .map_err(|error| ConnectError::Failed(error.to_string()))?;
+            let expected = self.check.as_ref().and_then(PeerCheck::identity);
+            let versions = versions::ask(&mut transport, &self.options.client_id, expected).await?;
             Ok((transport, versions))
         };
         let limit = self.options.connect_timeout;
         match tokio::time::timeout(limit, connect).await {
             Ok(connected) => connected,
-            Err(_) => Err(format!("it took longer than {} ms", limit.as_millis())),
+            Err(_) => Err(ConnectError::Failed(format!(
+                "it took longer than {} ms",
+                limit.as_millis()
+            ))),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::super::question;
 use super::super::transport::Transport;
 use crate::message;
+use crate::model::{BrokerId, ErrorCode};
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes};
 use crate::protocol::{
     api_key, decode_body, encode_request, explanation, split_response, supported_versions,
@@ -14,6 +15,8 @@ use crate::protocol::{
 /// Kafka's UNSUPPORTED_VERSION; such an answer has the oldest format and names the versions of
 /// ApiVersions itself (KIP-511).
 const UNSUPPORTED_VERSION: i16 = 35;
+/// The first version of ApiVersions that can name the expected cluster and node (KIP-1242).
+const FIRST_WITH_IDENTITY: i16 = 5;
 /// How we call ourselves; Kafka allows letters, digits, dots and hyphens.
 const SOFTWARE: &str = "milena";
 
@@ -46,34 +49,64 @@ impl From<ApiVersionsResponse> for Versions {
     }
 }
 
-/// Asks on a new connection. In the newest version we know first, and once more in theirs if they do
-/// not know it.
-pub(super) async fn ask(transport: &mut Transport, client_id: &str) -> Result<Versions, String> {
-    let ours = supported_versions(api_key::API_VERSIONS).unwrap_or_default();
-    let answer = exchange(transport, client_id, ours.1).await?;
-    if answer.error_code != UNSUPPORTED_VERSION {
-        return read(answer);
-    }
-    let older = Versions::from(answer).agree(api_key::API_VERSIONS, ours);
-    read(exchange(transport, client_id, older.unwrap_or(0)).await?)
+/// Why a new connection cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    /// The peer is not the expected broker.
+    #[error("the address does not lead to broker {node_id} of cluster {cluster_id}")]
+    WrongNode {
+        cluster_id: String,
+        node_id: BrokerId,
+    },
+    #[error("{0}")]
+    Failed(String),
 }
 
-fn read(answer: ApiVersionsResponse) -> Result<Versions, String> {
-    match answer.error_code {
-        0 => Ok(Versions::from(answer)),
-        code => Err(format!("it answers ApiVersions with error {code}")),
+/// Sends ApiVersions on a new connection: in our newest version first, and once more in the peer's if it does not
+/// know that one. `expected` is the cluster id and the node id that the peer must have.
+pub(super) async fn ask(
+    transport: &mut Transport,
+    client_id: &str,
+    expected: Option<(&str, BrokerId)>,
+) -> Result<Versions, ConnectError> {
+    let ours = supported_versions(api_key::API_VERSIONS).unwrap_or_default();
+    let mut send = async |version| {
+        let response = exchange(transport, client_id, expected, version).await;
+        response.map_err(ConnectError::Failed)
+    };
+    let mut response = send(ours.1).await?;
+    if response.error_code == UNSUPPORTED_VERSION {
+        let older = Versions::from(response).agree(api_key::API_VERSIONS, ours);
+        response = send(older.unwrap_or(0)).await?;
+    }
+    match (response.error_code, expected) {
+        (0, _) => Ok(Versions::from(response)),
+        (code, Some((cluster_id, node_id))) if code == ErrorCode::RebootstrapRequired.code() => {
+            Err(ConnectError::WrongNode {
+                cluster_id: cluster_id.to_owned(),
+                node_id,
+            })
+        }
+        (code, _) => Err(ConnectError::Failed(format!(
+            "it answers ApiVersions with error {code}"
+        ))),
     }
 }
 
 async fn exchange(
     transport: &mut Transport,
     client_id: &str,
+    expected: Option<(&str, BrokerId)>,
     version: i16,
 ) -> Result<ApiVersionsResponse, String> {
-    let request = message!(ApiVersionsRequest {
+    let mut request = message!(ApiVersionsRequest {
         client_software_name: StrBytes::from(SOFTWARE),
         client_software_version: StrBytes::from(env!("CARGO_PKG_VERSION")),
     });
+    if let Some((cluster_id, node_id)) = expected.filter(|_| version >= FIRST_WITH_IDENTITY) {
+        request.cluster_id = Some(cluster_id.into());
+        request.node_id = node_id.0;
+    }
     let request = encode_request(0, version, Some(client_id), &request);
     let request = request.map_err(|error| error.to_string())?;
     let frame = question::ask(transport, request).await?;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::ConnectorOptions;
 use super::calls::Calls;
 use super::versions::Versions;
+use super::{ConnectorOptions, PeerCheck};
 use crate::net::credits::Credits;
 use crate::net::frame::{Cut, FrameReader};
 use crate::net::transport::Transport;
@@ -55,6 +55,9 @@ pub(super) struct Wire {
     has_answered: bool,
     /// From when on nothing new is sent, because its login ends.
     retires: Option<Instant>,
+    check: Option<PeerCheck>,
+    /// A response came from the wrong node. Requests in flight still get their responses, so that their outcome is known.
+    is_misdirected: bool,
 }
 
 impl Wire {
@@ -75,7 +78,14 @@ impl Wire {
             used: now,
             has_answered: false,
             retires,
+            check: None,
+            is_misdirected: false,
         }
+    }
+
+    /// Applies a check to every response.
+    pub(super) fn checked_by(self, check: Option<PeerCheck>) -> Wire {
+        Wire { check, ..self }
     }
 
     /// Bytes that have left.
@@ -83,9 +93,9 @@ impl Wire {
         self.writer.written()
     }
 
-    /// Whether the connection was good for something.
-    pub(super) fn has_answered(&self) -> bool {
-        self.has_answered
+    /// Whether the expected peer responded on this connection, so that the next one needs no backoff.
+    pub(super) fn was_useful(&self) -> bool {
+        self.has_answered && !self.is_misdirected
     }
 
     /// Sends what waits, takes what came. Ready with the reason when the connection has to end.
@@ -97,7 +107,11 @@ impl Wire {
         options: &ConnectorOptions,
     ) -> Poll<String> {
         loop {
-            let is_retired = self.retires.is_some_and(|retires| retires <= now);
+            if self.is_misdirected && !calls.is_in_flight() {
+                return Poll::Ready("it reached the wrong node".to_owned());
+            }
+            let is_retired =
+                self.is_misdirected || self.retires.is_some_and(|retires| retires <= now);
             if is_retired && !calls.is_in_flight() {
                 // The next request finds another connection.
                 self.has_answered = true;
@@ -155,6 +169,9 @@ impl Wire {
                 Cut::Frame(frame, _) => {
                     (self.used, self.received) = (now, Progress::from(now));
                     self.has_answered = true;
+                    if let Some(check) = &self.check {
+                        self.is_misdirected |= check.is_from_wrong_node(&frame);
+                    }
                     return Poll::Ready(calls.answered(frame));
                 }
                 Cut::Refused(claimed) => {

@@ -14,6 +14,7 @@ mod faults;
 mod follower_reads;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
+mod isolation;
 mod joining;
 mod large_requests;
 mod lists;
@@ -29,7 +30,9 @@ mod producers;
 mod reach;
 mod released;
 mod replicas;
+mod scenario;
 mod seeds;
+mod stale_names;
 mod throttled;
 mod topic_churn;
 mod transactional_client;

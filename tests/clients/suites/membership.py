@@ -151,7 +151,7 @@ with check("a node of another cluster is refused"):
     node = Node(7, "stranger", **{"controller.quorum.bootstrap.servers": None})
     node.wait_until_ready()
     node.stop()
-    node = Node(7, "stranger")
+    node = Node(7, "stranger", **{"initial.broker.registration.timeout.ms": "1000"})
     equal(node.process.wait(60), 1, "exit status")
     has(node.told(), "node 7 belongs to cluster")
 

@@ -14,21 +14,35 @@ use crate::actors::partition::messages::{
 };
 use crate::actors::partition::opening::find;
 use crate::actors::runtime::unfinished::Unfinished;
-use crate::replication::{AppendRefusal, FetchRefusal};
+use crate::replication::{Acks, AppendRefusal, FetchRefusal};
 
 /// Something a partition can be asked.
 pub trait Question: Message<Result = ()> + Send + 'static {
     /// Answers that this broker does not lead the partition; nothing has happened.
     fn refuse(self);
+
+    /// Whether it is refused while the leader lease suspends the partition. Replication and coordinators are exempt, so
+    /// that both continue when the lease is renewed in the same leader epoch.
+    fn needs_lease(&self) -> bool {
+        false
+    }
 }
 
 impl Question for Append {
+    fn needs_lease(&self) -> bool {
+        self.acks != Acks::Appended
+    }
+
     fn refuse(self) {
         self.slot.answer(Err(AppendRefusal::NotLeader.into()));
     }
 }
 
 impl Question for Read {
+    fn needs_lease(&self) -> bool {
+        self.replica.is_none()
+    }
+
     fn refuse(self) {
         self.slot.answer(Err(FetchRefusal::NotLeader.into()));
     }
@@ -41,6 +55,10 @@ impl Question for Look {
 }
 
 impl Question for DeleteRecords {
+    fn needs_lease(&self) -> bool {
+        true
+    }
+
     fn refuse(self) {
         self.slot.answer(Err(FetchRefusal::NotLeader.into()));
     }

@@ -111,6 +111,7 @@ impl TransactionFixture {
             on_panic: Arc::new(|name| panic!("{name} panicked")),
         };
         let markers = MarkerParts {
+            cluster_id: "cluster".to_owned(),
             broker: NODE,
             partitions: partitions.router.clone(),
             clock: partitions.clock,

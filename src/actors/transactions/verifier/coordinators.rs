@@ -15,7 +15,7 @@ use crate::coordination::transaction::messages::{AddPartitions, Reply, Request, 
 use crate::message;
 use crate::metadata::Image;
 use crate::model::{BrokerId, ErrorCode, Moment, TRANSACTION_STATE};
-use crate::net::connector::{Connector, ConnectorOptions};
+use crate::net::connector::{Connector, ConnectorOptions, PeerCheck};
 use crate::protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -150,21 +150,23 @@ impl Shared {
             .get(&broker)
             .is_none_or(|peer| peer.address != address)
         {
-            peers.insert(broker, Peer::start(parts, address));
+            peers.insert(broker, Peer::start(parts, broker, address));
         }
         peers.get(&broker)?.questions.send(asked).ok()
     }
 }
 
 impl Peer {
-    fn start(parts: &VerifierParts, address: Address) -> Peer {
+    fn start(parts: &VerifierParts, broker: BrokerId, address: Address) -> Peer {
         let options = ConnectorOptions {
             client_id: format!("verifier-{}", parts.broker),
             request_timeout: parts.timeout,
             ..ConnectorOptions::default()
         };
         let (network, random) = (Arc::clone(&parts.network), Arc::clone(&parts.random));
-        let connector = Connector::start(network, &address.0, address.1, options, random);
+        let check = PeerCheck::broker(&parts.cluster_id, broker);
+        let connector =
+            Connector::start_checked(network, (&address.0, address.1), check, options, random);
         let (questions, to_come) = mpsc::unbounded_channel();
         actix_rt::spawn(speak(connector, to_come));
         Peer { address, questions }

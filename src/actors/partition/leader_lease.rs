@@ -1,0 +1,107 @@
+//! Decides whether a broker that has lost the controller may still act as the leader of a partition.
+//!
+//! Heartbeat responses renew the lease for one session timeout. After that the controller may have fenced the broker
+//! and elected other leaders. A follower that still fetches from this broker has not been elected, so leadership is
+//! suspended only for partitions with an electable replica that has stopped fetching. It resumes by itself when the
+//! controller or that replica is back. Records written with `acks=all` are safe without the lease; it limits the loss
+//! of those written with `acks=1` and moves clients to the new leader.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::messages::PartitionKey;
+use super::opening::find;
+use crate::actors::runtime::clock::Clock;
+use crate::metadata::{Image, PartitionImage};
+use crate::model::{BrokerId, Moment};
+
+/// The lease of one broker, shared by all its threads. It does not expire before its first renewal.
+#[derive(Debug)]
+pub struct LeaderLease {
+    broker: BrokerId,
+    clock: Clock,
+    /// How long a follower that is alive may go without a fetch.
+    fetch_timeout: Duration,
+    expires_at: AtomicU64,
+    last_fetches: Mutex<BTreeMap<BrokerId, Moment>>,
+}
+
+impl Default for LeaderLease {
+    /// A lease that suspends no partition.
+    fn default() -> LeaderLease {
+        LeaderLease::new(BrokerId::NONE, Clock::system(), Duration::ZERO)
+    }
+}
+
+impl LeaderLease {
+    /// Creates the lease of `broker`. A follower counts as silent after `fetch_timeout` without a fetch.
+    pub fn new(broker: BrokerId, clock: Clock, fetch_timeout: Duration) -> LeaderLease {
+        LeaderLease {
+            broker,
+            clock,
+            fetch_timeout,
+            expires_at: AtomicU64::new(u64::MAX),
+            last_fetches: Mutex::default(),
+        }
+    }
+
+    /// Makes the lease expire after `remaining` from now.
+    pub fn renew(&self, remaining: Duration) {
+        let expires_at = self.clock.now() + remaining;
+        self.expires_at.store(expires_at.0, Ordering::Relaxed);
+    }
+
+    /// Whether the broker has had no contact with an active controller for its session timeout.
+    pub fn is_expired(&self) -> bool {
+        let expires_at = self.expires_at.load(Ordering::Relaxed);
+        expires_at != u64::MAX && expires_at <= self.clock.now().0
+    }
+
+    /// Records a fetch by a follower. Brokers that `image` does not know are ignored.
+    pub fn record_fetch(&self, follower: BrokerId, image: &Image) {
+        if image.brokers.contains_key(&follower) {
+            self.last_fetches().insert(follower, self.clock.now());
+        }
+    }
+
+    /// Whether the metadata names this broker as the leader of a partition that another broker may lead by now.
+    pub fn suspends(&self, partition: &PartitionImage) -> bool {
+        if partition.leader != self.broker || !self.is_expired() {
+            return false;
+        }
+        let now = self.clock.now();
+        let last_fetches = self.last_fetches();
+        let is_silent = |replica: &BrokerId| {
+            let last_fetch = last_fetches.get(replica);
+            last_fetch.is_none_or(|at| now.since(*at) > self.fetch_timeout)
+        };
+        partition
+            .isr
+            .iter()
+            .chain(&partition.special().eligible)
+            .filter(|replica| **replica != self.broker)
+            .any(is_silent)
+    }
+
+    /// Like [`suspends`](LeaderLease::suspends), for the partition with this key.
+    pub fn suspends_key(&self, image: &Image, key: &PartitionKey) -> bool {
+        self.is_expired() && find(image, key).is_some_and(|(_, partition)| self.suspends(partition))
+    }
+
+    /// Like [`suspends`](LeaderLease::suspends), for a partition of the topic with this name.
+    pub fn suspends_named(&self, image: &Image, topic: &str, index: i32) -> bool {
+        self.is_expired()
+            && image
+                .topic(topic)
+                .and_then(|topic| topic.partition(index))
+                .is_some_and(|partition| self.suspends(partition))
+    }
+
+    fn last_fetches(&self) -> MutexGuard<'_, BTreeMap<BrokerId, Moment>> {
+        self.last_fetches
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
