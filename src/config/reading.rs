@@ -210,7 +210,7 @@ impl Reader {
         // The values of other keys appear in the log and in DescribeConfigs.
         if key.config_type != ConfigType::Password && value.contains("PRIVATE KEY-----") {
             return Err(error(format!(
-                "{name} contains a private key; put the key in ssl.keystore.key, or the path of its file in ssl.keystore.location"
+                "the value of {name} ([hidden]) contains a private key; put the key in ssl.keystore.key, or the path of its file in ssl.keystore.location"
             )));
         }
         match check_value(key, &value) {
