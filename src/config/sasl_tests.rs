@@ -157,10 +157,8 @@ fn secrets_in_urls_and_locations_are_not_shown() {
         &[("listener.name.other.ssl.truststore.location", pasted)],
     ] {
         let error = config(pairs).unwrap_err();
-        assert!(
-            error.contains("[hidden]") && !error.contains("hush"),
-            "{error}"
-        );
+        let names_the_key = error.contains(URL) || error.contains("store.location");
+        assert!(names_the_key && !error.contains("hush"), "{error}");
     }
     let config = ServerConfig::of(&[(URL, "https://me:hush@issuer.test/keys")]).unwrap();
     assert!(!config.values.listing().any(|line| line.contains("hush")));

@@ -1,6 +1,10 @@
 //! Compiles only the modules that the security parsers need, which takes a fraction of the time of the whole broker.
 
-#![allow(dead_code, unused_imports, reason = "the rest of the broker is missing")]
+#![allow(
+    dead_code,
+    unused_imports,
+    reason = "the rest of the broker is missing"
+)]
 
 #[path = "../../../src/model/mod.rs"]
 mod model;
@@ -19,4 +23,16 @@ macro_rules! export {
     };
 }
 
-export!(der, certificate, crl, pkcs12, jks, pem, jwt, jwks, jaas, sasl);
+export!(
+    der,
+    certificate,
+    crl,
+    pkcs12,
+    jks,
+    pem,
+    jwt,
+    jwks,
+    jaas,
+    mapping_rules,
+    sasl
+);

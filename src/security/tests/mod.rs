@@ -76,5 +76,6 @@ mutated_input_tests!(
     jwt,
     jwks,
     jaas,
+    mapping_rules,
     sasl
 );

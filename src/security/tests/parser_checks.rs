@@ -9,11 +9,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use crate::security::certificate::Certificate;
 use crate::security::der::{Der, encode};
 use crate::security::keystore::{Keystore, Passwords};
+use crate::security::principal_mapping::PrincipalMapping;
 use crate::security::public_key::PublicKey;
 use crate::security::revocation::RevokedCertificates;
 use crate::security::sasl::{
-    AccessToken, Account, BearerRules, ClientExchange, ClientLogin, Denied, Exchange, Jaas, Jwks,
-    Login, Mechanism, PlainUsers, Rules, Step, Users, WrittenCredential, made_up, token_error_code,
+    AccessToken, Account, BearerRules, ClientExchange, ClientLogin, Denied, Exchange, Jaas,
+    JaasFile, Jwks, Login, Mechanism, PlainUsers, Rules, Step, Users, WrittenCredential, made_up,
+    token_error_code,
 };
 use crate::security::{ScramMechanism, ber};
 
@@ -136,7 +138,23 @@ pub(crate) fn jaas(input: &[u8]) {
             let _ = ClientLogin::configure(mechanism, &jaas, url);
         }
     }
+    let system_properties = [("b".to_owned(), "value".to_owned())].into();
+    if let Ok(file) = JaasFile::parse(&text, &system_properties) {
+        let _ = file.module("KafkaServer", "PlainLoginModule");
+    }
     let _ = WrittenCredential::read(&text);
+}
+
+/// The release build of `regex` has no Unicode tables, so no translated pattern may need them.
+pub(crate) fn mapping_rules(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    match PrincipalMapping::read(&text) {
+        Ok(mapping) => drop(mapping.principal("CN=Zoë,O=shop")),
+        Err(error) => assert!(
+            !error.to_string().contains("Unicode") || text.contains("Unicode"),
+            "{error}"
+        ),
+    }
 }
 
 /// Every SCRAM user exists and has a credential that no password matches.
