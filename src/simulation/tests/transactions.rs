@@ -148,14 +148,17 @@ impl Producer {
             },
             sequences: [0; 3],
         };
-        let find = message!(FindCoordinatorRequest {
-            key_type: 1,
-            coordinator_keys: vec![producer.name.as_str().into()],
-        });
-        let code = |told: &crate::protocol::messages::FindCoordinatorResponse| {
-            told.coordinators[0].error_code
-        };
-        producer.caller.call(4, &find, code).await;
+        // Looking for the coordinators of a group and of a transaction creates their topics.
+        for key_type in [0, 1] {
+            let find = message!(FindCoordinatorRequest {
+                key_type: key_type,
+                coordinator_keys: vec![producer.name.as_str().into()],
+            });
+            let code = |told: &crate::protocol::messages::FindCoordinatorResponse| {
+                told.coordinators[0].error_code
+            };
+            producer.caller.call(4, &find, code).await;
+        }
         producer.begin_anew().await;
         producer
     }
