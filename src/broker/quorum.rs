@@ -200,11 +200,14 @@ impl Quorum {
                     if !is_in_use || since.elapsed() >= self.sessions.registration {
                         return Err(refusal.to_string());
                     }
-                    // Perhaps by an earlier run, whose session is about to end.
-                    tokio::time::sleep(LEADER_BACKOFF).await;
+                    // The session of an earlier incarnation may still be open, and every new controller renews it.
+                    self.wait_for_others().await?;
                 }
                 Ok(Ok(_)) => return Err("it gave another answer".to_owned()),
-                Ok(Err(_)) if self.cluster.is_some() => self.wait_for_others().await?,
+                Ok(Err(_)) if self.cluster.is_some() => {
+                    in_use_since = None;
+                    self.wait_for_others().await?;
+                }
                 // The quorum has not elected its only voter yet.
                 Ok(Err(ControllerUnavailable::NotController { .. })) => {
                     let elected = self.own.send(AwaitLeadership);

@@ -60,7 +60,7 @@ impl SessionTimes {
         SessionTimes {
             timeout,
             interval: interval.min(timeout / 3).max(INTERVAL_MIN),
-            registration: registration.min(timeout + Duration::from_secs(1)),
+            registration,
         }
     }
 }

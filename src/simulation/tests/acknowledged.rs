@@ -187,3 +187,21 @@ fn a_replaced_disk_does_not_lead_a_partition_whose_directory_was_never_reported(
         assert_eq!(letters(&brokers[2]).isr.len(), 2);
     });
 }
+
+#[test]
+fn a_restarted_broker_waits_for_its_old_session_across_controller_restarts() {
+    Simulation::run(1, async |simulation| {
+        let [mut controller, mut broker] = [11, 1].map(|id| simulation.node(&host(id)));
+        let _controller = controller.start(dedicated(11)).await.unwrap();
+        let _broker = broker.start(dedicated(1)).await.unwrap();
+        controller.kill().await;
+        let restarted = broker.launch(dedicated(1)).await;
+        // Each new controller gives the old incarnation a full session.
+        let mut controllers = Vec::new();
+        for _ in 0..3 {
+            controllers.push(controller.start(dedicated(11)).await.unwrap());
+            simulation.pass(SESSION / 2).await;
+        }
+        restarted.await.unwrap().unwrap();
+    });
+}
