@@ -101,7 +101,13 @@ impl TrustStore {
         algorithms: &[&dyn SignatureVerificationAlgorithm],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let check_revocation = |path: &VerifiedPath<'_>| {
+        let check_issuers = |path: &VerifiedPath<'_>| {
+            // `webpki` checks the basic constraints of an intermediate, but not its key usage.
+            let is_ca = |der: &[u8]| Certificate::read(der).is_ok_and(|issuer| issuer.is_ca());
+            let mut issuers = path.intermediate_certificates();
+            if !issuers.all(|issuer| is_ca(&issuer.der())) {
+                return Err(webpki::Error::EndEntityUsedAsCa);
+            }
             if self.has_revoked_issuer(path) {
                 return Err(webpki::Error::CertRevoked);
             }
@@ -117,7 +123,7 @@ impl TrustStore {
                     now,
                     usage,
                     None,
-                    Some(&check_revocation),
+                    Some(&check_issuers),
                 )
                 .map(drop)
         };

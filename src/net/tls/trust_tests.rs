@@ -127,6 +127,26 @@ async fn a_trusted_certificate_that_is_not_a_ca_cannot_issue_certificates() {
 }
 
 #[tokio::test]
+async fn an_intermediate_whose_key_usage_forbids_it_cannot_issue_certificates() {
+    let root = self_signed(CA, &[]);
+    for (usage, rejection) in [
+        (KeyUsagePurpose::KeyCertSign, None),
+        (
+            KeyUsagePurpose::DigitalSignature,
+            Some("not a CA certificate"),
+        ),
+    ] {
+        let mut bob = params("bob");
+        bob.is_ca = CA;
+        bob.key_usages = vec![usage];
+        let bob = CertifiedIssuer::signed_by(bob, KeyPair::generate().unwrap(), &root).unwrap();
+        let mut admin = issue(&params("admin"), &bob);
+        admin.chain += &bob.pem();
+        check(&admin, &root.pem(), &[], rejection).await;
+    }
+}
+
+#[tokio::test]
 async fn version_1_certificates_are_accepted_from_a_trusted_issuer_only() {
     for (peer, trusted) in [
         (fixture!("v1.pem"), fixture!("ca.crt")),
