@@ -415,6 +415,8 @@ impl Running {
     ) {
         let (quota, shutdown) = (self.quota.clone(), self.shutdown.clone());
         let (tls, image) = (Arc::clone(&self.tls), Arc::clone(&self.image));
+        // The dynamic settings may be stricter than the file, so they apply before the first handshake.
+        tls.renew(&image.load());
         actix_rt::spawn(Arc::clone(&tls).follow(image, shutdown.clone()));
         let mut listeners = Listeners::new(config, network, tls, acceptors, quota, shutdown);
         for (named, listener) in config.listeners.open.iter().zip(bound) {

@@ -16,7 +16,7 @@ use super::world::World;
 use crate::api::gateway::ListenerSettings;
 use crate::config::{SecurityProtocol, ServerConfig};
 use crate::metadata::{ConfigValues, Image, ResourceKind};
-use crate::net::tls::{TlsAcceptor, TlsError, TlsNetwork, TlsSettings};
+use crate::net::tls::{TlsAcceptor, TlsError, TlsNetwork};
 use crate::net::{Network, Shutdown};
 
 /// How often files and settings are looked at.
@@ -85,7 +85,8 @@ impl Tls {
         }
     }
 
-    fn renew(&self, image: &Image) {
+    /// Applies the dynamic settings of `image` and reloads the files that have changed.
+    pub(super) fn renew(&self, image: &Image) {
         let changed = self.changed(image);
         let settings = |listener: &str| self.config.tls_settings(listener, changed);
         let tell = |listener: &str, renewed: Result<bool, TlsError>| match renewed {
@@ -97,15 +98,24 @@ impl Tls {
                 );
             }
         };
+        let mut failed = Vec::new();
         for (name, acceptor) in &self.acceptors {
             let renewed = settings(name).and_then(|settings| acceptor.renew(settings));
+            if renewed.is_err() {
+                failed.push(name);
+            }
             tell(name, renewed);
         }
         for (name, network) in self.to_brokers.iter().chain(&self.to_controllers) {
             let renewed = settings(name).and_then(|settings| network.renew(settings));
-            // What has a listener here was told above.
             if !self.acceptors.contains_key(name) {
                 tell(name, renewed);
+            } else if let Err(error) = renewed
+                && !failed.contains(&name)
+            {
+                log::warn!(
+                    "connections to listener {name} of other nodes keep their TLS settings: {error}"
+                );
             }
         }
     }
@@ -167,11 +177,21 @@ impl ListenerSettings for ChangedListeners {
                 None => values.remove(*key),
             };
         }
-        for (name, acceptor) in &self.tls.acceptors {
+        let is_changed = |name: &str| {
             let prefix = format!("listener.name.{}.", name.to_ascii_lowercase());
-            if changes.iter().any(|(key, _)| key.starts_with(&prefix)) {
-                let settings = self.tls.config.tls_settings(name, Some(&values));
-                let checked = settings.and_then(|settings: TlsSettings| acceptor.check(settings));
+            changes.iter().any(|(key, _)| key.starts_with(&prefix))
+        };
+        let settings = |name: &str| self.tls.config.tls_settings(name, Some(&values));
+        for (name, acceptor) in &self.tls.acceptors {
+            if is_changed(name) {
+                let checked = settings(name).and_then(|settings| acceptor.check(settings));
+                checked.map_err(|error| error.to_string())?;
+            }
+        }
+        // Connections to other nodes read the truststore and the revocation lists even if the listener does not.
+        for (name, _) in self.tls.to_brokers.iter().chain(&self.tls.to_controllers) {
+            if is_changed(name) {
+                let checked = settings(name).and_then(TlsNetwork::check);
                 checked.map_err(|error| error.to_string())?;
             }
         }

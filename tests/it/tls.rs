@@ -1,8 +1,11 @@
 //! A broker whose listener has TLS, and the clients of this library.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use milena::client::{Client, ClientError};
+use milena::broker::{Broker, BrokerHandle, Environment};
+use milena::client::{AlterConfigOp, Client, ClientError, ConfigResource, ConfigResourceType};
+use milena::config::ServerConfig;
 use milena::model::TopicPartition;
 use rcgen::{CertificateParams, KeyPair};
 
@@ -116,5 +119,72 @@ async fn a_login_goes_over_tls_and_outranks_the_certificate() {
         .expect("stored");
     let admin = login("guess").admin().expect("valid");
     assert!(admin.connect(Duration::from_secs(1)).await.is_err());
+    broker.stop().await.expect("it stops");
+}
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/certificates");
+
+/// Starts broker 1 with a TLS listener that does not ask for client certificates.
+async fn start_with_fixtures(environment: Environment) -> BrokerHandle {
+    let config = ServerConfig::embedded(&[
+        ("listeners", "SSL://localhost:0"),
+        ("security.inter.broker.protocol", "SSL"),
+        ("ssl.keystore.location", &format!("{FIXTURES}/v3.pem")),
+        ("ssl.truststore.location", &format!("{FIXTURES}/ca.crt")),
+    ]);
+    let started = Broker::spawn(config.expect("a configuration"), environment).await;
+    started.expect("it starts")
+}
+
+/// Sets a key of that listener dynamically.
+async fn set_for_listener(broker: &BrokerHandle, key: &str, value: &str) -> Result<(), String> {
+    let resource = ConfigResource::new(ConfigResourceType::Broker, "1");
+    let operation = AlterConfigOp::Set(value.to_owned());
+    let operations = BTreeMap::from([(format!("listener.name.ssl.{key}"), operation)]);
+    let changes = BTreeMap::from([(resource.clone(), operations)]);
+    let admin = broker.client(&[]).expect("settings").admin();
+    let admin = admin.expect("settings");
+    let altered = admin.incremental_alter_configs(changes, false).await;
+    let result = altered.expect("a response")[&resource].clone();
+    result.map_err(|error| error.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dynamic_settings_apply_to_the_first_connection_after_a_restart() {
+    let environment = Environment::in_memory();
+    let broker = start_with_fixtures(environment.clone()).await;
+    let required = set_for_listener(&broker, "ssl.client.auth", "required").await;
+    required.expect("it is set");
+    broker.stop().await.expect("it stops");
+
+    let broker = start_with_fixtures(environment).await;
+    let server = format!("localhost:{}", broker.listening()[0].1.port());
+    let without_certificate = Client::with(&[
+        ("bootstrap.servers", server.as_str()),
+        ("security.protocol", "SSL"),
+        ("ssl.truststore.location", &format!("{FIXTURES}/ca.crt")),
+    ]);
+    let admin = without_certificate.expect("settings").admin();
+    let connected = admin
+        .expect("settings")
+        .connect(Duration::from_secs(1))
+        .await;
+    assert!(connected.is_err(), "the client has no certificate");
+    broker.stop().await.expect("it stops");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_file_is_refused_even_if_only_connections_to_other_nodes_read_it() {
+    let broker = start_with_fixtures(Environment::in_memory()).await;
+    let missing = format!("{FIXTURES}/missing");
+    for (key, file) in [
+        ("milena.ssl.crl.location", "revoked.crl"),
+        ("ssl.truststore.location", "ca.crt"),
+    ] {
+        let error = set_for_listener(&broker, key, &missing).await.unwrap_err();
+        assert!(error.contains(key), "{error}");
+        let existing = set_for_listener(&broker, key, &format!("{FIXTURES}/{file}")).await;
+        assert_eq!(existing, Ok(()));
+    }
     broker.stop().await.expect("it stops");
 }

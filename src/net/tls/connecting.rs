@@ -102,6 +102,11 @@ impl TlsNetwork {
         })
     }
 
+    /// Checks that [`TlsNetwork::renew`] would accept these settings.
+    pub(crate) fn check(settings: TlsSettings) -> Result<(), TlsError> {
+        Current::load(settings).map(drop)
+    }
+
     /// Goes by these settings and their files from the next connection on. Answers whether they were others
     /// than before.
     ///
