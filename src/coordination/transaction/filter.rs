@@ -12,6 +12,8 @@ use crate::protocol::transaction_state::TransactionState;
 
 /// How large a pattern may become when it is compiled, and what matching may keep, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// The longest pattern, in bytes. The parser needs hundreds of bytes for each one before the limit above applies.
+const PATTERN_LENGTH_MAX: usize = 32_767;
 
 /// All that is set must be met.
 #[derive(Debug, Clone, Default)]
@@ -34,6 +36,10 @@ impl Filter {
     pub fn pattern(text: &str) -> Result<Option<Regex>, regex::Error> {
         if text.is_empty() {
             return Ok(None);
+        }
+        if text.len() > PATTERN_LENGTH_MAX {
+            let reason = format!("the pattern is longer than {PATTERN_LENGTH_MAX} bytes");
+            return Err(regex::Error::Syntax(reason));
         }
         // Without the translation, `\w`, `\d` and `(?i)` need Unicode tables that are not compiled in.
         let translated = crate::model::java_regex::translate(text);

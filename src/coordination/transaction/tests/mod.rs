@@ -227,6 +227,10 @@ fn a_list_has_what_every_filter_lets_through() {
     assert!(found(named("orders"), 0).is_none(), "the whole id counts");
     assert!(found(named(""), 0).is_some());
     assert!(Filter::pattern("(").is_err());
+    // The comment adds nothing to the compiled size.
+    let padded = |length: usize| format!("(?x)a#{}", "x".repeat(length - 6));
+    assert!(Filter::pattern(&padded(32_767)).is_ok());
+    assert!(Filter::pattern(&padded(32_768)).is_err());
     let producer_ids = [ProducerId(99)].into();
     let other = Filter {
         producer_ids,
