@@ -207,9 +207,13 @@ impl ClientQuotas {
     fn bucket(&self, share: QuotaShare, per_second: f64, now: Moment) -> Arc<TokenBucket> {
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         if shares.by_owner.len() >= shares.room {
-            // Who left in debt finds it again.
-            shares.by_owner.retain(|_, (_, bucket)| {
-                Arc::strong_count(bucket) > 1 || !bucket.debt(now).is_zero()
+            // A bucket that is not full stays, or its client would get a new burst by reconnecting.
+            shares.by_owner.retain(|owner, (_, bucket)| {
+                let burst = match owner.key {
+                    QuotaKey::ControllerMutationRate => self.windows.changes,
+                    _ => self.windows.all,
+                };
+                Arc::strong_count(bucket) > 1 || !bucket.is_full(burst, now)
             });
             shares.room = SHARES_MIN.max(2 * shares.by_owner.len());
         }

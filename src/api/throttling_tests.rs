@@ -113,6 +113,27 @@ async fn a_burst_within_the_quota_window_is_not_throttled() {
     assert!((1_000..1_010).contains(&throttle_ms), "{throttle_ms}");
 }
 
+#[test]
+fn a_used_burst_is_remembered_when_idle_clients_are_forgotten() {
+    let quotas = ClientQuotas::new(&Fixture::new().gateway.facts.tables);
+    let bucket = |client_id: usize| {
+        let share = QuotaShare {
+            key: QuotaKey::ProducerByteRate,
+            user: None,
+            client_id: Some(client_id.to_string()),
+            ip: None,
+        };
+        quotas.bucket(share, 1000.0, Moment(0))
+    };
+    let use_burst = || bucket(0).take(10_000.0, 1000.0, quotas.windows.all, Moment(0));
+    assert_eq!(use_burst(), Duration::ZERO);
+    for idle in 1..=SHARES_MIN {
+        bucket(idle);
+    }
+    assert_eq!(quotas.shares.lock().unwrap().by_owner.len(), 2);
+    assert_eq!(use_burst(), Duration::from_secs(10));
+}
+
 #[actix::test]
 async fn who_gets_a_larger_quota_waits_less() {
     tokio::time::pause();

@@ -172,6 +172,11 @@ impl TokenBucket {
         self.debt(now)
     }
 
+    /// Whether a whole burst of `saved` is available, so that a new bucket would behave the same.
+    pub(crate) fn is_full(&self, saved: Duration, now: Moment) -> bool {
+        self.paid_until.load(Ordering::Relaxed) <= at(now).saturating_sub(micros(saved))
+    }
+
     /// How long nobody who shares it may go on.
     pub fn debt(&self, now: Moment) -> Duration {
         let paid = self.paid_until.load(Ordering::Relaxed);
