@@ -18,6 +18,7 @@ use crate::protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use crate::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, StrBytes};
+use crate::security::redaction::redact_url;
 
 /// The first version with types and documentation (KIP-569).
 const FIRST_WITH_TYPES: i16 = 3;
@@ -135,7 +136,15 @@ fn default_message(code: ErrorCode) -> Option<StrBytes> {
 }
 
 fn show(entry: Described, options: Options) -> DescribeConfigsResourceResult {
-    let shown = |value: Option<String>| value.filter(|_| !entry.sensitive).map(StrBytes::from);
+    let shown = |value: Option<String>| {
+        let value = value.filter(|_| !entry.sensitive)?;
+        let is_url = entry.name.ends_with(".url");
+        Some(StrBytes::from(if is_url {
+            redact_url(&value)
+        } else {
+            value
+        }))
+    };
     let synonyms = entry.synonyms.into_iter().filter(|_| options.synonyms);
     let mut result = message!(DescribeConfigsResourceResult {
         name: entry.name.as_str().into(),

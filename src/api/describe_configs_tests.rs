@@ -474,6 +474,22 @@ fn listener_keys_are_described_with_their_values_unless_they_are_secrets() {
 }
 
 #[test]
+fn urls_are_described_without_their_credentials() {
+    let general = "sasl.oauthbearer.jwks.endpoint.url";
+    let own = "listener.name.ssl.oauthbearer.sasl.oauthbearer.jwks.endpoint.url";
+    let url = "https://broker:hunter2@issuer/keys";
+    let fixture = Fixture::with_file(&[(general, url), (own, url)]);
+    let described = ask(&fixture, 4, 4, "1", &[general, own]);
+    let values: Vec<_> = described
+        .configs
+        .iter()
+        .map(|it| it.value.as_deref())
+        .collect();
+    assert_eq!(values, [Some("https://[hidden]@issuer/keys"); 2]);
+    assert!(!show(&described).contains("hunter2"));
+}
+
+#[test]
 fn internal_segment_bytes_overrides_segment_bytes_and_is_described_only_when_set() {
     let key = "internal.segment.bytes";
     let fixture = Fixture::new();
