@@ -128,7 +128,10 @@ impl Network for LoggingIn {
             let mut transport = connecting.await?;
             let lifetime = log_in(&mut transport, &login, begun).await;
             let lifetime = lifetime.map_err(|error| {
-                tokens.discard();
+                // After a network failure the token is still good, and the issuer may be unavailable.
+                if matches!(error, LoginError::Rejected(_)) {
+                    tokens.discard();
+                }
                 match error {
                     // A cached token may have expired, so the next attempt can succeed with a new one.
                     LoginError::Rejected(reason) if !is_cached_token => {
@@ -215,9 +218,10 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
     use super::*;
+    use crate::net::http_client::tests::ScriptedServer;
     use crate::protocol::messages::{Answer, SaslAuthenticateResponse, SaslHandshakeResponse};
     use crate::protocol::{decode_body, encode_response, parse_request};
-    use crate::security::sasl::Mechanism;
+    use crate::security::sasl::{Jaas, Mechanism};
 
     /// One connection, to the test.
     struct Pipe(Mutex<Option<DuplexStream>>);
@@ -288,5 +292,26 @@ mod tests {
         let (connected, _) = connect(refused).await;
         let error = connected.unwrap_err().to_string();
         assert_eq!(error, "authentication failed for alice by PLAIN: no");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_token_is_kept_when_the_broker_closes_the_connection() {
+        let jaas = r#"OAuthBearerLoginModule required clientId="app" clientSecret="hush";"#;
+        let jaas = Jaas::parse(jaas).unwrap();
+        let endpoint = |key: &str| {
+            key.ends_with(".url")
+                .then(|| "http://issuer.test/".to_owned())
+        };
+        let login = ClientLogin::configure(Mechanism::OauthBearer, &jaas, endpoint).unwrap();
+        let token = "HTTP/1.0 200 OK\r\n\r\n{\"access_token\":\"t\",\"expires_in\":100}";
+        let issuer = ScriptedServer::new(&[token, token]);
+        let broker = ScriptedServer::new(&["", ""]);
+        let network = LoggingIn::over(broker, login, Arc::new(|| [1; 16]));
+        let network = network.with_issuer_network(issuer.clone());
+        for _ in 0..2 {
+            let error = network.connect("peer", 9092).await.unwrap_err().to_string();
+            assert!(error.starts_with("the login as app"), "{error}");
+        }
+        assert_eq!(issuer.requests().len(), 1);
     }
 }
