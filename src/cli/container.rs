@@ -1,10 +1,12 @@
-//! The conventions of Kafka's container images that involve files: a mounted configuration file, and the secrets
-//! directory. Used by `sources` with `--env`.
+//! The conventions of Kafka's container images that involve files: a mounted configuration file, the secrets
+//! directory, and the data volume. Used by `sources` with `--env`.
 
 use std::path::{Path, PathBuf};
 
 use crate::config::variables::Variable;
+use crate::config::{LogDirsConfig, Notice};
 use crate::properties::providers::read_secret;
+use crate::storage::log_dir::META_PROPERTIES;
 
 /// Variables that name a store in the secrets directory, and their keys.
 const STORES: [(&str, &str); 2] = [
@@ -51,6 +53,23 @@ pub(super) fn secret_variables(explicit: &[Variable]) -> Result<Vec<Variable>, S
         });
     }
     Ok(variables)
+}
+
+/// Returns a warning if the image's default log directory contains data that the configuration does not use.
+pub(super) fn unused_volume(defaults: &[Variable], log_dirs: &LogDirsConfig) -> Option<Notice> {
+    let default = defaults.iter().find(|one| one.key == "log.dirs")?;
+    let volume = Path::new(&default.value).canonicalize().ok()?;
+    let is_used = log_dirs
+        .directories
+        .iter()
+        .chain([&log_dirs.metadata])
+        .any(|directory| directory.canonicalize().is_ok_and(|path| path == volume));
+    (!is_used && volume.join(META_PROPERTIES).exists()).then(|| {
+        Notice::Warned(format!(
+            "{0} contains the data of a node, but is not a configured log directory; to use that data, set KAFKA_LOG_DIRS={0}",
+            default.value
+        ))
+    })
 }
 
 /// The error omits the file's name, because the variable is often set to the password itself by mistake.

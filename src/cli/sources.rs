@@ -70,6 +70,8 @@ impl SourceArguments {
             ));
         }
         config.notices.extend(unread(&left));
+        let unused = container::unused_volume(&defaults, &config.log_dirs);
+        config.notices.extend(unused);
         Ok(config)
     }
 

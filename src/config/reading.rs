@@ -105,8 +105,9 @@ pub(super) fn read(
         }
     }
     let is_container = process.defaults.iter().any(|one| one.key == LISTENERS);
-    let is_advertised = reader.values.get_set(ADVERTISED).is_some();
-    if (is_container && is_advertised) || process.variables.iter().any(|one| one.key == ADVERTISED)
+    // An empty value, as from an unset variable of a compose file, names no port.
+    let is_advertised = !reader.values.list(ADVERTISED).is_empty();
+    if is_advertised && (is_container || process.variables.iter().any(|one| one.key == ADVERTISED))
     {
         reader.listen_where_advertised();
     }
@@ -129,19 +130,34 @@ impl Reader {
     /// Takes the defaults of the keys that are not set under any of their names.
     fn take_defaults(&mut self, defaults: &[Variable]) -> Result<(), ConfigError> {
         let is_set = |name: &str| self.values.get_set(name).is_some();
-        let applies = |name: &str| match name {
-            // The default addresses fit only each other.
-            LISTENERS | ADVERTISED => !is_set(LISTENERS) && !is_set(ADVERTISED),
-            _ => {
+        let applies = |default: &Variable| match default.key.as_str() {
+            ADVERTISED => {
+                !is_set(ADVERTISED) && (!is_set(LISTENERS) || self.needs_address(&default.value))
+            }
+            name => {
                 let key = self.values.table().get(name);
                 let aliases = key.map_or(&[][..], |key| key.aliases);
                 !is_set(name) && !aliases.iter().any(|(alias, _)| is_set(alias))
             }
         };
-        let applicable: Vec<_> = defaults.iter().filter(|one| applies(&one.key)).collect();
+        let applicable: Vec<_> = defaults.iter().filter(|one| applies(one)).collect();
         applicable
             .into_iter()
             .try_for_each(|default| self.take(&Entry::of_variable(default)))
+    }
+
+    /// Returns whether `listeners` has the name and port of `advertised` at `0.0.0.0` or `::`. Such a listener cannot
+    /// be advertised as it is; any other one advertises its own host, as in Kafka.
+    fn needs_address(&self, advertised: &str) -> bool {
+        let Some((name, address)) = advertised.split_once("://") else {
+            return false;
+        };
+        let port = Address::read(address).map(|address| address.port);
+        let listeners = named_addresses(&self.values, LISTENERS).unwrap_or_default();
+        listeners.iter().any(|(listener, bound)| {
+            let is_wildcard = !bound.host.is_empty() && bound.is_everywhere();
+            is_wildcard && listener == name && Some(bound.port) == port
+        })
     }
 
     /// Takes one value; an unknown name is a notice, a bad value an error.

@@ -99,6 +99,37 @@ fn advertised_listeners_alone_open_their_ports() {
 }
 
 #[test]
+fn a_wildcard_listener_on_the_default_port_advertises_the_default_address() {
+    let default = "advertised.listeners = PLAINTEXT://localhost:9092";
+    check("KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9092").expect(0, &[default]);
+    check("KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9094").expect(1, &["set advertised.listeners"]);
+    check("KAFKA_LISTENERS=PLAINTEXT://:9092")
+        .expect(0, &[])
+        .without(default);
+}
+
+#[test]
+fn empty_advertised_listeners_keep_the_default_listener() {
+    check("KAFKA_ADVERTISED_LISTENERS=").expect(0, &["\nlisteners = PLAINTEXT://:9092 ("]);
+}
+
+#[test]
+fn data_in_an_unused_default_directory_causes_a_warning() {
+    let warning = "set KAFKA_LOG_DIRS=./var/lib/kafka/data";
+    let workspace = image("");
+    workspace.write("a.properties", "log.dirs=elsewhere");
+    workspace.write("var/lib/kafka/data/lost+found", "");
+    let elsewhere = "config check --env a.properties";
+    workspace.run(elsewhere).expect(0, &[]).without(warning);
+    workspace.write("var/lib/kafka/data/meta.properties", "");
+    workspace.run(elsewhere).expect(0, &[warning]);
+    workspace
+        .run("config check --env")
+        .expect(0, &[])
+        .without(warning);
+}
+
+#[test]
 fn bitnami_variables_outrank_the_defaults_and_plain_variables() {
     check(
         "KAFKA_CFG_NODE_ID=0 KAFKA_CFG_PROCESS_ROLES=controller,broker KAFKA_NODE_ID=5
