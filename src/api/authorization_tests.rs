@@ -2,16 +2,20 @@
 //! them. The errors are those of a live Kafka 4.4.0 for a user without rights.
 
 use std::fmt::Debug;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::authorization::Authorization;
 use super::request_context::Operation::{self, *};
 use super::request_context::Resource::{self, Cluster, Group, Topic, TransactionalId};
 use super::table::API_TABLE;
 use super::testing_tests::Fixture;
+use crate::actors::partition::leader_lease::LeaderLease;
+use crate::actors::runtime::clock::Clock;
 use crate::message;
 use crate::metadata::controller::Request as ControllerRequest;
-use crate::model::ErrorCode;
+use crate::model::{BrokerId, ErrorCode};
 use crate::protocol::messages::{self, *};
 use crate::security::{Acl, AclFilter, AclPattern, Action, Authorizer, Permission};
 
@@ -357,6 +361,28 @@ fn each_right_is_needed_and_together_they_are_enough() {
             let told = (case.ask)(&fixture);
             assert!(!told.iter().any(is_refusal), "{}: {told:?}", case.request);
         }
+    }
+}
+
+#[test]
+fn only_an_authorized_follower_fetch_keeps_a_leader_without_a_lease_serving() {
+    let lease = LeaderLease::new(BrokerId(1), Clock::system(), Duration::from_secs(3_600));
+    lease.renew(Duration::ZERO);
+    let mut fixture = Fixture::new();
+    let gateway = Rc::get_mut(&mut fixture.gateway).unwrap();
+    let data = Rc::get_mut(&mut gateway.data).unwrap();
+    data.router = data.router.clone().with_lease(lease);
+    fixture.create("t", 1, &[]);
+    fixture.register(2, &[("PLAINTEXT", 9092)]);
+    let image = fixture.gateway.image.load_full();
+    let mut partition = image.topic("t").unwrap().partitions[0].clone();
+    partition.isr = [BrokerId(1), BrokerId(2)].into();
+
+    for (user, is_suspended) in [("nobody", true), ("root", false)] {
+        let request = message!(FetchRequest { replica_id: 2 });
+        let _: FetchResponse = fixture.with_acls(user).ask(12, request);
+        let lease = fixture.gateway.data.router.lease();
+        assert_eq!(lease.suspends(&partition), is_suspended, "{user}");
     }
 }
 

@@ -15,7 +15,7 @@ use super::fetch_reading::{Found, Reading};
 use super::fetch_session::{FetchContext, PartitionAsk, PartitionKey, SessionRequest};
 use super::gateway::Gateway;
 use super::partition_queries::Target;
-use super::request_context::RequestContext;
+use super::request_context::{Operation, RequestContext, Resource, may_see};
 use crate::actors::partition::delayed_fetch::DelayedFetch;
 use crate::actors::partition::messages::FetchingReplica;
 use crate::model::{BrokerId, ErrorCode, Moment};
@@ -54,7 +54,8 @@ pub(super) fn handle(
         };
         let is_follower = request.replica_id != CONSUMER;
         context.connection.note_follower(is_follower);
-        if is_follower {
+        // A denial is logged later, when the partitions are looked up.
+        if is_follower && may_see(&context, Operation::ClusterAction, Resource::Cluster) {
             let lease = gateway.data.router.lease();
             lease.record_fetch(request.replica_id, &gateway.image.load());
         }
