@@ -45,8 +45,7 @@ pub(super) struct SessionTimes {
     /// How long a broker may be silent.
     pub(super) timeout: Duration,
     interval: Duration,
-    /// How long a broker tries to register whose id is in use. An earlier run of it that has died has no
-    /// session any more by then.
+    /// How long a broker retries its registration while its id is in use.
     pub(super) registration: Duration,
 }
 

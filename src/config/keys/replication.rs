@@ -78,7 +78,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates("Only in a cluster. One whose connection has ended is taken for dead after 300 ms."),
     int("initial.broker.registration.timeout.ms", "60000")
         .doc("How long a starting broker tries to register before it gives up.")
-        .deviates("Only while its controllers belong to another cluster, or its `node.id` is in use (then at most a second longer than `broker.session.timeout.ms`); it waits for a controller as long as it takes."),
+        .deviates("Only while its controllers belong to another cluster, or its `node.id` is in use; it waits for a controller as long as it takes."),
     boolean("follower.fetch.last.tiered.offset.enable", "false")
         .cluster_wide()
         .doc("Whether an empty follower begins behind what is in remote storage.")
