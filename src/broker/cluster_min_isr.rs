@@ -72,21 +72,17 @@ impl MinIsrTask {
             return;
         }
         match self.pending_change() {
-            Some(Change::Store(value)) => {
-                if self.alter(ALL_BROKERS, Some(value), false).await {
-                    log::info!("stored {MIN_ISR}={value} as the default of the whole cluster");
-                }
+            Some(Change::Store(value)) if self.alter(ALL_BROKERS, Some(value), false).await => {
+                log::info!("stored {MIN_ISR}={value} as the default of the whole cluster");
             }
-            Some(Change::RemoveBrokerValue(value)) => {
-                if self.alter(&self.node, None, false).await {
-                    log::warn!(
-                        "removed the dynamic {MIN_ISR}={value} of broker {}: the default of the \
-                         whole cluster applies to every broker",
-                        self.node
-                    );
-                }
+            Some(Change::RemoveBrokerValue(value)) if self.alter(&self.node, None, false).await => {
+                log::warn!(
+                    "removed the dynamic {MIN_ISR}={value} of broker {}: the default of the \
+                     whole cluster applies to every broker",
+                    self.node
+                );
             }
-            None => {}
+            _ => {}
         }
     }
 
