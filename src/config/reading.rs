@@ -104,11 +104,16 @@ pub(super) fn read(
             reader.take(entry)?;
         }
     }
-    let is_container = process.defaults.iter().any(|one| one.key == LISTENERS);
-    // An empty value, as from an unset variable of a compose file, names no port.
-    let is_advertised = !reader.values.list(ADVERTISED).is_empty();
-    if is_advertised && (is_container || process.variables.iter().any(|one| one.key == ADVERTISED))
-    {
+    let default_listener = process.defaults.iter().find(|one| one.key == LISTENERS);
+    let default_name = default_listener.and_then(|one| Some(one.value.split_once("://")?.0));
+    // The default listener keeps its port, so that `-p 19092:9092` works with an advertised port of 19092.
+    let needs_listeners = named_addresses(&reader.values, ADVERTISED)
+        .unwrap_or_default()
+        .iter()
+        .any(|(name, _)| Some(name.as_str()) != default_name);
+    let is_container =
+        default_listener.is_some() || process.variables.iter().any(|one| one.key == ADVERTISED);
+    if is_container && needs_listeners {
         reader.listen_where_advertised();
     }
     reader.take_defaults(process.defaults)?;
@@ -146,8 +151,8 @@ impl Reader {
             .try_for_each(|default| self.take(&Entry::of_variable(default)))
     }
 
-    /// Returns whether `listeners` has the name and port of `advertised` at `0.0.0.0` or `::`. Such a listener cannot
-    /// be advertised as it is; any other one advertises its own host, as in Kafka.
+    /// Returns whether `listeners` has the name and port of `advertised` on every address. Any other listener advertises its
+    /// own host, as in Kafka.
     fn needs_address(&self, advertised: &str) -> bool {
         let Some((name, address)) = advertised.split_once("://") else {
             return false;
@@ -155,8 +160,7 @@ impl Reader {
         let port = Address::read(address).map(|address| address.port);
         let listeners = named_addresses(&self.values, LISTENERS).unwrap_or_default();
         listeners.iter().any(|(listener, bound)| {
-            let is_wildcard = !bound.host.is_empty() && bound.is_everywhere();
-            is_wildcard && listener == name && Some(bound.port) == port
+            bound.is_everywhere() && listener == name && Some(bound.port) == port
         })
     }
 

@@ -103,9 +103,16 @@ fn a_wildcard_listener_on_the_default_port_advertises_the_default_address() {
     let default = "advertised.listeners = PLAINTEXT://localhost:9092";
     check("KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9092").expect(0, &[default]);
     check("KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9094").expect(1, &["set advertised.listeners"]);
-    check("KAFKA_LISTENERS=PLAINTEXT://:9092")
+    check("KAFKA_LISTENERS=PLAINTEXT://:9092").expect(0, &[default]);
+    check("KAFKA_LISTENERS=PLAINTEXT://:9094")
         .expect(0, &[])
         .without(default);
+}
+
+#[test]
+fn the_default_listener_keeps_its_port_when_another_one_is_advertised() {
+    check("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:19092")
+        .expect(0, &["\nlisteners = PLAINTEXT://:9092 ("]);
 }
 
 #[test]
