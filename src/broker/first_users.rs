@@ -19,9 +19,8 @@ use crate::net::Shutdown;
 use crate::security::{ScramCredential, ScramMechanism};
 use crate::storage::StorageError;
 use crate::storage::disk::{Disk, OpenMode};
+use crate::storage::log_dir::FIRST_USERS_FILE;
 
-/// The file in the metadata directory.
-const FILE: &str = "first-users.json";
 /// No such file is longer.
 const FILE_BYTES_MAX: usize = 16 << 20;
 /// How long until it is tried again.
@@ -42,7 +41,7 @@ pub(crate) fn leave(
         credential: Some(credential),
     };
     let changes: Vec<ScramChange> = users.into_iter().map(change).collect();
-    let path = metadata.join(FILE);
+    let path = metadata.join(FIRST_USERS_FILE);
     let json = serde_json::to_vec(&changes);
     let json = json.map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
     // The file that is written and renamed has its mode before it has a byte.
@@ -65,7 +64,7 @@ struct FirstUsers {
 pub(super) async fn take_over(running: &Running, config: &ServerConfig, environment: &Environment) {
     let users = FirstUsers {
         disk: Arc::clone(&environment.disk),
-        path: config.log_dirs.absolute_metadata().join(FILE),
+        path: config.log_dirs.absolute_metadata().join(FIRST_USERS_FILE),
         image: Arc::clone(&running.image),
         controller: running.quorum.controller.clone(),
     };

@@ -41,13 +41,17 @@ pub const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 /// Where the metadata quorum keeps its log inside the metadata log directory.
 pub const QUORUM_DIRECTORY: &str = "quorum";
 
+/// The users that `storage format` left in the metadata directory for the first start.
+pub(crate) const FIRST_USERS_FILE: &str = "first-users.json";
+
 /// Where Apache Kafka keeps the log of its own quorum. A directory that once was Kafka's has it; it
 /// is no partition of ours and left alone.
 const KRAFT_DIRECTORY: &str = "__cluster_metadata-0";
 /// Directories that are no partition's: those above, and what mkfs makes.
 const OWN_DIRECTORIES: [&str; 3] = [QUORUM_DIRECTORY, KRAFT_DIRECTORY, "lost+found"];
 /// Files that we or Kafka keep here.
-const OWN_FILES: [&str; 13] = [
+const OWN_FILES: [&str; 14] = [
+    FIRST_USERS_FILE,
     META_PROPERTIES,
     boot::BOOT_ID_FILE,
     KNOWN_DIRECTORIES_FILE,
