@@ -94,7 +94,7 @@ impl LogSite {
             clock: self.clock,
         };
         let (input, now) = (self.input(is_known), self.clock.wall());
-        let (log, report) =
+        let (mut log, report) =
             Log::open_telling(disk, path.clone(), config, &input, now, &told, closed)?;
         tell(&self.name, &report);
         if is_known {
@@ -106,7 +106,22 @@ impl LogSite {
             self.dir.logs.forget_recovery_point(&self.name);
             self.dir.logs.write_checkpoints(false)?;
         }
+        self.flush_recovered(&mut log)?;
         Ok((log, is_known))
+    }
+
+    /// Flushes the records that a killed broker left in the page cache, if the topic's flush policy demands it. They count
+    /// as stored once the log is open: consumers read them, and a follower reports them to its leader.
+    fn flush_recovered(&self, log: &mut Log) -> Result<(), StorageError> {
+        let unflushed = log.unflushed_messages();
+        let is_due = unflushed >= self.config.flush_messages || self.config.flush_ms < i64::MAX;
+        if unflushed > 0
+            && is_due
+            && let Some(job) = log.flush_job()
+        {
+            log.flushed(&job.run()?);
+        }
+        Ok(())
     }
 
     /// The log is open, or will not be.

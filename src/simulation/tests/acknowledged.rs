@@ -205,3 +205,30 @@ fn a_restarted_broker_waits_for_its_old_session_across_controller_restarts() {
         restarted.await.unwrap().unwrap();
     });
 }
+
+#[test]
+fn a_record_that_was_visible_after_a_kill_survives_a_loss_of_power() {
+    for seed in 0..8 {
+        Simulation::run(seed, async |simulation| {
+            let mut node = simulation.node("broker-1");
+            let broker = node.start(config()).await.unwrap();
+            let flushed = [("flush.messages", "1")];
+            broker.create_topic("letters", 1, &flushed).await.unwrap();
+            let partition = broker.partition("letters", 0);
+            partition.send("flushed").await.unwrap();
+            node.slow_disk(SESSION..=SESSION);
+            let unflushed = partition.send("written, but not flushed");
+            tokio::time::timeout(SESSION / 2, unflushed)
+                .await
+                .unwrap_err();
+            node.kill().await;
+            node.repair_disk();
+            for _ in 0..2 {
+                let broker = node.start(config()).await.unwrap();
+                let visible = broker.partition("letters", 0).offsets().await.unwrap();
+                assert_eq!(visible.end, Offset(2), "seed {seed}");
+                node.lose_power().await;
+            }
+        });
+    }
+}
