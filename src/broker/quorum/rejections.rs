@@ -38,6 +38,8 @@ pub(super) fn is_from_wrong_node(body: &[u8]) -> bool {
 struct Rejection {
     refused: Refused,
     since: Instant,
+    /// When it was last repeated.
+    last_seen: Instant,
     /// Whether a stale name cannot explain it.
     is_definite: bool,
 }
@@ -94,13 +96,14 @@ impl Rejections {
         let rejection = Rejection {
             refused,
             since: since.unwrap_or_else(Instant::now),
+            last_seen: Instant::now(),
             is_definite: matches!(error, NoAnswer::Refused(_)),
         };
         self.current.insert(key, rejection);
         Err(error)
     }
 
-    /// The reason to give up starting: another node has this `node.id`, or a majority of the `contacts` definitely
+    /// The reason to give up starting: a controller keeps reporting another node with this `node.id`, or a majority of the `contacts` definitely
     /// rejects this node.
     pub(super) fn fatal_reason(&self, contacts: usize) -> Option<String> {
         let definite = || self.current.iter().filter(|(_, one)| one.is_definite);
@@ -112,8 +115,33 @@ impl Rejections {
         let is_majority = addresses.len() > contacts / 2;
         in_use
             .into_iter()
-            .find(|one| one.since.elapsed() >= EARLIER_INCARNATION)
+            .find(|one| one.last_seen - one.since >= EARLIER_INCARNATION)
             .or_else(|| foreign.first().copied().filter(|_| is_majority))
             .map(|one| one.refused.reason.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_duplicate_id_is_fatal_only_if_the_rejection_is_repeated_later() {
+        let mut rejections = Rejections::default();
+        let address = Address::read("controller-1:9093").unwrap();
+        let reject = |rejections: &mut Rejections| {
+            let refused = Refused {
+                code: ErrorCode::DuplicateBrokerRegistration,
+                reason: "in use".to_owned(),
+            };
+            let recorded = rejections.record(&address, Purpose::Votes, Err(refused));
+            recorded.unwrap_err();
+        };
+        reject(&mut rejections);
+        // The controller may have become unreachable right after it saw the previous incarnation.
+        tokio::time::sleep(2 * EARLIER_INCARNATION).await;
+        assert_eq!(rejections.fatal_reason(3), None);
+        reject(&mut rejections);
+        assert_eq!(rejections.fatal_reason(3).as_deref(), Some("in use"));
     }
 }
