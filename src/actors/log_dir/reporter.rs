@@ -22,6 +22,7 @@ use crate::actors::partition::messages::PartitionKey;
 use crate::actors::quorum::controller::AskController;
 use crate::actors::quorum::metadata::MetadataChanged;
 use crate::actors::runtime::panic_watch::PanicWatch;
+use crate::actors::runtime::probe::{self, Point};
 use crate::metadata::Image;
 use crate::metadata::ResourceKind;
 use crate::metadata::controller::{Assignments, Reply, Request};
@@ -162,8 +163,12 @@ impl LogDirReporter {
             return;
         };
         self.under_way = true;
-        let asked = controller.send(AskController(request)).into_actor(self);
-        ctx.spawn(asked.map(|answer, reporter, ctx| {
+        let controller = controller.clone();
+        let asked = async move {
+            probe::stall(Point::DirectoryUnassigned).await;
+            controller.send(AskController(request)).await
+        };
+        ctx.spawn(asked.into_actor(self).map(|answer, reporter, ctx| {
             reporter.under_way = false;
             reporter.take_answer(told, answer, ctx);
         }));

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use super::PartitionActor;
 use super::messages::PartitionKey;
 use crate::actors::quorum::controller::AskController;
+use crate::actors::runtime::probe::{self, Point};
 use crate::metadata::controller::{IsrChange, Reply, Request};
 use crate::metadata::{Image, Refusal};
 use crate::model::BrokerId;
@@ -97,6 +98,7 @@ pub async fn ask_controller(
             broker_epoch: registered.map_or(-1, |registered| registered.broker_epoch),
             partitions: asked.iter().map(|asked| asked.change.clone()).collect(),
         };
+        probe::stall(Point::IsrChangeRequested).await;
         let Some(controller) = controller.upgrade() else {
             return;
         };

@@ -2,7 +2,7 @@
 //!
 //! Actors call [`reach`] at transitions where a crash, a pause or a network partition is most likely to expose a bug.
 //! They also [`report`] the facts from which the simulation checks that committed records survive.
-//! Outside this crate's tests the calls compile to nothing. Invariant: a probe never changes the broker's state.
+//! Outside this crate's tests the calls compile to nothing. Invariant: a probe can delay a step, but never changes the broker's state.
 
 use crate::model::{Offset, TopicId, TopicPartition};
 
@@ -96,6 +96,10 @@ pub(crate) fn reach_if(point: Point, condition: impl FnOnce() -> bool) {
     }
 }
 
+/// Lets the simulation delay the step that follows `point`, which widens a window that is usually milliseconds long.
+#[cfg(not(test))]
+pub(crate) async fn stall(_: Point) {}
+
 #[cfg(not(test))]
 fn is_observed() -> bool {
     false
@@ -105,23 +109,37 @@ fn is_observed() -> bool {
 pub(crate) fn report(_: Event<'_>) {}
 
 #[cfg(test)]
-pub(crate) use observed::{is_observed, observe, report};
+pub(crate) use observed::{is_observed, observe, report, set_stalls, stall};
 
 #[cfg(test)]
 mod observed {
     use std::cell::RefCell;
+    use std::time::Duration;
 
-    use super::Event;
+    use super::{Event, Point};
 
     type Observer = Box<dyn Fn(Event<'_>)>;
+    type Stalls = Box<dyn Fn(Point) -> Option<Duration>>;
 
     thread_local! {
         static OBSERVER: RefCell<Option<Observer>> = const { RefCell::new(None) };
+        static STALLS: RefCell<Option<Stalls>> = const { RefCell::new(None) };
     }
 
     /// Calls `observer` for every event on this thread, which runs all nodes of a simulation.
     pub(crate) fn observe(observer: impl Fn(Event<'_>) + 'static) {
         OBSERVER.set(Some(Box::new(observer)));
+    }
+
+    /// Lets `stalls` decide how long each call of [`stall`] on this thread takes.
+    pub(crate) fn set_stalls(stalls: impl Fn(Point) -> Option<Duration> + 'static) {
+        STALLS.set(Some(Box::new(stalls)));
+    }
+
+    pub(crate) async fn stall(point: Point) {
+        if let Some(delay) = STALLS.with_borrow(|stalls| stalls.as_ref()?(point)) {
+            tokio::time::sleep(delay).await;
+        }
     }
 
     pub(crate) fn is_observed() -> bool {

@@ -131,6 +131,7 @@ impl Markers {
         probe::reach(Point::TransactionDecided);
         let markers = self.clone();
         actix_rt::spawn(async move {
+            probe::stall(Point::TransactionDecided).await;
             let mut pause = PAUSE;
             loop {
                 let left = std::mem::take(&mut job.left);

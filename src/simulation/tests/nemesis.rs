@@ -4,12 +4,13 @@
 //! cluster converges. A fault hits after a random delay, or at the moment a node reaches a labelled point.
 
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use super::faults::Fault;
 use super::machines::Machines;
 use super::plan::{Layout, Workload, choose};
-use crate::actors::runtime::probe::Point;
+use crate::actors::runtime::probe::{self, Point};
 
 const STEPS_PER_ROUND_MAX: u64 = 6;
 /// The delays between steps: within an election, within a broker's session timeout, and beyond it.
@@ -18,12 +19,15 @@ const DELAYS_MS: &[Range<u64>] = &[0..100, 0..2000, 2000..9000, 9000..14_000, 90
 const AIMED_FAULTS: &[Fault] = &[Fault::Kill, Fault::Pause];
 /// The longest time that a fault waits for a labelled point.
 const AIM_TIMEOUT: Duration = Duration::from_secs(12);
+/// The longest delay of a step that follows a labelled point.
+const STALL_MS_MAX: u64 = 8000;
 /// How often the invariants are checked during a delay.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Machines {
     /// Runs rounds of faults for this long. Afterwards all nodes serve and reach each other.
     pub(super) async fn run_faults(&mut self, duration: Duration) {
+        self.stall_at_points();
         let started = tokio::time::Instant::now();
         while started.elapsed() < duration {
             self.wait(0..2000).await;
@@ -45,6 +49,18 @@ impl Machines {
                 _ => {}
             }
         }
+    }
+
+    /// During faults, delays half of the steps that follow the plan's points.
+    fn stall_at_points(&self) {
+        let points = self.plan.points.clone();
+        let state = Rc::clone(&self.state);
+        let random = Rc::clone(&self.simulation.random);
+        probe::set_stalls(move |point| {
+            let mut random = random.borrow_mut();
+            let stalls = state.has_faults.get() && points.contains(&point) && random.percent(50);
+            stalls.then(|| Duration::from_millis(random.below(STALL_MS_MAX)))
+        });
     }
 
     async fn run_round(&mut self) {

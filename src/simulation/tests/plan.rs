@@ -118,7 +118,7 @@ pub(super) struct Plan {
     /// How many entries the metadata log has before the trial's topics are created.
     pub(super) metadata_history: u64,
     pub(super) faults: Vec<Fault>,
-    /// The points at which faults are aimed.
+    /// The points at which faults are aimed, and steps are delayed.
     pub(super) points: Vec<Point>,
     workloads: Vec<Workload>,
     /// Whether each write is flushed before it is acknowledged.
