@@ -390,7 +390,9 @@ impl Opening {
                     // It was not recovered now, so it must be at the next start.
                     dir.device.mark_unclean();
                     dir.device.fail_if_device(&error);
-                    if site.assignment.replicas.len() > 1 {
+                    // A failed directory is reported as a whole. Its replicas keep their assignment for its return.
+                    let is_reported = dir.device.is_offline() && site.recorded == dir.device.id();
+                    if site.assignment.replicas.len() > 1 && !is_reported {
                         placed.push((site.key, LOST_DIRECTORY));
                     }
                 }

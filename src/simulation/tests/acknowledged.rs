@@ -148,6 +148,7 @@ fn dedicated(id: usize) -> ServerConfig {
         ("controller.listener.names", "CONTROLLER"),
         ("controller.quorum.voters", "11@controller-11:9093"),
         ("log.dirs", "/one,/two"),
+        ("metadata.log.dir", "/metadata"),
         ("min.insync.replicas", "2"),
     ];
     ServerConfig::of(&settings).unwrap()
@@ -231,4 +232,33 @@ fn a_record_that_was_visible_after_a_kill_survives_a_loss_of_power() {
             }
         });
     }
+}
+
+#[test]
+fn an_empty_partition_is_led_again_when_the_directory_that_failed_at_its_opening_returns() {
+    Simulation::run(1, async |simulation| {
+        let [mut controller, mut one, mut two] = [11, 1, 2].map(|id| simulation.node(&host(id)));
+        let _controller = controller.start(dedicated(11)).await.unwrap();
+        let first = one.start(dedicated(1)).await.unwrap();
+        let second = two.start(dedicated(2)).await.unwrap();
+        create(&connect(&simulation, "broker-1"), &[1, 2]).await;
+        let alone = [("min.insync.replicas", Some("1"))];
+        first.alter_topic("letters", &alone).await.unwrap();
+        second.stop().await.unwrap();
+
+        // The directory fails after the broker has taken it into use, and before it can register.
+        controller.kill().await;
+        let starting = one.launch(dedicated(1)).await;
+        simulation.pass(Duration::from_secs(1)).await;
+        one.fail_directory("/one");
+        let _controller = controller.start(dedicated(11)).await.unwrap();
+        let first = starting.await.unwrap().unwrap();
+        simulation.pass(SESSION).await;
+        assert_eq!(letters(&first).leader, BrokerId::NONE);
+
+        one.repair_disk();
+        let first = one.start(dedicated(1)).await.unwrap();
+        simulation.pass(SESSION).await;
+        assert_eq!(letters(&first).leader, BrokerId(1));
+    });
 }
