@@ -1,7 +1,7 @@
 //! Milena: an Apache-Kafka-compatible broker made of message-passing actors.
 //!
-//! The binary runs one broker (`milena serve`) or several as one cluster (`milena cluster`); a program runs
-//! as many as it likes inside itself:
+//! The binary runs one broker (`milena serve`) or a local cluster (`milena cluster`). A program can
+//! embed any number of brokers:
 //!
 //! ```
 //! use milena::broker::{Broker, Environment};
@@ -13,7 +13,7 @@
 //! let config = ServerConfig::embedded(&[("num.partitions", "3")])?;
 //! let broker = Broker::spawn(config, Environment::in_memory()).await?;
 //!
-//! // A connection that speaks Kafka's wire without a socket: AsyncRead and AsyncWrite.
+//! // A connection that carries the Kafka protocol without a socket: AsyncRead and AsyncWrite.
 //! let connection = broker.connect()?;
 //! # drop(connection);
 //! broker.stop().await?;
@@ -21,38 +21,53 @@
 //! # }
 //! ```
 //!
-//! [`broker`] is where to begin: how to start one, talk to it and stop it. [`testing`] has one for the
-//! tests of programs that speak to Kafka, and with the feature `simulation` the module of that name
-//! runs brokers in simulated time. The modules behind them are layers, and each uses only those below
-//! it. From the lowest up:
+//! | module | purpose | feature |
+//! |---|---|---|
+//! | [`broker`], [`config`] | start, use and stop an embedded broker | `broker` |
+//! | [`testing`] | a broker or cluster for the tests of a Kafka application | `broker` |
+//! | `simulation` | brokers in simulated time, driven by a seed | `simulation` |
+//! | [`client`] | producer, consumer and admin client for any Kafka cluster | `client` |
+//! | [`storage`] | partition logs in Kafka's file format | `broker` |
+//! | [`model`], [`record`], [`protocol`], [`security`] | Kafka's types, record batches, messages and principals | |
 //!
-//! - [`model`] has the words: offsets, ids, points in time, Kafka's error codes;
-//! - [`record`] and [`protocol`] know bytes: record batches, requests and answers;
-//! - [`replication`], [`assignment`], [`coordination`] and [`metadata`] decide, [`storage`] keeps: plain values without
-//!   a runtime;
-//! - [`net`], [`actors`] and [`telemetry`] move things: connections, mailboxes, metrics;
-//! - [`api`] handles requests, one file for each kind;
-//! - [`config`], [`cli`] and [`broker`] are what people and programs begin with, and [`client`] has
-//!   Kafka's clients, for any cluster.
+//! These modules stay compatible in later releases. The default feature `cli` adds the command line,
+//! and includes `broker` and `client`.
 
-pub mod actors;
-pub mod api;
-pub mod assignment;
+#![warn(missing_docs)]
+
+#[doc(inline)]
+pub use milena_security as security;
+#[doc(inline)]
+pub use milena_wire::{message, model, protocol, record};
+
+#[cfg(feature = "client")]
+#[doc(inline)]
+pub use milena_client as client;
+#[cfg(feature = "broker")]
+#[doc(inline)]
+pub use milena_storage as storage;
+
+#[cfg(feature = "broker")]
 pub mod broker;
+#[cfg(feature = "cli")]
 pub mod cli;
-pub mod client;
+#[cfg(feature = "broker")]
 pub mod config;
-pub mod coordination;
-pub mod metadata;
-pub mod model;
-pub mod net;
-mod properties;
-pub mod protocol;
-pub mod record;
-pub mod replication;
-pub mod security;
-#[cfg(any(test, feature = "simulation"))]
+#[cfg(all(feature = "broker", any(test, feature = "simulation")))]
 pub mod simulation;
-pub mod storage;
-pub mod telemetry;
+#[cfg(feature = "broker")]
 pub mod testing;
+
+// Internal layers. Tests and benchmarks use them; they may change in any release.
+#[doc(hidden)]
+pub use milena_wire::assignment;
+#[cfg(feature = "broker")]
+#[doc(hidden)]
+pub use {
+    milena_actors as actors, milena_api as api, milena_api::served_requests,
+    milena_coordination as coordination, milena_metadata as metadata,
+    milena_replication as replication,
+};
+#[cfg(feature = "client")]
+#[doc(hidden)]
+pub use {milena_net as net, milena_telemetry as telemetry};

@@ -7,23 +7,25 @@ use super::REQUEST_TIMEOUT;
 use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::message;
-use crate::metadata::controller::{ACLS_PER_REQUEST_MAX, Reply, Request};
-use crate::model::ErrorCode;
-use crate::protocol::messages::create_acls_request::AclCreation;
-use crate::protocol::messages::create_acls_response::AclCreationResult;
-use crate::protocol::messages::delete_acls_request::DeleteAclsFilter;
-use crate::protocol::messages::delete_acls_response::{
+use milena_metadata::controller::{ACLS_PER_REQUEST_MAX, Reply, Request};
+use milena_security::acl::CLUSTER_NAME;
+use milena_security::{
+    Acl, AclFilter, AclOperation, AclPattern, NameFilter, Permission, ResourceType,
+};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::create_acls_request::AclCreation;
+use milena_wire::protocol::messages::create_acls_response::AclCreationResult;
+use milena_wire::protocol::messages::delete_acls_request::DeleteAclsFilter;
+use milena_wire::protocol::messages::delete_acls_response::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl,
 };
-use crate::protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::describe_acls_response::{
+    AclDescription, DescribeAclsResource,
+};
+use milena_wire::protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResponse, StrBytes,
-};
-use crate::security::acl::CLUSTER_NAME;
-use crate::security::{
-    Acl, AclFilter, AclOperation, AclPattern, NameFilter, Permission, ResourceType,
 };
 
 /// What every enumeration in a filter has: anything.

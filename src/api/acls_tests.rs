@@ -1,7 +1,7 @@
 //! ACLs as tools make, show and delete them, against answers of a live Kafka 4.4.0.
 
 use super::*;
-use crate::api::testing_tests::Fixture;
+use crate::testing_tests::Fixture;
 
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;

@@ -7,11 +7,11 @@ use super::gateway::Gateway;
 use super::internal_topics::see_to;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::transactions::{CLIENT_WAIT, ask, code_for, failure};
-use crate::actors::coordinator::router::partition_of;
-use crate::coordination::transaction::messages::{AddPartitions, ClientVersion, Reply, Request};
-use crate::message;
-use crate::model::{CONSUMER_OFFSETS, ErrorCode, ProducerEpoch, ProducerId};
-use crate::protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use milena_actors::coordinator::router::partition_of;
+use milena_coordination::transaction::messages::{AddPartitions, ClientVersion, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::{CONSUMER_OFFSETS, ErrorCode, ProducerEpoch, ProducerId};
+use milena_wire::protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 const FIRST_FENCED: i16 = 2;
 

@@ -9,18 +9,20 @@ use super::errors::transaction_code;
 use super::gateway::{Gateway, TransactionQuestion};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::transactions::{CLIENT_WAIT, code_for, failure};
-use crate::coordination::transaction::messages::{AddPartitions, ClientVersion, Reply, Request};
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{ErrorCode, ProducerEpoch, ProducerId, is_internal};
-use crate::net::LocalBoxFuture;
-use crate::protocol::messages::add_partitions_to_txn_request::{
+use milena_coordination::transaction::messages::{AddPartitions, ClientVersion, Reply, Request};
+use milena_metadata::Image;
+use milena_net::LocalBoxFuture;
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId, is_internal};
+use milena_wire::protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use crate::protocol::messages::add_partitions_to_txn_response::{
+use milena_wire::protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
-use crate::protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, StrBytes};
+use milena_wire::protocol::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, StrBytes,
+};
 
 const FIRST_FENCED: i16 = 2;
 /// Since this version brokers ask, for many transactions at once.

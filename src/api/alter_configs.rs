@@ -3,9 +3,9 @@
 use super::config_changes::{AskedConfig, AskedResource, Options, alter};
 use super::gateway::Gateway;
 use super::request_context::RequestContext;
-use crate::message;
-use crate::protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
-use crate::protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
+use milena_wire::message;
+use milena_wire::protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
+use milena_wire::protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 /// Every key is set.
 const SET: i8 = 0;

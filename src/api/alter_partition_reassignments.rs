@@ -4,14 +4,14 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::timeout;
-use crate::message;
-use crate::metadata::controller::{Reassignment, Reply, Request};
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::alter_partition_reassignments_request::ReassignableTopic;
-use crate::protocol::messages::alter_partition_reassignments_response::{
+use milena_metadata::controller::{Reassignment, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::alter_partition_reassignments_request::ReassignableTopic;
+use milena_wire::protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 

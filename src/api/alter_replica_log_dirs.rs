@@ -8,17 +8,17 @@ use std::path::PathBuf;
 use super::errors::not_moved_code;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::actors::moving::{NotMoved, RequestedDirectory};
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ErrorCode, TopicPartition, Uuid, validate_topic_name};
-use crate::protocol::messages::alter_replica_log_dirs_response::{
+use milena_actors::moving::{NotMoved, RequestedDirectory};
+use milena_metadata::Image;
+use milena_storage::log_dir::{DirectoryRole, suffixed_directory_name};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition, Uuid, validate_topic_name};
+use milena_wire::protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, StrBytes,
 };
-use crate::storage::log_dir::{DirectoryRole, suffixed_directory_name};
 
 /// The longest name of a directory.
 const NAME_BYTES_MAX: usize = 255;
@@ -86,11 +86,7 @@ fn judge_name(name: &TopicPartition) -> Result<(), ErrorCode> {
 }
 
 /// The identity of a partition that has a replica on this broker.
-pub(crate) fn replica_here(
-    image: &Image,
-    name: &TopicPartition,
-    broker: BrokerId,
-) -> Option<(Uuid, i32)> {
+pub fn replica_here(image: &Image, name: &TopicPartition, broker: BrokerId) -> Option<(Uuid, i32)> {
     let topic = image.topic(&name.topic)?;
     let partition = topic.partition(name.partition)?;
     let here = partition.replicas.contains(&broker);

@@ -5,14 +5,14 @@
 use super::gateway::{BrokerFacts, Gateway};
 use super::request_context::{ClientSoftware, RequestContext};
 use super::table;
-use crate::message;
-use crate::metadata::controller::FEATURES;
-use crate::model::ErrorCode;
-use crate::protocol::api_key;
-use crate::protocol::messages::api_versions_response::{
+use milena_metadata::controller::FEATURES;
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::api_key;
+use milena_wire::protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use milena_wire::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 /// The first version that carries features and the client's name (KIP-511, KIP-584).
 const FIRST_WITH_FEATURES: i16 = 3;

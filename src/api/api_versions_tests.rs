@@ -1,11 +1,11 @@
 //! What ApiVersions tells, against answers of a live Kafka 4.4.0.
 
 use super::*;
-use crate::api::testing_tests::Fixture;
-use crate::metadata::controller::{
+use crate::testing_tests::Fixture;
+use milena_metadata::controller::{
     FeatureUpdate, METADATA_VERSION, METADATA_VERSION_MAX, Request, UpgradeType,
 };
-use crate::net::Reply;
+use milena_net::Reply;
 
 fn introduce(name: &str, version: &str) -> ApiVersionsRequest {
     message!(ApiVersionsRequest {

@@ -11,10 +11,10 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use log::Level;
 
-use crate::metadata::Image;
-use crate::security::authorizer::Rule;
-use crate::security::{Action, Authorizer, StandardAuthorizer};
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_metadata::Image;
+use milena_security::authorizer::Rule;
+use milena_security::{Action, Authorizer, StandardAuthorizer};
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 const LOGGER: &str = module_path!();
 

@@ -7,17 +7,17 @@ use super::REQUEST_TIMEOUT;
 use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::message;
-use crate::metadata::controller::{QuotaChange, Reply, Request};
-use crate::model::ErrorCode;
-use crate::protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
-use crate::protocol::messages::describe_client_quotas_request::ComponentData;
-use crate::protocol::messages::{
+use milena_metadata::controller::{QuotaChange, Reply, Request};
+use milena_security::{QuotaEntity, QuotaName, QuotaValue};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
+use milena_wire::protocol::messages::describe_client_quotas_request::ComponentData;
+use milena_wire::protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, StrBytes, alter_client_quotas_response as altered,
     describe_client_quotas_response as described,
 };
-use crate::security::{QuotaEntity, QuotaName, QuotaValue};
 
 const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";

@@ -1,10 +1,10 @@
 //! Quotas as they are told and changed, against answers of a live Kafka 4.4.0.
 
-use crate::api::testing_tests::Fixture;
-use crate::message;
-use crate::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use crate::protocol::messages::describe_client_quotas_request::ComponentData;
-use crate::protocol::messages::*;
+use crate::testing_tests::Fixture;
+use milena_wire::message;
+use milena_wire::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use milena_wire::protocol::messages::describe_client_quotas_request::ComponentData;
+use milena_wire::protocol::messages::*;
 
 type Part<'a> = (&'a str, Option<&'a str>);
 

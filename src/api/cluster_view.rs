@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use crate::actors::partition::leader_lease::LeaderLease;
-use crate::metadata::{BrokerImage, Endpoint, Image, PartitionImage};
-use crate::model::{BrokerId, ErrorCode};
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_metadata::{BrokerImage, Endpoint, Image, PartitionImage};
+use milena_wire::model::{BrokerId, ErrorCode};
 
 /// One partition as a client of one listener sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,10 +14,10 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{self, RequestContext, authorize};
 use super::{REQUEST_TIMEOUT, repeated};
-use crate::metadata::controller::{ConfigOperation, Operation, Reply, Request};
-use crate::metadata::{ConfigResource, ResourceKind};
-use crate::model::ErrorCode;
-use crate::protocol::messages::StrBytes;
+use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request};
+use milena_metadata::{ConfigResource, ResourceKind};
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::StrBytes;
 
 const ROOT_LOGGER: &str = "root";
 

@@ -3,12 +3,14 @@
 use log::Level;
 
 use super::*;
-use crate::api::testing_tests::Fixture;
-use crate::metadata::ResourceKind;
-use crate::protocol::messages::incremental_alter_configs_request::{
+use crate::testing_tests::Fixture;
+use milena_metadata::ResourceKind;
+use milena_wire::protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use crate::protocol::messages::{AlterConfigsRequest, AlterConfigsResponse, alter_configs_request};
+use milena_wire::protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, alter_configs_request,
+};
 
 /// Key, operation, value.
 type Change<'a> = (&'a str, i8, Option<&'a str>);

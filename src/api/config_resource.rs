@@ -3,7 +3,7 @@
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
-use crate::metadata::ResourceKind;
+use milena_metadata::ResourceKind;
 
 /// A kind of resource (`ConfigResource.Type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

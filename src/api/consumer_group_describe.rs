@@ -8,17 +8,17 @@ use super::groups::{bounded_once, consumer_protocol_is_on, failure, owned};
 use super::request_context::{
     Operation, RequestContext, Resource, authorize, authorized_operations, may_see,
 };
-use crate::coordination::messages::{
+use milena_coordination::messages::{
     ConsumerDescription, ConsumerMemberDescription, GroupError, Reply, Request,
 };
-use crate::message;
-use crate::metadata::Image;
-use crate::model::ErrorCode;
-use crate::protocol::consumer_offsets;
-use crate::protocol::messages::consumer_group_describe_response::{
+use milena_metadata::Image;
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::consumer_offsets;
+use milena_wire::protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, StrBytes, wire_uuid,
 };
 

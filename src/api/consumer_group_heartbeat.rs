@@ -8,12 +8,12 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::groups::{client, consumer_protocol_is_on, failure, owned, owned_option};
 use super::request_context::{Operation, RequestContext, Resource, authorize, topic_access};
-use crate::coordination::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, Reply, Request};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::protocol::consumer_offsets::Assignment;
-use crate::protocol::messages::consumer_group_heartbeat_response as response;
-use crate::protocol::messages::{
+use milena_coordination::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::consumer_offsets::Assignment;
+use milena_wire::protocol::messages::consumer_group_heartbeat_response as response;
+use milena_wire::protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, StrBytes, model_uuid, wire_uuid,
 };
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use super::groups_tests::{answer_with, asked};
 use super::testing_tests::Fixture;
-use crate::coordination::messages::{
+use milena_coordination::messages::{
     Client, ConsumerDescription, ConsumerHeartbeatReply, ConsumerMemberDescription, GroupError,
     Reply, Request,
 };
-use crate::message;
-use crate::model::Uuid;
-use crate::protocol::consumer_offsets::Assignment;
-use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use crate::protocol::messages::{
+use milena_wire::message;
+use milena_wire::model::Uuid;
+use milena_wire::protocol::consumer_offsets::Assignment;
+use milena_wire::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use milena_wire::protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, wire_uuid,
 };

@@ -17,16 +17,16 @@ use super::request_context::{
     Connection, Operation, Principal, RequestContext, Resource, authorize,
 };
 use super::{api_versions, describe_cluster, describe_quorum, dispatch, raft_voters, table};
-use crate::actors::runtime::clock::Clock;
-use crate::message;
-use crate::model::{ClusterId, ErrorCode};
-use crate::net::{LocalBoxFuture, Reply, Service};
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::messages::{
+use milena_actors::runtime::clock::Clock;
+use milena_net::{LocalBoxFuture, Reply, Service};
+use milena_wire::message;
+use milena_wire::model::{ClusterId, ErrorCode};
+use milena_wire::protocol::messages::api_versions_response::ApiVersion;
+use milena_wire::protocol::messages::{
     AddRaftVoterRequest, ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest,
     DescribeQuorumRequest, RemoveRaftVoterRequest,
 };
-use crate::protocol::{RequestHead, Response, Segment, api_key, parse_request};
+use milena_wire::protocol::{RequestHead, Response, Segment, api_key, parse_request};
 
 /// The number of our own request.
 pub const NODE_REQUEST: i16 = 20_000;

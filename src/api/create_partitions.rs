@@ -6,12 +6,14 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::{repeated, timeout};
-use crate::message;
-use crate::metadata::controller::{NewPartitions, Reply, Request};
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use crate::protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, StrBytes};
+use milena_metadata::controller::{NewPartitions, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use milena_wire::protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use milena_wire::protocol::messages::{
+    CreatePartitionsRequest, CreatePartitionsResponse, StrBytes,
+};
 
 /// The first version whose clients know THROTTLING_QUOTA_EXCEEDED (KIP-599).
 const FIRST_WITH_REFUSAL_BY_QUOTA: i16 = 3;

@@ -8,15 +8,17 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
 use super::{repeated, timeout};
-use crate::message;
-use crate::metadata::controller::{CreatedTopic, NewTopic, Reply, Request};
-use crate::metadata::topic_defaults::TopicDefaults;
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::create_topics_request::CreatableTopic;
-use crate::protocol::messages::create_topics_response::{
+use milena_metadata::controller::{CreatedTopic, NewTopic, Reply, Request};
+use milena_metadata::topic_defaults::TopicDefaults;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::create_topics_request::CreatableTopic;
+use milena_wire::protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
 };
-use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, StrBytes, wire_uuid};
+use milena_wire::protocol::messages::{
+    CreateTopicsRequest, CreateTopicsResponse, StrBytes, wire_uuid,
+};
 
 /// The first version that describes what was created (KIP-525).
 const FIRST_WITH_DESCRIPTION: i16 = 5;

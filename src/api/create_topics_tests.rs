@@ -2,11 +2,11 @@
 //! controller decides is tested with the controller.
 
 use super::*;
-use crate::actors::quorum::controller::ControllerUnavailable;
-use crate::api::testing_tests::Fixture;
-use crate::protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::protocol::messages::create_topics_request::CreatableTopicConfig;
-use crate::protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use crate::testing_tests::Fixture;
+use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_wire::protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use milena_wire::protocol::messages::create_topics_request::CreatableTopicConfig;
+use milena_wire::protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 fn topic(name: &str, partitions: i32) -> CreatableTopic {
     message!(CreatableTopic {

@@ -14,15 +14,15 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::fetch_session::FetchSessions;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::settings::SettingsSource;
-use crate::actors::runtime::alarm::Alarm;
-use crate::actors::runtime::clock::Clock;
-use crate::metadata::{CompressionType, Image, PartitionImage, TopicImage, TopicSettings};
-use crate::model::{BrokerId, ErrorCode, Timestamp, TopicId};
-use crate::protocol::{CurrentLeader, TopicKey};
-use crate::record::{Codec, ProduceRules, Scratch, TimestampType, TopicCompression};
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_actors::partition::host::PartitionRouter;
+use milena_actors::partition::settings::SettingsSource;
+use milena_actors::runtime::alarm::Alarm;
+use milena_actors::runtime::clock::Clock;
+use milena_metadata::{CompressionType, Image, PartitionImage, TopicImage, TopicSettings};
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::{BrokerId, ErrorCode, Timestamp, TopicId};
+use milena_wire::protocol::{CurrentLeader, TopicKey};
+use milena_wire::record::{Codec, ProduceRules, Scratch, TimestampType, TopicCompression};
 
 /// Bounds that `broker.rs` hands in.
 #[derive(Debug, Clone, Copy)]

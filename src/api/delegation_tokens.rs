@@ -9,19 +9,19 @@ use super::request_context::{
     Operation, RequestContext, Resource, authorize, may_see, may_use_own_tokens,
 };
 use super::{REQUEST_TIMEOUT, errors};
-use crate::message;
-use crate::metadata::controller::{Reply, Request};
-use crate::model::{ErrorCode, Uuid};
-use crate::protocol::messages::describe_delegation_token_response::{
+use milena_metadata::controller::{Reply, Request};
+use milena_security::principal::USER;
+use milena_security::{DelegationToken, Principal};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, Uuid};
+use milena_wire::protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use crate::security::principal::USER;
-use crate::security::{DelegationToken, Principal};
 
 /// The first version that tells who asked, besides the owner.
 const FIRST_WITH_REQUESTER: i16 = 3;

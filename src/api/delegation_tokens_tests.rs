@@ -4,13 +4,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::*;
-use crate::api::request_context::Connection;
-use crate::api::sasl::ClusterUsers;
-use crate::api::testing_tests::Fixture;
-use crate::protocol::messages::create_delegation_token_request::CreatableRenewers;
-use crate::protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
-use crate::security::ScramMechanism;
-use crate::security::sasl::{Login, Users};
+use crate::request_context::Connection;
+use crate::sasl::ClusterUsers;
+use crate::testing_tests::Fixture;
+use milena_security::ScramMechanism;
+use milena_security::sasl::{Login, Users};
+use milena_wire::protocol::messages::create_delegation_token_request::CreatableRenewers;
+use milena_wire::protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 
 const FILE: &[(&str, &str)] = &[
     ("delegation.token.secret.key", "s3cret"),

@@ -4,11 +4,11 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::groups::{bounded_once, failure, owned};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::coordination::messages::{GroupError, Reply, Request};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
-use crate::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, StrBytes};
+use milena_coordination::messages::{GroupError, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::delete_groups_response::DeletableGroupResult;
+use milena_wire::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, StrBytes};
 
 /// Answers each group once, however often it is named.
 pub(super) async fn handle(

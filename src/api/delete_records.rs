@@ -6,14 +6,14 @@ use super::errors;
 use super::gateway::Gateway;
 use super::partition_queries::{ask, find_named, target};
 use super::request_context::{Operation, RequestContext};
-use crate::actors::partition::messages::DeleteRecords;
-use crate::message;
-use crate::metadata::{Image, TopicImage};
-use crate::model::{ErrorCode, Offset};
-use crate::protocol::messages::delete_records_response::{
+use milena_actors::partition::messages::DeleteRecords;
+use milena_metadata::{Image, TopicImage};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, Offset};
+use milena_wire::protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
-use crate::protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use milena_wire::protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 /// "Up to the high watermark".
 const HIGH_WATERMARK: i64 = -1;

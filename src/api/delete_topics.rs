@@ -7,13 +7,13 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
 use super::timeout;
-use crate::message;
-use crate::metadata::controller::{DeletedTopic, Reply, Request, TopicRef};
-use crate::metadata::{Image, TopicImage};
-use crate::model::ErrorCode;
-use crate::protocol::messages::delete_topics_request::DeleteTopicState;
-use crate::protocol::messages::delete_topics_response::DeletableTopicResult;
-use crate::protocol::messages::{
+use milena_metadata::controller::{DeletedTopic, Reply, Request, TopicRef};
+use milena_metadata::{Image, TopicImage};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::delete_topics_request::DeleteTopicState;
+use milena_wire::protocol::messages::delete_topics_response::DeletableTopicResult;
+use milena_wire::protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, StrBytes, Uuid, model_uuid, wire_uuid,
 };
 

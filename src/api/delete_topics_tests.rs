@@ -1,7 +1,7 @@
 //! DeleteTopics from request to answer, against a live Kafka 4.3.1.
 
 use super::*;
-use crate::api::testing_tests::Fixture;
+use crate::testing_tests::Fixture;
 
 fn by_name(name: &str) -> DeleteTopicState {
     message!(DeleteTopicState {

@@ -5,12 +5,12 @@ use super::gateway::Gateway;
 use super::request_context::{
     OPERATIONS_NOT_ASKED, RequestContext, Resource, authorized_operations,
 };
-use crate::actors::quorum::{QuorumDescription, QuorumReplica};
-use crate::message;
-use crate::metadata::{BrokerImage, Endpoint};
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use crate::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, StrBytes};
+use milena_actors::quorum::{QuorumDescription, QuorumReplica};
+use milena_metadata::{BrokerImage, Endpoint};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use milena_wire::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, StrBytes};
 
 /// "Tell me the brokers", as opposed to the controllers (KIP-919).
 const BROKERS: i8 = 1;

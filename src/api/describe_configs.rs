@@ -10,15 +10,15 @@ use std::collections::HashSet;
 use self::resource::{Described, describe_resource};
 use super::gateway::Gateway;
 use super::request_context::RequestContext;
-use crate::message;
-use crate::model::ErrorCode;
-use crate::net::in_turns;
-use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
-use crate::protocol::messages::describe_configs_response::{
+use milena_net::in_turns;
+use milena_security::redaction::redact_url;
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::describe_configs_request::DescribeConfigsResource;
+use milena_wire::protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use crate::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, StrBytes};
-use crate::security::redaction::redact_url;
+use milena_wire::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse, StrBytes};
 
 /// The first version with types and documentation (KIP-569).
 const FIRST_WITH_TYPES: i16 = 3;

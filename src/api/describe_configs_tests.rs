@@ -7,11 +7,11 @@ use std::rc::Rc;
 use log::Level;
 
 use super::*;
-use crate::api::request_context::Connection;
-use crate::api::testing_tests::Fixture;
-use crate::metadata::controller::{ConfigOperation, Operation, Request};
-use crate::metadata::{ConfigResource, ResourceKind};
-use crate::protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use crate::request_context::Connection;
+use crate::testing_tests::Fixture;
+use milena_metadata::controller::{ConfigOperation, Operation, Request};
+use milena_metadata::{ConfigResource, ResourceKind};
+use milena_wire::protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 fn set(fixture: &Fixture, kind: ResourceKind, name: &str, key: &str, value: &str) {
     let resource = ConfigResource {
@@ -501,6 +501,6 @@ fn internal_segment_bytes_overrides_segment_bytes_and_is_described_only_when_set
     let image = fixture.gateway.image.load();
     let facts = &fixture.gateway.facts;
     let settings =
-        crate::metadata::TopicSettings::resolve(&image, &facts.tables, facts.broker_id, "small");
+        milena_metadata::TopicSettings::resolve(&image, &facts.tables, facts.broker_id, "small");
     assert_eq!(settings.segment_bytes, 1024);
 }

@@ -9,13 +9,15 @@ use super::groups::{bounded_once, failure, owned};
 use super::request_context::{
     Operation, RequestContext, Resource, authorize, authorized_operations,
 };
-use crate::coordination::messages::{
+use milena_coordination::messages::{
     ClassicDescription, ClassicMemberDescription, GroupError, Reply, Request,
 };
-use crate::message;
-use crate::model::ErrorCode;
-use crate::protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use crate::protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, StrBytes};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::describe_groups_response::{
+    DescribedGroup, DescribedGroupMember,
+};
+use milena_wire::protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, StrBytes};
 
 /// The first version that tells what the asker may do.
 const FIRST_WITH_OPERATIONS: i16 = 3;

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::gateway::{Gateway, LogDirReplica, LogDirReport};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use crate::protocol::messages::describe_log_dirs_response::{
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use milena_wire::protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use crate::protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, StrBytes};
+use milena_wire::protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, StrBytes};
 
 /// The partitions that are asked for; `None` is all of them.
 type Asked = Option<HashMap<StrBytes, HashSet<i32>>>;

@@ -4,13 +4,13 @@ use super::errors;
 use super::gateway::Gateway;
 use super::partition_queries::{ask, find_named, target};
 use super::request_context::{Operation, RequestContext};
-use crate::actors::partition::messages::{DescribedProducer, ListProducers};
-use crate::message;
-use crate::model::{ErrorCode, validate_topic_name};
-use crate::protocol::messages::describe_producers_response::{
+use milena_actors::partition::messages::{DescribedProducer, ListProducers};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, validate_topic_name};
+use milena_wire::protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
-use crate::protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
+use milena_wire::protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
 /// Handles one request.
 pub(super) async fn handle(

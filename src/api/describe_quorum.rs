@@ -5,14 +5,14 @@
 
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::actors::quorum::{QuorumDescription, QuorumReplica};
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, Timestamp};
-use crate::protocol::messages::describe_quorum_request;
-use crate::protocol::messages::describe_quorum_response::{
+use milena_actors::quorum::{QuorumDescription, QuorumReplica};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, Timestamp};
+use milena_wire::protocol::messages::describe_quorum_request;
+use milena_wire::protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use crate::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
+use milena_wire::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 
 /// The name under which Kafka's tools ask.
 const METADATA_TOPIC: &str = "__cluster_metadata";

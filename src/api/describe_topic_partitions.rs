@@ -12,14 +12,14 @@ use super::request_context::{
     OPERATIONS_NOT_ASKED, Operation, RequestContext, Resource, authorize, authorized_operations,
     may_see,
 };
-use crate::message;
-use crate::metadata::{Image, TopicImage};
-use crate::model::{ErrorCode, is_internal, validate_topic_name};
-use crate::protocol::messages::describe_topic_partitions_request::Cursor as Start;
-use crate::protocol::messages::describe_topic_partitions_response::{
+use milena_metadata::{Image, TopicImage};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, is_internal, validate_topic_name};
+use milena_wire::protocol::messages::describe_topic_partitions_request::Cursor as Start;
+use milena_wire::protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, wire_uuid,
 };
 

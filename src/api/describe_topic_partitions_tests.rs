@@ -1,8 +1,8 @@
 //! Pages of DescribeTopicPartitions, against answers of a live Kafka 4.3.1.
 
 use super::*;
-use crate::api::testing_tests::Fixture;
-use crate::protocol::messages::describe_topic_partitions_request::TopicRequest;
+use crate::testing_tests::Fixture;
+use milena_wire::protocol::messages::describe_topic_partitions_request::TopicRequest;
 
 fn ask(fixture: &Fixture, names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> String {
     let topic = |name: &&str| {

@@ -5,11 +5,13 @@ use super::gateway::{Gateway, TransactionQuestion};
 use super::groups::bounded_once;
 use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
 use super::transactions::{CLIENT_WAIT, failure};
-use crate::coordination::transaction::messages::{Description, Reply, Request};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::protocol::messages::describe_transactions_response::{TopicData, TransactionState};
-use crate::protocol::messages::{
+use milena_coordination::transaction::messages::{Description, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::describe_transactions_response::{
+    TopicData, TransactionState,
+};
+use milena_wire::protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, StrBytes,
 };
 

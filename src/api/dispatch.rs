@@ -16,12 +16,12 @@ use super::impersonation;
 use super::request_context::{Connection, RequestContext};
 use super::table;
 use super::throttling;
-use crate::net::{LocalBoxFuture, Reply, Service};
-use crate::protocol::messages::{Answer, Message};
-use crate::protocol::{
+use milena_net::{LocalBoxFuture, Reply, Service};
+use milena_telemetry::request_metrics::RequestTimes;
+use milena_wire::protocol::messages::{Answer, Message};
+use milena_wire::protocol::{
     ProtocolError, RequestHead, api_key, decode_body, encode_response, parse_request,
 };
-use crate::telemetry::request_metrics::RequestTimes;
 
 /// Serves the requests of one connection.
 pub struct Dispatcher {

@@ -4,11 +4,13 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::timeout;
-use crate::message;
-use crate::metadata::controller::{Election, Elections, Reply, Request};
-use crate::model::ErrorCode;
-use crate::protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
-use crate::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, StrBytes};
+use milena_metadata::controller::{Election, Elections, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::elect_leaders_response::{
+    PartitionResult, ReplicaElectionResult,
+};
+use milena_wire::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, StrBytes};
 
 /// The first version that carries an error for the whole request.
 const FIRST_WITH_ERROR: i16 = 1;

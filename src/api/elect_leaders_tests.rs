@@ -1,12 +1,12 @@
 //! ElectLeaders and AlterPartitionReassignments from request to answer, against a live Kafka 4.4.0.
 
-use crate::api::testing_tests::Fixture;
-use crate::message;
-use crate::protocol::messages::alter_partition_reassignments_request::{
+use crate::testing_tests::Fixture;
+use milena_wire::message;
+use milena_wire::protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::protocol::messages::elect_leaders_request::TopicPartitions;
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::elect_leaders_request::TopicPartitions;
+use milena_wire::protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest,
     ElectLeadersResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };

@@ -7,10 +7,10 @@
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::transactions::{CLIENT_WAIT, ask, code_for, failure};
-use crate::coordination::transaction::messages::{ClientVersion, End, Reply, Request};
-use crate::message;
-use crate::model::{ErrorCode, ProducerEpoch, ProducerId};
-use crate::protocol::messages::{EndTxnRequest, EndTxnResponse};
+use milena_coordination::transaction::messages::{ClientVersion, End, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
+use milena_wire::protocol::messages::{EndTxnRequest, EndTxnResponse};
 
 const FIRST_FENCED: i16 = 2;
 const FIRST_WITH_EPOCHS: i16 = 5;

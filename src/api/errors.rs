@@ -3,19 +3,19 @@
 //! A variant added to one of them does not compile until it has a code here.
 
 use super::fetch_session::SessionError;
-use crate::actors::moving::NotMoved;
-use crate::actors::partition::messages::{DeleteRecordsError, ReadFailure, WriteError};
-use crate::actors::quorum::controller::ControllerUnavailable;
-use crate::coordination::messages::GroupError;
-use crate::coordination::transaction::messages::TransactionError;
-use crate::metadata::{Image, Refusal};
-use crate::model::{ErrorCode, shown};
-use crate::protocol::TopicKey;
-use crate::protocol::messages::StrBytes;
-use crate::record::InvalidBatch;
-use crate::replication::{AppendRefusal, FetchRefusal, WriteOutcome};
-use crate::storage::producer_state::SequenceError;
-use crate::storage::{AppendError, ReadError, StorageError};
+use milena_actors::moving::NotMoved;
+use milena_actors::partition::messages::{DeleteRecordsError, ReadFailure, WriteError};
+use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_coordination::messages::GroupError;
+use milena_coordination::transaction::messages::TransactionError;
+use milena_metadata::{Image, Refusal};
+use milena_replication::{AppendRefusal, FetchRefusal, WriteOutcome};
+use milena_storage::producer_state::SequenceError;
+use milena_storage::{AppendError, ReadError, StorageError};
+use milena_wire::model::{ErrorCode, shown};
+use milena_wire::protocol::TopicKey;
+use milena_wire::protocol::messages::StrBytes;
+use milena_wire::record::InvalidBatch;
 
 /// Letters of a sentence in an answer; some list all that is allowed.
 const MESSAGE_LETTERS_MAX: usize = 10_000;

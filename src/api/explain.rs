@@ -16,16 +16,16 @@ use super::groups::failure;
 use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
 use super::table::Row;
 use super::transactions::failure as failure_of_transaction;
-use crate::actors::quorum::metadata::TellChanges;
-use crate::coordination::messages::{Reply as GroupReply, Request as GroupRequest};
-use crate::coordination::transaction::messages::{
+use milena_actors::quorum::metadata::TellChanges;
+use milena_coordination::messages::{Reply as GroupReply, Request as GroupRequest};
+use milena_coordination::transaction::messages::{
     Reply as TransactionReply, Request as TransactionRequest,
 };
-use crate::metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_present};
-use crate::model::{ErrorCode, Explained, Explanation};
-use crate::net::{LocalBoxFuture, Reply};
-use crate::protocol::explanation::{VERSIONS, read_question, write_answer};
-use crate::protocol::{ProtocolError, RequestHead, Response, Segment, api_key};
+use milena_metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_present};
+use milena_net::{LocalBoxFuture, Reply};
+use milena_wire::model::{ErrorCode, Explained, Explanation};
+use milena_wire::protocol::explanation::{VERSIONS, read_question, write_answer};
+use milena_wire::protocol::{ProtocolError, RequestHead, Response, Segment, api_key};
 
 /// How long the broker may take to remember; how the partition is now is told all the same.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use super::super::testing_tests::Fixture;
 use super::*;
-use crate::coordination::transaction::messages::{AddPartitions, ClientVersion, InitProducerId};
-use crate::metadata::controller::Request as ControllerRequest;
-use crate::model::{BrokerId, ProducerEpoch, ProducerId};
-use crate::protocol::encode_request_head;
-use crate::protocol::explanation::{Refused, read_answer, write_question};
-use crate::security::{Acl, AclOperation, AclPattern, Permission, Principal, ResourceType};
+use milena_coordination::transaction::messages::{AddPartitions, ClientVersion, InitProducerId};
+use milena_metadata::controller::Request as ControllerRequest;
+use milena_security::{Acl, AclOperation, AclPattern, Permission, Principal, ResourceType};
+use milena_wire::model::{BrokerId, ProducerEpoch, ProducerId};
+use milena_wire::protocol::encode_request_head;
+use milena_wire::protocol::explanation::{Refused, read_answer, write_question};
 
 fn ask(fixture: &Fixture, explained: &Explained) -> Result<Explanation, Refused> {
     let body = write_question(explained).unwrap();

@@ -16,13 +16,13 @@ use super::fetch_session::{FetchContext, PartitionAsk, PartitionKey, SessionRequ
 use super::gateway::Gateway;
 use super::partition_queries::Target;
 use super::request_context::{Operation, RequestContext, Resource, may_see};
-use crate::actors::partition::delayed_fetch::DelayedFetch;
-use crate::actors::partition::messages::FetchingReplica;
-use crate::model::{BrokerId, ErrorCode, Moment};
-use crate::net::LocalBoxFuture;
-use crate::net::Reply;
-use crate::protocol::RequestHead;
-use crate::protocol::fetch::FetchRequest;
+use milena_actors::partition::delayed_fetch::DelayedFetch;
+use milena_actors::partition::messages::FetchingReplica;
+use milena_net::LocalBoxFuture;
+use milena_net::Reply;
+use milena_wire::model::{BrokerId, ErrorCode, Moment};
+use milena_wire::protocol::RequestHead;
+use milena_wire::protocol::fetch::FetchRequest;
 
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -120,7 +120,7 @@ async fn fetch(
     request: &FetchRequest,
     mut session: FetchContext,
     identity: fetch_answer::Identity,
-) -> Result<Reply, crate::protocol::ProtocolError> {
+) -> Result<Reply, milena_wire::protocol::ProtocolError> {
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
     let quota = match request.replica_id {
         CONSUMER => context.fetched_bytes_max(),

@@ -13,13 +13,13 @@ use super::errors::read_storage_code;
 use super::fetch_reading::{Found, Reading};
 use super::fetch_session::{FetchContext, PartitionOutcome};
 use super::gateway::Gateway;
-use crate::model::{BrokerId, ErrorCode};
-use crate::net::Reply;
-use crate::protocol::fetch::{FetchEncoder, PartitionHead};
-use crate::protocol::{ProtocolError, TopicKey};
-use crate::record::batches;
-use crate::storage::{ReadPlan, StorageError};
-use crate::telemetry::topic_metrics::TopicCount;
+use milena_net::Reply;
+use milena_storage::{ReadPlan, StorageError};
+use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::fetch::{FetchEncoder, PartitionHead};
+use milena_wire::protocol::{ProtocolError, TopicKey};
+use milena_wire::record::batches;
 
 /// The first version whose clients know KAFKA_STORAGE_ERROR (KIP-112).
 const STORAGE_ERROR_FROM: i16 = 6;

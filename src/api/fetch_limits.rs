@@ -7,7 +7,7 @@
 //! together, as in Kafka. `tests/clients/suites/fetch_waits.txt` has the cases side by side.
 
 use super::fetch_reading::Found;
-use crate::model::ErrorCode;
+use milena_wire::model::ErrorCode;
 
 /// Cuts what the partitions offer, in their order, to `bytes_max`. The first batch of the first one that
 /// has anything comes whole, however large; of what comes after it as many whole batches as fit.

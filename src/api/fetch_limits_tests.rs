@@ -2,10 +2,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::*;
-use crate::model::{LeaderEpoch, Offset, Timestamp};
-use crate::record::{BatchBuilder, ValidBatch};
-use crate::storage::disk::MemoryDisk;
-use crate::storage::{Log, LogConfig, RecoveryInput};
+use milena_storage::disk::MemoryDisk;
+use milena_storage::{Log, LogConfig, RecoveryInput};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::record::{BatchBuilder, ValidBatch};
 
 /// The cases that both servers are seen with, too.
 const CASES: &str = include_str!("../../tests/clients/suites/fetch_waits.txt");

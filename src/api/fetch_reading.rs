@@ -9,19 +9,19 @@ use super::gateway::Gateway;
 use super::leaders::new_leader;
 use super::partition_queries::{Target, find_permitted, send};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
-use crate::actors::partition::messages::{FetchingReplica, Read, ReadReply};
-use crate::actors::partition::opening::find;
-use crate::actors::partition::replica_watch::{ReplicaWatch, WatchedBy};
-use crate::actors::partition::throttles::Throttles;
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::actors::runtime::gather::Slot;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId};
-use crate::protocol::CurrentLeader;
-use crate::protocol::fetch::{AbortedTransaction, EpochEndOffset};
-use crate::storage::ReadPlan;
-use crate::telemetry::topic_metrics::{TopicCount, TopicCounters};
+use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
+use milena_actors::partition::messages::{FetchingReplica, Read, ReadReply};
+use milena_actors::partition::opening::find;
+use milena_actors::partition::replica_watch::{ReplicaWatch, WatchedBy};
+use milena_actors::partition::throttles::Throttles;
+use milena_actors::runtime::disk_threads::DiskThreads;
+use milena_actors::runtime::gather::Slot;
+use milena_metadata::Image;
+use milena_storage::ReadPlan;
+use milena_telemetry::topic_metrics::{TopicCount, TopicCounters};
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId};
+use milena_wire::protocol::CurrentLeader;
+use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset};
 
 /// What one fetch asks of every partition.
 pub(super) struct Reading<'a> {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::actors::partition::replica_watch::ReplicaWatch;
-use crate::model::{ErrorCode, Moment};
+use milena_actors::partition::replica_watch::ReplicaWatch;
+use milena_wire::model::{ErrorCode, Moment};
 
 mod session;
 

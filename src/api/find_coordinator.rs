@@ -12,13 +12,13 @@ use super::gateway::Gateway;
 use super::groups::bounded;
 use super::internal_topics::see_to;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::actors::coordinator::router::partition_of;
-use crate::actors::partition::leader_lease::LeaderLease;
-use crate::message;
-use crate::metadata::{Endpoint, Image};
-use crate::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, TRANSACTION_STATE, shown};
-use crate::protocol::messages::find_coordinator_response::Coordinator;
-use crate::protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
+use milena_actors::coordinator::router::partition_of;
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_metadata::{Endpoint, Image};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, TRANSACTION_STATE, shown};
+use milena_wire::protocol::messages::find_coordinator_response::Coordinator;
+use milena_wire::protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
 
 /// The first version that asks for many keys at once (KIP-699).
 const FIRST_WITH_MANY_KEYS: i16 = 4;

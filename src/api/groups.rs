@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::gateway::Gateway;
 use super::request_context::RequestContext;
-use crate::coordination::messages::{Client, GroupError, Reply};
-use crate::metadata::Image;
-use crate::metadata::controller::GROUP_VERSION;
-use crate::protocol::messages::StrBytes;
+use milena_coordination::messages::{Client, GroupError, Reply};
+use milena_metadata::Image;
+use milena_metadata::controller::GROUP_VERSION;
+use milena_wire::protocol::messages::StrBytes;
 
 /// Who asks, as groups show their members.
 pub(super) fn client(context: &RequestContext) -> Client {

@@ -6,24 +6,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::testing_tests::Fixture;
-use crate::coordination::messages::{
+use milena_coordination::messages::{
     ClassicDescription, ClassicMemberDescription, Client, FetchedOffset, GroupError, JoinRefused,
     Joined, JoinedMember, Reply, Request, Summary, Synced,
 };
-use crate::message;
-use crate::model::{LeaderEpoch, Offset, Uuid};
-use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::offset_commit_request::{
+use milena_wire::message;
+use milena_wire::model::{LeaderEpoch, Offset, Uuid};
+use milena_wire::protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use milena_wire::protocol::messages::leave_group_request::MemberIdentity;
+use milena_wire::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::offset_delete_request::{
+use milena_wire::protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use crate::protocol::messages::offset_fetch_request::{
+use milena_wire::protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest,
     DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest,
     FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest,
@@ -70,7 +70,7 @@ fn the_first_question_for_a_coordinator_makes_the_offsets_topic_and_is_answered(
     let image = fixture.gateway.image.load();
     let topic = image.topic("__consumer_offsets").unwrap();
     assert_eq!(topic.partitions.len(), 7);
-    let configs = image.config(crate::metadata::ResourceKind::Topic, "__consumer_offsets");
+    let configs = image.config(milena_metadata::ResourceKind::Topic, "__consumer_offsets");
     let configs: Vec<String> = configs
         .unwrap()
         .iter()

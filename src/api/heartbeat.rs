@@ -4,10 +4,10 @@ use super::errors::group_code;
 use super::gateway::Gateway;
 use super::groups::{failure, owned, owned_option};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::coordination::messages::{GroupError, Identity, Reply, Request};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use milena_coordination::messages::{GroupError, Identity, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 /// Answers.
 pub(super) async fn handle(

@@ -11,17 +11,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::controller_listener::{NODE_REQUEST, Refused, read_answer};
 use super::request_context::{Connection, Operation, RequestContext, Resource, authorize};
-use crate::model::ErrorCode;
-use crate::net::{Transport, question};
-use crate::protocol::encode_request_head;
-use crate::security::Principal;
+use milena_net::{Transport, question};
+use milena_security::Principal;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::encode_request_head;
 
 /// The version of [`NODE_REQUEST`] that means impersonation. Far above those of the controller listener.
 const VERSION: i16 = 1000;
 
 /// Why a broker did not switch the connection to the principal.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ImpersonationError {
+pub enum ImpersonationError {
     /// The broker does not know the request. The connection is still open, under the node's principal.
     #[error("the broker cannot apply another principal's permissions; upgrade it")]
     Unsupported,
@@ -32,7 +32,7 @@ pub(crate) enum ImpersonationError {
 
 /// Asks the broker to treat all further requests on this connection as those of `principal`. The caller sets
 /// the deadline.
-pub(crate) async fn impersonate(
+pub async fn impersonate(
     transport: &mut Transport,
     principal: &Principal,
 ) -> Result<(), ImpersonationError> {

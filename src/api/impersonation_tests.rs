@@ -5,17 +5,17 @@ use std::rc::Rc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::api::dispatch::Dispatcher;
-use crate::api::testing_tests::Fixture;
-use crate::message;
-use crate::metadata::controller::Request as ControllerRequest;
-use crate::net::{Reply, Service};
-use crate::protocol::messages::{
+use crate::dispatch::Dispatcher;
+use crate::testing_tests::Fixture;
+use milena_metadata::controller::Request as ControllerRequest;
+use milena_net::{Reply, Service};
+use milena_security::{Acl, AclPattern, Permission};
+use milena_wire::message;
+use milena_wire::protocol::messages::{
     Answer, CreateDelegationTokenRequest, CreateDelegationTokenResponse, MetadataRequest,
     MetadataResponse, Request,
 };
-use crate::protocol::{decode_response, encode_request};
-use crate::security::{Acl, AclPattern, Permission};
+use milena_wire::protocol::{decode_response, encode_request};
 
 /// A broker with the topics `a` and `b`. `root` is a super user, alice may describe `a`, and `relay` has
 /// ClusterAction and may describe `b`.
@@ -145,7 +145,7 @@ async fn a_broker_that_does_not_know_the_request_is_recognized() {
     let (ours, mut theirs) = tokio::io::duplex(4096);
     let old_broker = async {
         theirs.read_u32().await.unwrap();
-        let Reply::Respond(response) = crate::api::controller_listener::unsupported(0) else {
+        let Reply::Respond(response) = crate::controller_listener::unsupported(0) else {
             panic!("it responds");
         };
         let response = response.read_to_bytes().unwrap();

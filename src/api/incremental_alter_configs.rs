@@ -3,9 +3,11 @@
 use super::config_changes::{AskedConfig, AskedResource, Options, alter};
 use super::gateway::Gateway;
 use super::request_context::RequestContext;
-use crate::message;
-use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-use crate::protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use milena_wire::message;
+use milena_wire::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use milena_wire::protocol::messages::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
 
 /// Alters, or only tells what would happen.
 pub(super) async fn handle(

@@ -10,14 +10,14 @@ use super::request_context::{
     Operation, RequestContext, Resource, authorize, authorize_somewhere, may_see,
 };
 use super::transactions::{CLIENT_WAIT, ask, code_for, failure};
-use crate::coordination::transaction::messages::{
+use milena_coordination::transaction::messages::{
     InitProducerId, NO_TIMEOUT, Reply as TransactionReply, Request as TransactionRequest,
 };
-use crate::message;
-use crate::metadata::controller::{Reply, Request};
-use crate::model::{ErrorCode, ProducerEpoch, ProducerId};
-use crate::protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use crate::security::ResourceType;
+use milena_metadata::controller::{Reply, Request};
+use milena_security::ResourceType;
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
+use milena_wire::protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 /// How many ids a block has, as in Kafka (`ProducerIdsBlock`).
 const BLOCK_LENGTH: i32 = 1000;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::gateway::{BrokerFacts, Gateway};
-use crate::metadata::controller::{NewTopic, Reply, Request};
-use crate::metadata::{EffectiveConfig, Refusal};
-use crate::model::TRANSACTION_STATE;
+use milena_metadata::controller::{NewTopic, Reply, Request};
+use milena_metadata::{EffectiveConfig, Refusal};
+use milena_wire::model::TRANSACTION_STATE;
 
 /// How long the first question may wait for the topic.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);

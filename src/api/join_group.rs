@@ -9,11 +9,11 @@ use super::errors::group_code;
 use super::gateway::Gateway;
 use super::groups::{client, failure, owned, owned_option};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::coordination::messages::{GroupError, Join, JoinRefused, Joined, Reply, Request};
-use crate::message;
-use crate::model::{ErrorCode, shown};
-use crate::protocol::messages::join_group_response::JoinGroupResponseMember;
-use crate::protocol::messages::{JoinGroupRequest, JoinGroupResponse, StrBytes};
+use milena_coordination::messages::{GroupError, Join, JoinRefused, Joined, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, shown};
+use milena_wire::protocol::messages::join_group_response::JoinGroupResponseMember;
+use milena_wire::protocol::messages::{JoinGroupRequest, JoinGroupResponse, StrBytes};
 
 /// The first version with a rebalance timeout; before it the session timeout counts.
 const FIRST_WITH_REBALANCE_TIMEOUT: i16 = 1;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use super::data_path::{current_leader, find_topic};
 use super::gateway::Gateway;
-use crate::metadata::Image;
-use crate::model::ErrorCode;
-use crate::protocol::{CurrentLeader, NodeEndpoint, TopicKey};
+use milena_metadata::Image;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::{CurrentLeader, NodeEndpoint, TopicKey};
 
 /// The leader to go to, when this broker refused because it is not the one the client believes in.
 pub(super) fn new_leader(

@@ -8,12 +8,12 @@ use super::errors::{group_code, group_result_code};
 use super::gateway::Gateway;
 use super::groups::{failure, owned, owned_option};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::coordination::messages::{GroupError, Leaving, Reply, Request};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::leave_group_response::MemberResponse;
-use crate::protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
+use milena_coordination::messages::{GroupError, Leaving, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::leave_group_request::MemberIdentity;
+use milena_wire::protocol::messages::leave_group_response::MemberResponse;
+use milena_wire::protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
 /// The first version in which many leave at once.
 const FIRST_WITH_MEMBERS: i16 = 3;

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use super::config_resource::ResourceType;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::message;
-use crate::metadata::{Image, ResourceKind};
-use crate::model::ErrorCode;
-use crate::protocol::messages::list_config_resources_response::ConfigResource;
-use crate::protocol::messages::{
+use milena_metadata::{Image, ResourceKind};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::list_config_resources_response::ConfigResource;
+use milena_wire::protocol::messages::{
     ListConfigResourcesRequest, ListConfigResourcesResponse, StrBytes,
 };
 

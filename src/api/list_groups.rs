@@ -6,10 +6,10 @@
 use super::errors::group_code;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, may_see};
-use crate::coordination::messages::Summary;
-use crate::message;
-use crate::protocol::messages::list_groups_response::ListedGroup;
-use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, StrBytes};
+use milena_coordination::messages::Summary;
+use milena_wire::message;
+use milena_wire::protocol::messages::list_groups_response::ListedGroup;
+use milena_wire::protocol::messages::{ListGroupsRequest, ListGroupsResponse, StrBytes};
 
 /// Answers, in order of the groups' ids.
 pub(super) async fn handle(

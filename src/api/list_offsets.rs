@@ -11,14 +11,14 @@ use super::errors;
 use super::gateway::Gateway;
 use super::partition_queries::{find_named, look, target};
 use super::request_context::{Operation, RequestContext};
-use crate::actors::partition::messages::View;
-use crate::message;
-use crate::model::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use crate::protocol::messages::list_offsets_response::{
+use milena_actors::partition::messages::View;
+use milena_storage::{StorageError, TimestampedOffset};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, Timestamp};
+use milena_wire::protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use crate::protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, StrBytes};
-use crate::storage::{StorageError, TimestampedOffset};
+use milena_wire::protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, StrBytes};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;

@@ -4,13 +4,13 @@
 use super::cluster_view::ids;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::message;
-use crate::metadata::TopicImage;
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::list_partition_reassignments_response::{
+use milena_metadata::TopicImage;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 

@@ -4,12 +4,14 @@
 use super::errors::transaction_code;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, may_see};
-use crate::coordination::transaction::Filter;
-use crate::message;
-use crate::model::{ErrorCode, ProducerId};
-use crate::protocol::messages::list_transactions_response::TransactionState as Listed;
-use crate::protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, StrBytes};
-use crate::protocol::transaction_state::TransactionState;
+use milena_coordination::transaction::Filter;
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, ProducerId};
+use milena_wire::protocol::messages::list_transactions_response::TransactionState as Listed;
+use milena_wire::protocol::messages::{
+    ListTransactionsRequest, ListTransactionsResponse, StrBytes,
+};
+use milena_wire::protocol::transaction_state::TransactionState;
 
 /// States of Kafka's that are never stored, so that no id is in them.
 const PASSING: [&str; 2] = ["Dead", "PrepareEpochFence"];

@@ -11,18 +11,18 @@ use super::request_context::{
     OPERATIONS_NOT_ASKED, Operation, RequestContext, Resource, authorize, authorized_operations,
     may_see,
 };
-use crate::actors::partition::leader_lease::LeaderLease;
-use crate::message;
-use crate::metadata::controller::{NewTopic, Reply, Request};
-use crate::metadata::topic_defaults::TopicDefaults;
-use crate::metadata::{Image, TopicImage};
-use crate::model::{BrokerId, ErrorCode, is_internal, validate_topic_name};
-use crate::net::in_turns;
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::metadata_response::{
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_metadata::controller::{NewTopic, Reply, Request};
+use milena_metadata::topic_defaults::TopicDefaults;
+use milena_metadata::{Image, TopicImage};
+use milena_net::in_turns;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, is_internal, validate_topic_name};
+use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
+use milena_wire::protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     MetadataRequest, MetadataResponse, StrBytes, Uuid, model_uuid, wire_uuid,
 };
 

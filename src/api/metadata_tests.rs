@@ -3,9 +3,9 @@
 use expect_test::expect;
 
 use super::*;
-use crate::actors::quorum::controller::ControllerUnavailable;
-use crate::api::testing_tests::Fixture;
-use crate::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use crate::testing_tests::Fixture;
+use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_wire::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 fn named(names: &[&str]) -> MetadataRequest {
     message!(MetadataRequest {
@@ -312,7 +312,7 @@ fn internal_topics_are_auto_created_with_their_own_settings() {
     assert_eq!(partitions.collect::<Vec<_>>(), [7, 5]);
     let image = fixture.gateway.image.load();
     for name in names {
-        let configs = image.config(crate::metadata::ResourceKind::Topic, name);
+        let configs = image.config(milena_metadata::ResourceKind::Topic, name);
         assert_eq!(configs.unwrap()["cleanup.policy"], "compact");
     }
 }

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::gateway::{LogDirReplica, LogDirReport};
 use super::testing_tests::Fixture;
-use crate::actors::quorum::{QuorumDescription, QuorumReplica};
-use crate::message;
-use crate::metadata::controller::{GROUP_VERSION, METADATA_VERSION, RECORDS_VERSION};
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use crate::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use crate::protocol::messages::update_features_request::FeatureUpdateKey;
-use crate::protocol::messages::{
+use milena_actors::quorum::{QuorumDescription, QuorumReplica};
+use milena_metadata::controller::{GROUP_VERSION, METADATA_VERSION, RECORDS_VERSION};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use milena_wire::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use milena_wire::protocol::messages::update_features_request::FeatureUpdateKey;
+use milena_wire::protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeQuorumRequest, DescribeQuorumResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     InitProducerIdRequest, InitProducerIdResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,

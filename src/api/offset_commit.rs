@@ -9,17 +9,17 @@ use super::errors::{group_code, group_result_code};
 use super::gateway::Gateway;
 use super::groups::{failure, owned, owned_option};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::coordination::messages::{
+use milena_coordination::messages::{
     CommitOffset, CommitOffsets, GroupError, Identity, Reply, Request,
 };
-use crate::message;
-use crate::metadata::{Image, TopicImage};
-use crate::model::{ErrorCode, LeaderEpoch, Offset, TopicId};
-use crate::protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
-use crate::protocol::messages::offset_commit_response::{
+use milena_metadata::{Image, TopicImage};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, TopicId};
+use milena_wire::protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
+use milena_wire::protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use crate::protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, model_uuid};
+use milena_wire::protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, model_uuid};
 
 /// The first version that names topics by id.
 const FIRST_WITH_TOPIC_IDS: i16 = 10;

@@ -6,15 +6,15 @@ use super::errors::{group_code, group_result_code};
 use super::gateway::Gateway;
 use super::groups::failure;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::coordination::messages::{GroupError, Reply, Request};
-use crate::message;
-use crate::metadata::{Image, TopicImage};
-use crate::model::ErrorCode;
-use crate::protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
-use crate::protocol::messages::offset_delete_response::{
+use milena_coordination::messages::{GroupError, Reply, Request};
+use milena_metadata::{Image, TopicImage};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
+use milena_wire::protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use milena_wire::protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 /// Answers.
 pub(super) async fn handle(

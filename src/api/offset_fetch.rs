@@ -15,16 +15,16 @@ use super::errors::group_code;
 use super::gateway::Gateway;
 use super::groups::{bounded_times, failure, owned};
 use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
-use crate::coordination::messages::{
+use milena_coordination::messages::{
     FetchOffsets, FetchedOffset, GroupError, Reply, Request, WantedOffsets,
 };
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{ErrorCode, TopicId};
-use crate::protocol::messages::offset_fetch_request::{
+use milena_metadata::Image;
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, TopicId};
+use milena_wire::protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     OffsetFetchRequest, OffsetFetchResponse, StrBytes, Uuid, model_uuid, wire_uuid,
 };
 

@@ -3,12 +3,12 @@
 use super::gateway::Gateway;
 use super::partition_queries::{find_named, look, target};
 use super::request_context::{Operation, RequestContext, Resource, may_see};
-use crate::message;
-use crate::model::{ErrorCode, LeaderEpoch, Offset};
-use crate::protocol::messages::offset_for_leader_epoch_response::{
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
+use milena_wire::protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
-use crate::protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use milena_wire::protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 /// Handles one request.
 pub(super) async fn handle(

@@ -12,13 +12,13 @@ use actix::prelude::*;
 use super::errors;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::actors::partition::PartitionActor;
-use crate::actors::partition::host::questions::Question;
-use crate::actors::partition::messages::{Look, PartitionKey, View};
-use crate::actors::runtime::gather::{Gathered, Slot, gather};
-use crate::metadata::{Image, TopicImage};
-use crate::model::{ErrorCode, LeaderEpoch};
-use crate::protocol::TopicKey;
+use milena_actors::partition::PartitionActor;
+use milena_actors::partition::host::questions::Question;
+use milena_actors::partition::messages::{Look, PartitionKey, View};
+use milena_actors::runtime::gather::{Gathered, Slot, gather};
+use milena_metadata::{Image, TopicImage};
+use milena_wire::model::{ErrorCode, LeaderEpoch};
+use milena_wire::protocol::TopicKey;
 
 /// One partition a request names, and whether it is there.
 pub(super) type Target = Result<PartitionKey, ErrorCode>;

@@ -16,20 +16,20 @@ use super::gateway::Gateway;
 use super::leaders::{endpoints, new_leader};
 use super::partition_queries::{find_permitted, send};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::actors::partition::messages::{Append, AppendReply, PartitionKey, WriteError};
-use crate::actors::partition::verifying::Transaction;
-use crate::actors::runtime::gather::Gathered;
-use crate::coordination::transaction::messages::TransactionError;
-use crate::metadata::{Image, TopicImage};
-use crate::model::{BrokerId, ErrorCode, Moment};
-use crate::net::LocalBoxFuture;
-use crate::net::Reply;
-use crate::protocol::produce::{
+use milena_actors::partition::messages::{Append, AppendReply, PartitionKey, WriteError};
+use milena_actors::partition::verifying::Transaction;
+use milena_actors::runtime::gather::Gathered;
+use milena_coordination::transaction::messages::TransactionError;
+use milena_metadata::{Image, TopicImage};
+use milena_net::LocalBoxFuture;
+use milena_net::Reply;
+use milena_replication::Acks;
+use milena_wire::model::{BrokerId, ErrorCode, Moment};
+use milena_wire::protocol::produce::{
     PartitionAnswer, PartitionData, ProduceEncoder, ProduceRequest, RecordError,
 };
-use crate::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
-use crate::record::{InvalidBatch, ProduceRules, ValidBatch, validate_produce_within};
-use crate::replication::Acks;
+use milena_wire::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
+use milena_wire::record::{InvalidBatch, ProduceRules, ValidBatch, validate_produce_within};
 
 /// The first version whose partitions are added to the transaction by being written to, and the first
 /// that can say TRANSACTION_ABORTABLE.

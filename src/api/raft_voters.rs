@@ -6,10 +6,10 @@
 use super::errors::ApiError;
 use super::gateway::{AskQuorum, Gateway};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::actors::quorum::{ChangeMember, MemberError};
-use crate::message;
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::{
+use milena_actors::quorum::{ChangeMember, MemberError};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
     StrBytes,
 };

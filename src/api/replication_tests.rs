@@ -14,18 +14,18 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use self::brokers_tests::{Authority, Broker, name_of};
-use crate::actors::fetcher::tests::Panic;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::messages::{
+use milena::simulation::Simulation;
+use milena_actors::fetcher::test_support::Panic;
+use milena_actors::partition::host::PartitionRouter;
+use milena_actors::partition::messages::{
     Append, DeleteRecords, DeleteRecordsError, Look, PartitionKey, View,
 };
-use crate::actors::runtime::gather::gather;
-use crate::metadata::PartitionImage;
-use crate::metadata::controller::{NewTopic, Request};
-use crate::model::{BrokerId, Offset, Timestamp};
-use crate::record::{BatchBuilder, Scratch, ValidBatch, batches, records};
-use crate::replication::Acks;
-use crate::simulation::Simulation;
+use milena_actors::runtime::gather::gather;
+use milena_metadata::PartitionImage;
+use milena_metadata::controller::{NewTopic, Request};
+use milena_replication::Acks;
+use milena_wire::model::{BrokerId, Offset, Timestamp};
+use milena_wire::record::{BatchBuilder, Scratch, ValidBatch, batches, records};
 
 const BROKERS: i32 = 3;
 /// How long a producer waits.

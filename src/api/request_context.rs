@@ -13,12 +13,12 @@ use tokio::sync::Notify;
 
 use super::authorization::{Authorization, Told};
 use super::throttling::{Quotas, Throttle};
-use crate::coordination::topic_access::{TopicAccess, TopicAuthorizer};
-use crate::protocol::messages::StrBytes;
-use crate::security::acl::CLUSTER_NAME;
-use crate::security::sasl::Login;
-pub use crate::security::{AclOperation as Operation, Principal};
-use crate::security::{Action, ResourceType};
+use milena_coordination::topic_access::{TopicAccess, TopicAuthorizer};
+use milena_security::acl::CLUSTER_NAME;
+use milena_security::sasl::Login;
+pub use milena_security::{AclOperation as Operation, Principal};
+use milena_security::{Action, ResourceType};
+use milena_wire::protocol::messages::StrBytes;
 
 /// The program at the other end, as it introduced itself in ApiVersions v3+ (KIP-511).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct ClientSoftware {
 
 /// The listener name and the client host of in-process clients. It cannot clash with a configured listener,
 /// because those names are upper case.
-pub(crate) const IN_PROCESS: &str = "in-process";
+pub const IN_PROCESS: &str = "in-process";
 
 /// The node that sends requests on behalf of one of its in-process clients.
 #[derive(Debug)]

@@ -9,20 +9,20 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::{REQUEST_TIMEOUT, repeated};
-use crate::message;
-use crate::metadata::controller::{Reply, Request, ScramChange};
-use crate::model::ErrorCode;
-use crate::protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
-use crate::protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
-use crate::protocol::messages::describe_user_scram_credentials_response::{
+use milena_metadata::controller::{Reply, Request, ScramChange};
+use milena_security::sasl::{ITERATIONS_MAX, ITERATIONS_MIN};
+use milena_security::{ScramCredential, ScramMechanism};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use milena_wire::protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use milena_wire::protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use crate::security::sasl::{ITERATIONS_MAX, ITERATIONS_MIN};
-use crate::security::{ScramCredential, ScramMechanism};
 
 /// By which mechanisms users log in, and how often their passwords were hashed.
 pub(super) async fn describe(

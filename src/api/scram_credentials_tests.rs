@@ -1,9 +1,9 @@
 //! Users of SCRAM, as tools set and describe them.
 
 use super::*;
-use crate::api::testing_tests::Fixture;
-use crate::protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
-use crate::protocol::messages::describe_user_scram_credentials_request::UserName;
+use crate::testing_tests::Fixture;
+use milena_wire::protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
+use milena_wire::protocol::messages::describe_user_scram_credentials_request::UserName;
 
 fn upsertion(user: &str, mechanism: i8, iterations: i32) -> ScramCredentialUpsertion {
     message!(ScramCredentialUpsertion {

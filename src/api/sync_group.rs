@@ -8,10 +8,10 @@ use super::errors::group_code;
 use super::gateway::Gateway;
 use super::groups::{failure, owned, owned_option};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::coordination::messages::{Identity, Reply, Request, Sync, Synced};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::protocol::messages::{StrBytes, SyncGroupRequest, SyncGroupResponse};
+use milena_coordination::messages::{Identity, Reply, Request, Sync, Synced};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::{StrBytes, SyncGroupRequest, SyncGroupResponse};
 
 /// The first version with protocol type and name.
 const FIRST_WITH_PROTOCOL: i16 = 5;

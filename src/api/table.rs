@@ -9,11 +9,11 @@ use std::rc::Rc;
 use super::dispatch;
 use super::gateway::{Gateway, ServedTimes};
 use super::request_context::RequestContext;
-use crate::net::{LocalBoxFuture, Reply};
-use crate::protocol::messages::{self, Request};
-use crate::protocol::{RequestHead, api_key};
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::request_metrics::{FETCH, FETCH_CONSUMER, FETCH_FOLLOWER};
+use milena_net::{LocalBoxFuture, Reply};
+use milena_telemetry::metrics::Metrics;
+use milena_telemetry::request_metrics::{FETCH, FETCH_CONSUMER, FETCH_FOLLOWER};
+use milena_wire::protocol::messages::{self, Request};
+use milena_wire::protocol::{RequestHead, api_key};
 
 /// Hands the table of requests to the macro that is named: the type in `protocol::messages`, the
 /// versions, the handler in `api`.

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::api::dispatch::Dispatcher;
-use crate::api::request_context::Connection;
-use crate::api::testing_tests::Fixture;
-use crate::net::Service;
-use crate::protocol::{api_key, supported_versions};
+use crate::dispatch::Dispatcher;
+use crate::request_context::Connection;
+use crate::testing_tests::Fixture;
+use milena_net::Service;
+use milena_wire::protocol::{api_key, supported_versions};
 
 /// The versions in Kafka's schemas that a stock 4.4 broker does not serve: they are not stable yet.
 const UNSTABLE: &[(i16, i16)] = &[(api_key::INIT_PRODUCER_ID, 6)];

@@ -21,26 +21,28 @@ use super::gateway::{
 };
 use super::request_context::Connection;
 use super::throttling::ClientQuotas;
-use crate::actors::moving::{NotMoved, RequestedDirectory};
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::quorum::controller::ControllerUnavailable;
-use crate::actors::quorum::{ChangeMember, MemberError, QuorumDescription};
-use crate::actors::runtime::clock::Clock;
-use crate::config::keys;
-use crate::coordination::messages as group;
-use crate::coordination::messages::{GroupError, Summary};
-use crate::coordination::transaction::{self, Filter, messages as transaction_messages};
-use crate::message;
-use crate::metadata::controller::{
+use milena_actors::moving::{NotMoved, RequestedDirectory};
+use milena_actors::partition::host::PartitionRouter;
+use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_actors::quorum::{ChangeMember, MemberError, QuorumDescription};
+use milena_actors::runtime::clock::Clock;
+use milena_coordination::messages as group;
+use milena_coordination::messages::{GroupError, Summary};
+use milena_coordination::transaction::{self, Filter, messages as transaction_messages};
+use milena_metadata::controller::{
     BrokerRegistration, Controller, ControllerConfig, Reply, Request,
 };
-use crate::metadata::{ConfigTables, Endpoint, Image, TopicSettings};
-use crate::model::{BrokerId, Timestamp, Uuid};
-use crate::net::{self, LocalBoxFuture};
-use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::protocol::messages::{Answer, CreateTopicsRequest, CreateTopicsResponse};
-use crate::protocol::{decode_response, encode_request, messages};
-use crate::security::{Principal, StandardAuthorizer};
+use milena_metadata::{ConfigTables, Endpoint, Image, TopicSettings};
+use milena_net::LocalBoxFuture;
+use milena_security::{Principal, StandardAuthorizer};
+use milena_wire::keys;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, Timestamp, Uuid};
+use milena_wire::protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig,
+};
+use milena_wire::protocol::messages::{Answer, CreateTopicsRequest, CreateTopicsResponse};
+use milena_wire::protocol::{decode_response, encode_request, messages};
 
 /// A controller that commits at once, counting what it is asked; or one that never answers.
 pub(super) struct FakeController {
@@ -285,7 +287,7 @@ impl Fixture {
             static_broker: lines
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
-                .collect::<crate::metadata::ConfigValues>()
+                .collect::<milena_metadata::ConfigValues>()
                 .into(),
         };
         let image = Arc::new(ArcSwap::from_pointee(Image::default()));
@@ -319,7 +321,7 @@ impl Fixture {
             transactions: Rc::new(FakeTransactions::default()),
             loggers: Rc::clone(&node) as Rc<dyn Loggers>,
             listeners: Rc::new(NoListenerSettings),
-            warnings: Arc::new(crate::telemetry::warnings::RateLimitedWarnings::new(
+            warnings: Arc::new(milena_telemetry::warnings::RateLimitedWarnings::new(
                 "milena::api",
                 Duration::from_secs(1),
             )),
@@ -401,7 +403,7 @@ impl Fixture {
     }
 
     /// Sends a frame, without its size in front.
-    pub(super) fn send(&self, frame: Bytes) -> net::Reply {
+    pub(super) fn send(&self, frame: Bytes) -> milena_net::Reply {
         let gateway = Rc::clone(&self.gateway);
         let connection = Rc::clone(&self.connection);
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -415,7 +417,7 @@ impl Fixture {
     pub(super) fn ask<R: messages::Request, A: Answer>(&self, version: i16, request: R) -> A {
         let frame = encode_request(7, version, Some("test"), &request).unwrap();
         match self.send(frame.slice(4..)) {
-            net::Reply::Respond(response) => {
+            milena_net::Reply::Respond(response) => {
                 let answer = Bytes::from(response.read_to_bytes().unwrap());
                 let (correlation_id, answer) = decode_response(answer.slice(4..), version).unwrap();
                 assert_eq!(correlation_id, 7);

@@ -23,14 +23,14 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Connection, RequestContext};
 use super::table::Row;
-use crate::actors::runtime::clock::Clock;
-use crate::metadata::controller::PARTITIONS_PER_REQUEST_MAX;
-use crate::metadata::{ConfigTables, EffectiveConfig, Image};
-use crate::model::{ErrorCode, Moment};
-use crate::net::{Admission, LocalBoxFuture, Reply};
-use crate::protocol::{RequestHead, api_key};
-use crate::security::{QuotaKey, QuotaShare, TokenBucket};
-use crate::telemetry::quota_metrics::QuotaMetrics;
+use milena_actors::runtime::clock::Clock;
+use milena_metadata::controller::PARTITIONS_PER_REQUEST_MAX;
+use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_net::{Admission, LocalBoxFuture, Reply};
+use milena_security::{QuotaKey, QuotaShare, TokenBucket};
+use milena_telemetry::quota_metrics::QuotaMetrics;
+use milena_wire::model::{ErrorCode, Moment};
+use milena_wire::protocol::{RequestHead, api_key};
 
 /// So many shares are remembered before those that owe nothing and that nobody has any more are forgotten.
 const SHARES_MIN: usize = 1_000;

@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use super::super::dispatch::{Dispatcher, dispatch};
 use super::super::testing_tests::Fixture;
 use super::*;
-use crate::message;
-use crate::metadata::controller::{QuotaChange, Request};
-use crate::net::Service;
-use crate::protocol::messages::{self, Answer, *};
-use crate::protocol::{decode_response, encode_request};
-use crate::security::{QuotaEntity, QuotaName, QuotaValue};
+use milena_metadata::controller::{QuotaChange, Request};
+use milena_net::Service;
+use milena_security::{QuotaEntity, QuotaName, QuotaValue};
+use milena_wire::message;
+use milena_wire::protocol::messages::{self, Answer, *};
+use milena_wire::protocol::{decode_response, encode_request};
 
 /// A broker at which the client id `app` has this quota.
 fn with_quota(key: &str, value: f64) -> Fixture {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::errors::transaction_code;
 use super::gateway::{Gateway, TransactionQuestion};
 use super::init_producer_id::next_producer_id;
-use crate::coordination::transaction::messages::{Reply, Request, TransactionError};
-use crate::model::{ErrorCode, ProducerId};
+use milena_coordination::transaction::messages::{Reply, Request, TransactionError};
+use milena_wire::model::{ErrorCode, ProducerId};
 
 /// How long a producer's request waits for the end of the transaction before: longer than markers take,
 /// and much shorter than a client waits for an answer.

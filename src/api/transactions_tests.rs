@@ -1,11 +1,11 @@
 //! Requests of transactions, as clients of every age send them.
 
 use super::testing_tests::Fixture;
-use crate::message;
-use crate::protocol::messages::add_partitions_to_txn_request::{
+use milena_wire::message;
+use milena_wire::protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use crate::protocol::messages::*;
+use milena_wire::protocol::messages::*;
 
 /// The producer of a transactional id: its id and epoch, or the code.
 fn begin(fixture: &Fixture, version: i16, before: (i64, i16)) -> Result<(i64, i16), i16> {

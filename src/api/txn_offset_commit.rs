@@ -11,18 +11,20 @@ use super::gateway::Gateway;
 use super::groups::{failure, owned, owned_option};
 use super::offset_commit::find_topic;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::coordination::messages::{
+use milena_coordination::messages::{
     CommitOffset, CommitOffsets, GroupError, Identity, Reply, Request, TransactionalProducer,
 };
-use crate::coordination::transaction::messages::TransactionError;
-use crate::message;
-use crate::metadata::TopicImage;
-use crate::model::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use crate::protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
-use crate::protocol::messages::txn_offset_commit_response::{
+use milena_coordination::transaction::messages::TransactionError;
+use milena_metadata::TopicImage;
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use milena_wire::protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
+use milena_wire::protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use crate::protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse, model_uuid};
+use milena_wire::protocol::messages::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, model_uuid,
+};
 
 /// The first version whose clients understand that a coordinator is loading (KAFKA-7296).
 const FIRST_TO_KNOW_LOADING: i16 = 2;

@@ -7,10 +7,10 @@ use super::REQUEST_TIMEOUT;
 use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::message;
-use crate::metadata::controller::{Reply, Request};
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use milena_metadata::controller::{Reply, Request};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 /// Takes the broker out of the cluster.
 pub(super) async fn handle(

@@ -9,12 +9,12 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::timeout;
-use crate::message;
-use crate::metadata::controller::{FeatureUpdate, METADATA_VERSION, Reply, Request, UpgradeType};
-use crate::model::ErrorCode;
-use crate::protocol::messages::update_features_request::FeatureUpdateKey;
-use crate::protocol::messages::update_features_response::UpdatableFeatureResult;
-use crate::protocol::messages::{StrBytes, UpdateFeaturesRequest, UpdateFeaturesResponse};
+use milena_metadata::controller::{FeatureUpdate, METADATA_VERSION, Reply, Request, UpgradeType};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::update_features_request::FeatureUpdateKey;
+use milena_wire::protocol::messages::update_features_response::UpdatableFeatureResult;
+use milena_wire::protocol::messages::{StrBytes, UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 /// Since this version an upgrade type replaces the flag, and requests may only validate.
 const FIRST_WITH_UPGRADE_TYPE: i16 = 1;

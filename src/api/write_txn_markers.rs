@@ -9,16 +9,16 @@ use super::errors;
 use super::gateway::Gateway;
 use super::partition_queries::{Target, target};
 use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
-use crate::actors::partition::messages::{Marker, WriteMarker};
-use crate::actors::runtime::gather::gather;
-use crate::message;
-use crate::model::{ErrorCode, ProducerEpoch, ProducerId};
-use crate::protocol::TopicKey;
-use crate::protocol::messages::write_txn_markers_request::WritableTxnMarker;
-use crate::protocol::messages::write_txn_markers_response::{
+use milena_actors::partition::messages::{Marker, WriteMarker};
+use milena_actors::runtime::gather::gather;
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
+use milena_wire::protocol::TopicKey;
+use milena_wire::protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use milena_wire::protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use crate::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use milena_wire::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 /// How long a partition may take; its coordinator writes the marker again.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);

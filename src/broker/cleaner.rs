@@ -7,10 +7,10 @@ use actix::prelude::*;
 use super::Environment;
 use super::disks::Disks;
 use super::world::World;
-use crate::actors::cleaner::settings::CleanerSettings;
-use crate::actors::cleaner::{CleanerActor, CleanerParts};
 use crate::config::ServerConfig;
-use crate::metadata::{ConfigTables, Image};
+use milena_actors::cleaner::settings::CleanerSettings;
+use milena_actors::cleaner::{CleanerActor, CleanerParts};
+use milena_metadata::{ConfigTables, Image};
 
 /// Starts the cleaner of all log directories.
 pub(super) fn start(

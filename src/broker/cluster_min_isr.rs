@@ -11,11 +11,11 @@ use actix::WeakRecipient;
 use arc_swap::ArcSwap;
 
 use super::running::Running;
-use crate::actors::quorum::controller::AskController;
-use crate::metadata::controller::{ConfigOperation, Operation, Reply, Request};
-use crate::metadata::min_isr::{self, MIN_ISR};
-use crate::metadata::{ConfigResource, ConfigTables, Image, ResourceKind};
-use crate::net::Shutdown;
+use milena_actors::quorum::controller::AskController;
+use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request};
+use milena_metadata::min_isr::{self, MIN_ISR};
+use milena_metadata::{ConfigResource, ConfigTables, Image, ResourceKind};
+use milena_net::Shutdown;
 
 /// How often the file's value is compared with the metadata.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,43 +14,43 @@ use tokio::io::DuplexStream;
 
 use super::tls::{ChangedListeners, Tls};
 
-use crate::actors::groups::router::GroupRouter;
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::moving::Mover;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::settings::SettingsSource;
-use crate::actors::quorum::controller::AskController;
-use crate::actors::quorum::metadata::TellChanges;
-use crate::actors::quorum::{ChangeMember, QuorumStatus};
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::connection::{ConnectionActor, Opening};
-use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
-use crate::actors::transactions::router::TransactionRouter;
-use crate::api::authorization::Authorization;
-use crate::api::data_path::{DataLimits, DataPath};
-use crate::api::dispatch::Dispatcher;
-use crate::api::fetch_session::FetchSessions;
-use crate::api::gateway::{
+use crate::config::ServerConfig;
+use milena_actors::groups::router::GroupRouter;
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_actors::moving::Mover;
+use milena_actors::partition::host::PartitionRouter;
+use milena_actors::partition::settings::SettingsSource;
+use milena_actors::quorum::controller::AskController;
+use milena_actors::quorum::metadata::TellChanges;
+use milena_actors::quorum::{ChangeMember, QuorumStatus};
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::connection::{ConnectionActor, Opening};
+use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
+use milena_actors::transactions::router::TransactionRouter;
+use milena_api::authorization::Authorization;
+use milena_api::data_path::{DataLimits, DataPath};
+use milena_api::dispatch::Dispatcher;
+use milena_api::fetch_session::FetchSessions;
+use milena_api::gateway::{
     BrokerFacts, Controller, Directories, Gateway, Groups, Levels, QuorumState, Transactions,
 };
-use crate::api::request_context::{Connection, IN_PROCESS};
-use crate::api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
-use crate::api::table::request_times;
-use crate::api::throttling::ClientQuotas;
-use crate::config::ServerConfig;
-use crate::metadata::Image;
-use crate::net::listener::{Accepted, Listener};
-use crate::net::tls::TlsAcceptor;
-use crate::net::{
+use milena_api::request_context::{Connection, IN_PROCESS};
+use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
+use milena_api::table::request_times;
+use milena_api::throttling::ClientQuotas;
+use milena_metadata::Image;
+use milena_net::listener::{Accepted, Listener};
+use milena_net::tls::TlsAcceptor;
+use milena_net::{
     ConnectionContext, ConnectionLimits, ConnectionQuota, ConnectionSlot, Credits, QuotaLimits,
     Shutdown, Transport, WaitingBytes,
 };
-use crate::security::Principal;
-use crate::security::sasl::Rules;
-use crate::telemetry::connection_metrics::ConnectionMetrics;
-use crate::telemetry::log_levels::LogLevels;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_security::Principal;
+use milena_security::sasl::Rules;
+use milena_telemetry::connection_metrics::ConnectionMetrics;
+use milena_telemetry::log_levels::LogLevels;
+use milena_telemetry::metrics::Metrics;
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// How long a question to a partition may take before its asker is told that it timed out.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(30);

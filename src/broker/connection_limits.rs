@@ -9,13 +9,13 @@ use std::time::Duration;
 use actix::prelude::*;
 use rustix::process::{Resource, getrlimit};
 
-use crate::actors::quorum::metadata::MetadataChanged;
 use crate::config::{LimitsConfig, ServerConfig};
-use crate::metadata::dynamic_limits::parse_overrides;
-use crate::metadata::listener_keys::LISTENER_PREFIX;
-use crate::metadata::{ConfigLayers, ConfigTables, EffectiveConfig, Image, ResourceKind};
-use crate::model::BrokerId;
-use crate::net::{ConnectionQuota, ListenerLimits, QuotaLimits};
+use milena_actors::quorum::metadata::MetadataChanged;
+use milena_metadata::dynamic_limits::parse_overrides;
+use milena_metadata::listener_keys::LISTENER_PREFIX;
+use milena_metadata::{ConfigLayers, ConfigTables, EffectiveConfig, Image, ResourceKind};
+use milena_net::{ConnectionQuota, ListenerLimits, QuotaLimits};
+use milena_wire::model::BrokerId;
 
 /// File descriptors that are neither connections nor segments: listeners, runtimes, locks, checkpoints.
 const FILES_FOR_OTHERS: usize = 32;

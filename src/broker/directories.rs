@@ -11,18 +11,18 @@ use tokio::sync::watch;
 use super::disks::Disks;
 use super::quorum::Quorum;
 use super::{Environment, Fatal, ending};
-use crate::actors::log_dir::reporter::{
+use crate::config::ServerConfig;
+use milena_actors::log_dir::reporter::{
     CordonedSource, Failures, LogDirReporter, ServedBy, StopReporting, TellTo,
 };
-use crate::actors::moving::{Mover, MoverParts, RateSource};
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
-use crate::config::ServerConfig;
-use crate::metadata::config_check::CORDONED_LOG_DIRS;
-use crate::metadata::{ConfigTables, EffectiveConfig, Image};
-use crate::model::BrokerId;
+use milena_actors::moving::{Mover, MoverParts, RateSource};
+use milena_actors::partition::host::PartitionRouter;
+use milena_actors::quorum::metadata::MetadataChanged;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
+use milena_metadata::config_check::CORDONED_LOG_DIRS;
+use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_wire::model::BrokerId;
 
 /// What `cordoned.log.dirs` has to say for all of them.
 const ALL: &str = "*";

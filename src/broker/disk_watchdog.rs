@@ -15,12 +15,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::world::World;
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::device::Device;
-use crate::actors::runtime::disk_threads::DiskThreads;
 use crate::config::ServerConfig;
-use crate::metadata::EffectiveConfig;
-use crate::storage::disk::{Disk, DiskFile};
+use milena_actors::log_dir::LogDir;
+use milena_actors::log_dir::device::Device;
+use milena_actors::runtime::disk_threads::DiskThreads;
+use milena_metadata::EffectiveConfig;
+use milena_storage::disk::{Disk, DiskFile};
 
 /// How many probes are made within the time that one may take.
 const PROBES_PER_TIMEOUT: u32 = 4;

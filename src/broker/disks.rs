@@ -10,21 +10,23 @@ use actix::prelude::*;
 use super::disk_watchdog::DiskWatchdog;
 use super::world::World;
 use super::{Environment, StartError};
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::log_dir::device::{Device, DeviceParts, LogDirLimits};
-use crate::actors::log_dir::opening::{
+use crate::config::ServerConfig;
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_actors::log_dir::device::{Device, DeviceParts, LogDirLimits};
+use milena_actors::log_dir::opening::{
     ConfiguredDirectories, FoundDirectories, TakenDirectory, take_directories,
 };
-use crate::actors::log_dir::scrubber::{ScrubPace, Scrubber};
-use crate::actors::log_dir::startup::LastRun;
-use crate::actors::log_dir::{EndRounds, LastCheckpoint, LogDir, LogDirActor, LogDirIntervals};
-use crate::actors::moving::LeftCopy;
-use crate::config::ServerConfig;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ClusterId, DirectoryId, TopicId, TopicPartition, Uuid, shown_path};
-use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::{OpenFiles, StorageError, log_dir};
-use crate::telemetry::metrics::Metrics;
+use milena_actors::log_dir::scrubber::{ScrubPace, Scrubber};
+use milena_actors::log_dir::startup::LastRun;
+use milena_actors::log_dir::{EndRounds, LastCheckpoint, LogDir, LogDirActor, LogDirIntervals};
+use milena_actors::moving::LeftCopy;
+use milena_metadata::Image;
+use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::{OpenFiles, StorageError, log_dir};
+use milena_telemetry::metrics::Metrics;
+use milena_wire::model::{
+    BrokerId, ClusterId, DirectoryId, TopicId, TopicPartition, Uuid, shown_path,
+};
 
 /// How many bytes a log gathers before a disk thread begins to write them back.
 const WRITE_BACK_BYTES: u64 = 16 << 20;

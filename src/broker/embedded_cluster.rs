@@ -11,7 +11,7 @@ use std::task::Poll;
 use super::own_thread::Starting;
 use super::{BrokerHandle, Environment, StartError, StopError};
 use crate::config::{ConfigError, ServerConfig};
-use crate::net::ReservedPort;
+use milena_net::ReservedPort;
 
 /// Replicas of each topic, where there are as many brokers.
 const REPLICAS: usize = 3;
@@ -301,7 +301,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::storage::disk::{Disk, MemoryDisk};
+    use milena_storage::disk::{Disk, MemoryDisk};
 
     /// A disk whose directory for this broker is another one's.
     fn disk_of_another(id: usize) -> Arc<dyn Disk> {

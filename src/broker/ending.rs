@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::{Environment, Fatal, StopError};
-use crate::actors::log_dir::device::Device;
-use crate::actors::runtime::panic_watch::OnPanic;
-use crate::storage::StorageError;
+use milena_actors::log_dir::device::Device;
+use milena_actors::runtime::panic_watch::OnPanic;
+use milena_storage::StorageError;
 
 /// How long a disk may take to forget what it was trusted with.
 const DISTRUST_TIMEOUT: Duration = Duration::from_secs(1);

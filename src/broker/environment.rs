@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::security::Authorizer;
-use crate::storage::disk::{Disk, MemoryDisk, SystemDisk};
-use crate::telemetry::log_levels::LogLevels;
-use crate::telemetry::metrics::Metrics;
+use milena_security::Authorizer;
+use milena_storage::disk::{Disk, MemoryDisk, SystemDisk};
+use milena_telemetry::log_levels::LogLevels;
+use milena_telemetry::metrics::Metrics;
 
 /// See the module. Tests and host programs replace what they like.
 #[derive(Clone)]

@@ -1,8 +1,8 @@
 //! Why a broker did not start, ended by itself, or did not stop cleanly.
 
-use crate::actors::log_dir::opening::DirectoryRefused;
-use crate::net::NetError;
-use crate::storage::StorageError;
+use milena_actors::log_dir::opening::DirectoryRefused;
+use milena_net::NetError;
+use milena_storage::StorageError;
 
 /// Why a broker did not start. Each is one sentence that says what to do.
 #[derive(Debug, thiserror::Error)]

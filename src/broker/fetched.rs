@@ -5,8 +5,8 @@
 use bytes::Bytes;
 
 use super::{ConsumerRecord, ConsumerRecords};
-use crate::model::{Offset, Timestamp, TopicPartition};
-use crate::record::RecordFault;
+use milena_wire::model::{Offset, Timestamp, TopicPartition};
+use milena_wire::record::RecordFault;
 
 /// Whole batches as they are stored.
 #[derive(Debug, Clone)]

@@ -9,17 +9,17 @@ use arc_swap::ArcSwap;
 use super::Environment;
 use super::disks::Disks;
 use super::world::World;
-use crate::actors::fetcher::{
+use crate::config::ServerConfig;
+use milena_actors::fetcher::{
     FetcherCount, FetcherParts, Repairer, RepairerParts, ReplicaFetchers,
 };
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::throttles::{Rates, Throttles};
-use crate::actors::runtime::placement::Placement;
-use crate::config::ServerConfig;
-use crate::metadata::{ConfigTables, EffectiveConfig, Image};
-use crate::model::BrokerId;
-use crate::replication::fetcher::FetchLimits;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_actors::partition::host::PartitionRouter;
+use milena_actors::partition::throttles::{Rates, Throttles};
+use milena_actors::runtime::placement::Placement;
+use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_replication::fetcher::FetchLimits;
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::BrokerId;
 
 /// Starts what copies partitions from their leaders.
 pub(super) fn start(

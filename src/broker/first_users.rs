@@ -12,14 +12,14 @@ use arc_swap::ArcSwap;
 
 use super::running::Running;
 use super::{Environment, ServerConfig};
-use crate::actors::quorum::controller::AskController;
-use crate::metadata::Image;
-use crate::metadata::controller::{Reply, Request, ScramChange};
-use crate::net::Shutdown;
-use crate::security::{ScramCredential, ScramMechanism};
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, OpenMode};
-use crate::storage::log_dir::FIRST_USERS_FILE;
+use milena_actors::quorum::controller::AskController;
+use milena_metadata::Image;
+use milena_metadata::controller::{Reply, Request, ScramChange};
+use milena_net::Shutdown;
+use milena_security::{ScramCredential, ScramMechanism};
+use milena_storage::StorageError;
+use milena_storage::disk::{Disk, OpenMode};
+use milena_storage::log_dir::FIRST_USERS_FILE;
 
 /// No such file is longer.
 const FILE_BYTES_MAX: usize = 16 << 20;

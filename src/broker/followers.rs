@@ -11,18 +11,18 @@ use super::connection_limits::ConnectionLimitUpdater;
 use super::disks::Disks;
 use super::world::World;
 use super::{Environment, cleaner, connection_acceptor, fetchers, groups, starting, transactions};
-use crate::actors::cleaner::CleanerActor;
-use crate::actors::fetcher::ReplicaFetchers;
-use crate::actors::groups::router::GroupRouter;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::isr_changes::AlterIsr;
-use crate::actors::partition::opening::Opening;
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::placement::Placement;
-use crate::actors::transactions::router::TransactionRouter;
 use crate::config::ServerConfig;
-use crate::model::Uuid;
-use crate::net::ConnectionQuota;
+use milena_actors::cleaner::CleanerActor;
+use milena_actors::fetcher::ReplicaFetchers;
+use milena_actors::groups::router::GroupRouter;
+use milena_actors::partition::host::PartitionRouter;
+use milena_actors::partition::isr_changes::AlterIsr;
+use milena_actors::partition::opening::Opening;
+use milena_actors::quorum::metadata::MetadataChanged;
+use milena_actors::runtime::placement::Placement;
+use milena_actors::transactions::router::TransactionRouter;
+use milena_net::ConnectionQuota;
+use milena_wire::model::Uuid;
 
 /// See the module.
 pub(super) struct Followers {

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use crate::actors::groups::context::{CoordinatorSettings, GroupQuota};
-use crate::actors::groups::host::GroupHost;
-use crate::actors::groups::router::GroupRouter;
-use crate::actors::groups::settings::group_settings;
-use crate::actors::partition::host::{PartitionRouter, Share};
-use crate::actors::partition::settings::SettingsSource;
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::placement::Placement;
 use crate::broker::Environment;
 use crate::config::ServerConfig;
-use crate::metadata::{ConfigTables, EffectiveConfig};
-use crate::model::Uuid;
-use crate::record::Codec;
+use milena_actors::groups::context::{CoordinatorSettings, GroupQuota};
+use milena_actors::groups::host::GroupHost;
+use milena_actors::groups::router::GroupRouter;
+use milena_actors::groups::settings::group_settings;
+use milena_actors::partition::host::{PartitionRouter, Share};
+use milena_actors::partition::settings::SettingsSource;
+use milena_actors::quorum::metadata::MetadataChanged;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::placement::Placement;
+use milena_metadata::{ConfigTables, EffectiveConfig};
+use milena_wire::model::Uuid;
+use milena_wire::record::Codec;
 
 /// The hosts of all arbiters, in the order of their shares, and the way to their shards.
 pub(super) struct GroupHosts {

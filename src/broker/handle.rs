@@ -17,11 +17,11 @@ use super::listeners::{AddListenerError, Listening};
 use super::partition::{PartitionContext, PartitionHandle};
 use super::running::Order;
 use super::{Fatal, StopError};
-use crate::client::{Client, ClientError};
-use crate::metadata::{ConfigTables, Image};
-use crate::model::ClusterId;
-use crate::net::Shutdown;
-use crate::security::Principal;
+use milena_client::{Client, ClientError};
+use milena_metadata::{ConfigTables, Image};
+use milena_net::Shutdown;
+use milena_security::Principal;
+use milena_wire::model::ClusterId;
 
 /// The name under which a client in the process reaches its broker first.
 const IN_PROCESS_SERVER: &str = "in-process:9092";

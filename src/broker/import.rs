@@ -14,11 +14,11 @@ pub(crate) use self::kafka_cluster::KafkaCluster;
 use super::own_thread::Starting;
 use super::{BrokerHandle, Environment, StartError, World};
 use crate::config::ServerConfig;
-use crate::metadata::MetadataRecord;
-use crate::model::Offset;
-use crate::protocol::kafka_metadata;
-use crate::record::{Scratch, batches, records, verify_crc};
-use crate::storage::disk::Disk;
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::Disk;
+use milena_wire::model::Offset;
+use milena_wire::protocol::kafka_metadata;
+use milena_wire::record::{Scratch, batches, records, verify_crc};
 
 /// The directory of Kafka's metadata log.
 pub(crate) const KAFKA_METADATA: &str = "__cluster_metadata-0";

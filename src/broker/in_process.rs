@@ -17,13 +17,13 @@ use tokio::io::DuplexStream;
 use super::ConnectError;
 use super::connection_acceptor::{ConnectionAcceptor, Entered};
 use super::listeners::in_process_host;
-use crate::api::impersonation::{ImpersonationError, impersonate};
-use crate::api::request_context::IN_PROCESS;
-use crate::metadata::{Endpoint, Image};
-use crate::model::BrokerId;
-use crate::net::listener::{ListenOptions, Listener};
-use crate::net::{Connecting, ConnectionQuota, NetError, Network, Shutdown, Transport};
-use crate::security::Principal;
+use milena_api::impersonation::{ImpersonationError, impersonate};
+use milena_api::request_context::IN_PROCESS;
+use milena_metadata::{Endpoint, Image};
+use milena_net::listener::{ListenOptions, Listener};
+use milena_net::{Connecting, ConnectionQuota, NetError, Network, Shutdown, Transport};
+use milena_security::Principal;
+use milena_wire::model::BrokerId;
 
 /// What a connection without a socket holds for the other side before its writer waits, each way.
 const PIPE_BYTES: usize = 256 << 10;
@@ -146,7 +146,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
-    use crate::model::ErrorCode;
+    use milena_wire::model::ErrorCode;
 
     /// Whether a client gets the connection to a broker that responds with this code.
     async fn connects(code: ErrorCode, has_authorizer: bool) -> bool {

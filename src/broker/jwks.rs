@@ -7,13 +7,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::sasl::TokenKeys;
 use crate::config::{JwksSource, Listener as ListenerConfig, SaslConfig};
-use crate::net::http_client::HttpClient;
-use crate::net::{Network, Shutdown};
-use crate::security::redaction::redact_url;
-use crate::security::sasl::Jwks;
-use crate::storage::disk::Disk;
+use milena_api::sasl::TokenKeys;
+use milena_net::http_client::HttpClient;
+use milena_net::{Network, Shutdown};
+use milena_security::redaction::redact_url;
+use milena_security::sasl::Jwks;
+use milena_storage::disk::Disk;
 
 /// The shortest time between two fetches caused by an unknown key id, which any client can send.
 const MISSED_PAUSE: Duration = Duration::from_secs(10);

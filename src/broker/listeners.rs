@@ -13,13 +13,13 @@ use tokio::task::JoinHandle;
 use super::StartError;
 use super::connection_acceptor::{self, ConnectionAcceptor};
 use super::tls::Tls;
-use crate::api::request_context::IN_PROCESS;
 use crate::config::{Listener as ListenerConfig, ServerConfig};
-use crate::metadata::Endpoint;
-use crate::model::BrokerId;
-use crate::net::listener::{ListenOptions, Listener};
-use crate::net::{ConnectionQuota, NetError, Network, Shutdown};
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_api::request_context::IN_PROCESS;
+use milena_metadata::Endpoint;
+use milena_net::listener::{ListenOptions, Listener};
+use milena_net::{ConnectionQuota, NetError, Network, Shutdown};
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::BrokerId;
 
 /// What such connections are told for an address. The name never resolves (RFC 2606), so a client
 /// that tries it finds out; one that is handed its connections takes it for a name.

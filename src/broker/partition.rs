@@ -15,22 +15,22 @@ use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
 
 use super::{AppendError, Fetched, ProducerRecord, ReadError, RecordStream};
-use crate::actors::partition::PartitionActor;
-use crate::actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::host::questions::Question;
-use crate::actors::partition::messages::{Append, Look, PartitionKey, Read, ReadAnswer};
-use crate::actors::partition::settings::SettingsSource;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::gather::{Slot, gather};
-use crate::api::data_path::{DataLimits, produce_rules};
-use crate::metadata::{Image, TopicImage, TopicSettings};
-use crate::model::{BrokerId, Moment, Offset, Timestamp, TopicId, TopicPartition};
-use crate::net::Shutdown;
-use crate::record::{Scratch, ValidBatch, validate_produce_within};
-use crate::replication::Acks;
-use crate::storage::{ReadPlan, StorageError};
-use crate::telemetry::topic_metrics::TopicCount;
+use milena_actors::partition::PartitionActor;
+use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
+use milena_actors::partition::host::PartitionRouter;
+use milena_actors::partition::host::questions::Question;
+use milena_actors::partition::messages::{Append, Look, PartitionKey, Read, ReadAnswer};
+use milena_actors::partition::settings::SettingsSource;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::gather::{Slot, gather};
+use milena_api::data_path::{DataLimits, produce_rules};
+use milena_metadata::{Image, TopicImage, TopicSettings};
+use milena_net::Shutdown;
+use milena_replication::Acks;
+use milena_storage::{ReadPlan, StorageError};
+use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::model::{BrokerId, Moment, Offset, Timestamp, TopicId, TopicPartition};
+use milena_wire::record::{Scratch, ValidBatch, validate_produce_within};
 
 /// What the partitions of a broker are asked with; shared by their handles.
 pub(super) struct PartitionContext {
@@ -109,7 +109,7 @@ impl PartitionHandle {
     }
 
     /// Appends one batch in Kafka's format, for example of a
-    /// [`BatchBuilder`](crate::record::BatchBuilder); gives the offset of its first record. Batches
+    /// [`BatchBuilder`](milena_wire::record::BatchBuilder); gives the offset of its first record. Batches
     /// that are appended one after the other, without waiting in between, keep their order from the
     /// first poll of each call on.
     ///

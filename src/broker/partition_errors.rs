@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use crate::actors::partition::messages::{ReadFailure, WriteError};
-use crate::model::Offset;
-use crate::record::InvalidBatch;
-use crate::replication::AppendRefusal;
-use crate::storage::producer_state::SequenceError;
-use crate::storage::{AppendError as LogError, ReadError as LogReadError, StorageError};
+use milena_actors::partition::messages::{ReadFailure, WriteError};
+use milena_replication::AppendRefusal;
+use milena_storage::producer_state::SequenceError;
+use milena_storage::{AppendError as LogError, ReadError as LogReadError, StorageError};
+use milena_wire::model::Offset;
+use milena_wire::record::InvalidBatch;
 
 /// Why a batch was not appended.
 #[derive(Debug, thiserror::Error)]

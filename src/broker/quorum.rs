@@ -33,27 +33,27 @@ use self::node::{Answering, QuorumNode};
 use super::disk_watchdog::StalledDirectories;
 use super::world::World;
 use super::{Environment, Fatal, StartError, ending};
-use crate::actors::quorum::controller::{
+use crate::config::ServerConfig;
+use milena_actors::quorum::controller::{
     AskController, AwaitLeadership, ControllerActor, ControllerUnavailable, HasEnded, Space,
     StopController,
 };
-use crate::actors::quorum::messages::{Propose, Subscriber};
-use crate::actors::quorum::metadata::MetadataActor;
-use crate::actors::quorum::{
+use milena_actors::quorum::messages::{Propose, Subscriber};
+use milena_actors::quorum::metadata::MetadataActor;
+use milena_actors::quorum::{
     ChangeMember, NoPeers, Peers, QuorumActor, QuorumConfig, QuorumFailed, QuorumParts,
     QuorumStatus, Shutdown, Subscribe,
 };
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
-use crate::config::ServerConfig;
-use crate::metadata::controller::{
+use milena_actors::runtime::disk_threads::DiskThreads;
+use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
+use milena_metadata::controller::{
     BrokerRegistration, Controller, ControllerConfig, RECORDS_VERSION, RECORDS_VERSION_MAX, Reply,
     Request,
 };
-use crate::metadata::{EffectiveConfig, MetadataRecord, Refusal};
-use crate::model::BrokerId;
-use crate::storage::log_dir::QUORUM_DIRECTORY;
-use crate::storage::quorum_log::QuorumLog;
+use milena_metadata::{EffectiveConfig, MetadataRecord, Refusal};
+use milena_storage::log_dir::QUORUM_DIRECTORY;
+use milena_storage::quorum_log::QuorumLog;
+use milena_wire::model::BrokerId;
 
 /// Several may be lost before another node wants to lead.
 const HEARTBEAT: Duration = Duration::from_millis(200);

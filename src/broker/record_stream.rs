@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 
 use super::{ConsumerRecord, ConsumerRecords, Fetched, PartitionHandle, ReadError};
-use crate::actors::partition::messages::PartitionKey;
-use crate::model::Offset;
+use milena_actors::partition::messages::PartitionKey;
+use milena_wire::model::Offset;
 
 /// How much is read at a time, as far as batches are not larger.
 const FETCH_BYTES: usize = 1 << 20;

@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use super::{AppendError, PartitionHandle, ProducerRecord, ReadError};
-use crate::model::{Offset, Timestamp};
-use crate::record::BatchBuilder;
+use milena_wire::model::{Offset, Timestamp};
+use milena_wire::record::BatchBuilder;
 
 /// Why not all records were stored: the first ones were, then came an error.
 #[derive(Debug, thiserror::Error)]

@@ -14,20 +14,20 @@ use super::disks::Disks;
 use super::monitoring::{Health, Stage};
 use super::running::Running;
 use super::{Environment, Fatal, listeners};
-use crate::actors::partition::host::{PartitionHost, PartitionRouter, Share};
-use crate::actors::partition::isr_changes::IsrChanges;
-use crate::actors::partition::leader_lease::LeaderLease;
-use crate::actors::partition::opening::Opening;
-use crate::actors::partition::settings::{BrokerRules, BrokerRulesSource, SettingsSource};
-use crate::actors::quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::placement::Placement;
-use crate::actors::runtime::probe::{self, Point};
 use crate::config::ServerConfig;
-use crate::metadata::controller::BrokerRegistration;
-use crate::metadata::{BrokerImage, ConfigTables, EffectiveConfig, Image, TopicSettings};
-use crate::model::{BrokerId, Uuid};
-use crate::net::listener::Listener;
+use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};
+use milena_actors::partition::isr_changes::IsrChanges;
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_actors::partition::opening::Opening;
+use milena_actors::partition::settings::{BrokerRules, BrokerRulesSource, SettingsSource};
+use milena_actors::quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::placement::Placement;
+use milena_actors::runtime::probe::{self, Point};
+use milena_metadata::controller::BrokerRegistration;
+use milena_metadata::{BrokerImage, ConfigTables, EffectiveConfig, Image, TopicSettings};
+use milena_net::listener::Listener;
+use milena_wire::model::{BrokerId, Uuid};
 
 /// How often a start that takes long says so.
 const TELL_INTERVAL: Duration = Duration::from_secs(10);
@@ -194,10 +194,10 @@ async fn be_seen(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::quorum::messages::Committed;
-    use crate::actors::quorum::metadata::MetadataChanged;
-    use crate::actors::runtime::panic_watch::PanicWatch;
-    use crate::metadata::MetadataRecord;
+    use milena_actors::quorum::messages::Committed;
+    use milena_actors::quorum::metadata::MetadataChanged;
+    use milena_actors::runtime::panic_watch::PanicWatch;
+    use milena_metadata::MetadataRecord;
 
     /// Opens partitions for minutes.
     struct SlowRoom;

@@ -13,11 +13,11 @@ use arc_swap::ArcSwap;
 
 use super::errors::StartError;
 use super::world::World;
-use crate::api::gateway::ListenerSettings;
 use crate::config::{SecurityProtocol, ServerConfig};
-use crate::metadata::{ConfigValues, Image, ResourceKind};
-use crate::net::tls::{TlsAcceptor, TlsError, TlsNetwork};
-use crate::net::{Network, Shutdown};
+use milena_api::gateway::ListenerSettings;
+use milena_metadata::{ConfigValues, Image, ResourceKind};
+use milena_net::tls::{TlsAcceptor, TlsError, TlsNetwork};
+use milena_net::{Network, Shutdown};
 
 /// How often files and settings are looked at.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::running::Running;
-use crate::actors::quorum::controller::AskController;
-use crate::actors::runtime::clock::Clock;
 use crate::config::ServerConfig;
-use crate::metadata::EffectiveConfig;
-use crate::metadata::controller::Request;
+use milena_actors::quorum::controller::AskController;
+use milena_actors::runtime::clock::Clock;
+use milena_metadata::EffectiveConfig;
+use milena_metadata::controller::Request;
 
 /// Looks from now on, until the broker stops.
 pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {

@@ -10,17 +10,17 @@ use tokio::sync::oneshot;
 
 use super::BrokerHandle;
 use super::running::Order;
-use crate::actors::partition::messages::{Look, View};
-use crate::actors::quorum::controller::ControllerUnavailable;
-use crate::metadata::controller::{
+use milena_actors::partition::messages::{Look, View};
+use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_metadata::controller::{
     ConfigOperation, NewPartitions, NewTopic, Operation, Reply, Request, TopicRef,
 };
-use crate::metadata::topic_defaults::TopicDefaults;
-use crate::metadata::{
+use milena_metadata::topic_defaults::TopicDefaults;
+use milena_metadata::{
     ConfigLayers, ConfigResource, ConfigSource, EffectiveConfig, Image, Refusal, ResourceKind,
     TopicImage,
 };
-use crate::model::{Offset, TopicId, is_internal};
+use milena_wire::model::{Offset, TopicId, is_internal};
 
 /// Why a topic was not created.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -8,20 +8,20 @@ use arc_swap::ArcSwap;
 
 use super::Environment;
 use super::world::World;
-use crate::actors::coordinator::places::Places;
-use crate::actors::groups::context::CoordinatorSettings;
-use crate::actors::partition::host::{PartitionRouter, Share};
-use crate::actors::partition::verifying::Verify;
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::placement::Placement;
-use crate::actors::transactions::context::TransactionSettings;
-use crate::actors::transactions::host::TransactionHost;
-use crate::actors::transactions::markers::MarkerParts;
-use crate::actors::transactions::router::TransactionRouter;
-use crate::actors::transactions::verifier::{Verifier, VerifierParts};
 use crate::config::ServerConfig;
-use crate::metadata::{EffectiveConfig, Image};
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_actors::coordinator::places::Places;
+use milena_actors::groups::context::CoordinatorSettings;
+use milena_actors::partition::host::{PartitionRouter, Share};
+use milena_actors::partition::verifying::Verify;
+use milena_actors::quorum::metadata::MetadataChanged;
+use milena_actors::runtime::placement::Placement;
+use milena_actors::transactions::context::TransactionSettings;
+use milena_actors::transactions::host::TransactionHost;
+use milena_actors::transactions::markers::MarkerParts;
+use milena_actors::transactions::router::TransactionRouter;
+use milena_actors::transactions::verifier::{Verifier, VerifierParts};
+use milena_metadata::{EffectiveConfig, Image};
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// Starts what asks coordinators for this broker's partitions. `router` will find those that are here.
 pub(super) fn start_verifier(

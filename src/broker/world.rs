@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use super::Environment;
 use super::running::DataThreads;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::disk_threads::ThreadSource;
 use crate::config::ServerConfig;
-use crate::metadata::MetadataRecord;
-use crate::net::{LoggingIn, Network, SystemNetwork};
-use crate::security::sasl::ClientLogin;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::disk_threads::ThreadSource;
+use milena_metadata::MetadataRecord;
+use milena_net::{LoggingIn, Network, SystemNetwork};
+use milena_security::sasl::ClientLogin;
 
 /// See the module.
 #[derive(Clone)]

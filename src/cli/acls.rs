@@ -8,8 +8,8 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use crate::security::acl::{CLUSTER_NAME, WILDCARD};
-use crate::security::{
+use milena_security::acl::{CLUSTER_NAME, WILDCARD};
+use milena_security::{
     Acl, AclFilter, AclOperation, AclPattern, NameFilter, Permission, Principal, ResourceType,
 };
 

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::session::{self, SessionArguments};
-use crate::client::{ApiVersion, Node};
+use milena_client::{ApiVersion, Node};
 
 /// Nothing but the cluster.
 #[derive(Debug, Args)]

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::session::{self, Done, Session, SessionArguments};
 use super::table::Table;
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 /// What is asked of a cluster. Without an action its brokers are listed.
 #[derive(Debug, Args)]

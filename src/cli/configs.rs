@@ -12,11 +12,11 @@ use super::quotas::{self, Named, QuotaArguments, QuotaKind};
 use super::selection::missing;
 use super::session::{self, Done, Failure, Session, SessionArguments, read_file};
 use super::users;
-use crate::client::{
+use crate::config::properties;
+use milena_client::{
     AlterConfigOp, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, GroupFilter,
 };
-use crate::config::properties;
-use crate::security::QuotaName;
+use milena_security::QuotaName;
 
 /// Whose configuration is shown or changed. Without an action it is shown.
 #[derive(Debug, Args)]

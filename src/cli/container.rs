@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use crate::config::variables::Variable;
 use crate::config::{LogDirsConfig, Notice};
-use crate::properties::providers::read_secret;
-use crate::storage::log_dir::META_PROPERTIES;
+use milena_storage::log_dir::META_PROPERTIES;
+use milena_wire::properties::providers::read_secret;
 
 /// Variables that name a store in the secrets directory, and their keys.
 const STORES: [(&str, &str); 2] = [

@@ -9,9 +9,9 @@ use serde_json::json;
 
 use super::session::{self, Done, Session, SessionArguments};
 use super::table::{NOTHING, Table};
-use crate::client::DelegationToken;
-use crate::model::Timestamp;
-use crate::security::Principal;
+use milena_client::DelegationToken;
+use milena_security::Principal;
+use milena_wire::model::Timestamp;
 
 /// What is to be done with which token. Without an action they are described.
 #[derive(Debug, Args)]

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::partition_files;
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use crate::model::{Offset, TopicPartition};
+use milena_wire::model::{Offset, TopicPartition};
 
 /// Which records go: those before an offset.
 #[derive(Debug, Args)]

@@ -10,16 +10,16 @@ use clap::Args;
 
 use super::session::read_file;
 use super::{fail, print};
-use crate::client::internal_records::{Decoded, Fields, InternalTopic};
-use crate::model::shown;
-use crate::record::{
+use milena_client::internal_records::{Decoded, Fields, InternalTopic};
+use milena_storage::disk::{Disk, SystemDisk};
+use milena_storage::producer_state::decode_snapshot;
+use milena_storage::transaction_index::AbortedTransaction;
+use milena_storage::verify::{Weight, verify_partition};
+use milena_wire::model::shown;
+use milena_wire::record::{
     BatchHeader, Codec, ControlType, EndTransactionMarker, HEADER_SIZE, RecordFault, RecordView,
     Scratch, TimestampType, batches, next_sequence, records, verify_crc,
 };
-use crate::storage::disk::{Disk, SystemDisk};
-use crate::storage::producer_state::decode_snapshot;
-use crate::storage::transaction_index::AbortedTransaction;
-use crate::storage::verify::{Weight, verify_partition};
 
 /// The records of a batch may come to so many bytes.
 const BATCH_BYTES_MAX: usize = 1 << 30;

@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::partition_files;
 use super::session::{self, Failure, SessionArguments};
-use crate::client::ElectionType;
-use crate::model::{ErrorCode, TopicPartition};
+use milena_client::ElectionType;
+use milena_wire::model::{ErrorCode, TopicPartition};
 
 /// Which leaders are elected anew.
 #[derive(Debug, Args)]

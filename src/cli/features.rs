@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use crate::client::{FeatureUpdate, UpgradeType};
+use milena_client::{FeatureUpdate, UpgradeType};
 
 /// The feature whose versions have names.
 const METADATA_VERSION: &str = "metadata.version";

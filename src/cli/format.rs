@@ -15,14 +15,14 @@ use super::users::credentials;
 use crate::broker::Environment;
 use crate::broker::first_users::{self, FirstUser};
 use crate::config::ServerConfig;
-use crate::model::Uuid;
-use crate::security::sasl::new_salt;
-use crate::security::{ScramCredential, ScramMechanism};
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
-use crate::storage::log_dir::{
+use milena_security::sasl::new_salt;
+use milena_security::{ScramCredential, ScramMechanism};
+use milena_storage::StorageError;
+use milena_storage::disk::Disk;
+use milena_storage::log_dir::{
     MetaProperties, QUORUM_DIRECTORY, read_meta_properties, write_meta_properties,
 };
+use milena_wire::model::Uuid;
 
 /// What is formatted, and what it begins with.
 #[derive(Debug, Args)]

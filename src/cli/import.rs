@@ -17,16 +17,16 @@ use super::terminal::Progress;
 use crate::broker::import::{self, FirstRecords, KAFKA_METADATA, KafkaCluster};
 use crate::broker::{BrokerHandle, Environment, StartError};
 use crate::config::ServerConfig;
-use crate::model::{Offset, TopicPartition};
-use crate::storage::StorageError;
-use crate::storage::checkpoint::{
+use milena_storage::StorageError;
+use milena_storage::checkpoint::{
     LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, read_offsets, write_offsets,
 };
-use crate::storage::disk::{Disk as _, DiskFile, SystemDisk};
-use crate::storage::log_dir::{
+use milena_storage::disk::{Disk as _, DiskFile, SystemDisk};
+use milena_storage::log_dir::{
     MetaProperties, QUORUM_DIRECTORY, read_meta_properties, write_meta_properties,
 };
-use crate::telemetry::log_setup;
+use milena_telemetry::log_setup;
+use milena_wire::model::{Offset, TopicPartition};
 
 /// The files that say where logs begin, and up to where Kafka had flushed them.
 const OFFSETS: [&str; 2] = [LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT];

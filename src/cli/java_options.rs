@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::properties::encoding;
-use crate::properties::providers::read_file;
-use crate::security::sasl::{JaasFile, Mechanism};
+use milena_security::sasl::{JaasFile, Mechanism};
+use milena_wire::properties::encoding;
+use milena_wire::properties::providers::read_file;
 
 const LOGIN_CONFIG: &str = "java.security.auth.login.config";
 const CLIENT_SECTION: &str = "KafkaClient";

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::session::{self, Done, Session, SessionArguments};
 use super::table::{NOTHING, Table};
-use crate::client::LogDirDescription;
-use crate::model::BrokerId;
+use milena_client::LogDirDescription;
+use milena_wire::model::BrokerId;
 
 /// Whose log directories are shown, and which topics in them.
 #[derive(Debug, Args)]

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::selection::select;
 use super::session::{self, Done, SessionArguments};
-use crate::client::{IsolationLevel, OffsetSpec};
-use crate::model::{Timestamp, TopicPartition};
+use milena_client::{IsolationLevel, OffsetSpec};
+use milena_wire::model::{Timestamp, TopicPartition};
 
 /// Which offsets of which partitions.
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::session::read_json;
-use crate::model::TopicPartition;
+use milena_wire::model::TopicPartition;
 
 /// What a file says of one partition.
 pub(super) struct Entry {

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::session::{self, Done, Session, SessionArguments};
 use super::table::Table;
-use crate::client::{QuorumInfo, QuorumReplica, VoterEndpoint};
-use crate::model::{BrokerId, DirectoryId};
+use milena_client::{QuorumInfo, QuorumReplica, VoterEndpoint};
+use milena_wire::model::{BrokerId, DirectoryId};
 
 /// What is to be done with the metadata quorum.
 #[derive(Debug, Args)]

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::session::{Done, Failure, Session};
 use super::users;
-use crate::client::{AlterConfigOp, QuotaFilter};
-use crate::security::{QuotaEntity, QuotaName};
+use milena_client::{AlterConfigOp, QuotaFilter};
+use milena_security::{QuotaEntity, QuotaName};
 
 /// Whose quotas. Users and clients may be named together.
 #[derive(Debug, Args)]

@@ -16,8 +16,8 @@ use super::{ServeArguments, daemon, fail, host};
 use crate::broker::connection_limits::connections_beside_logs;
 use crate::broker::{Broker, BrokerHandle, Environment};
 use crate::config::{Notice, ServerConfig};
-use crate::telemetry::log_levels::LogLevels;
-use crate::telemetry::log_setup;
+use milena_telemetry::log_levels::LogLevels;
+use milena_telemetry::log_setup;
 
 /// Room for less than this is worth a line although nobody asked for more.
 const FEW_CONNECTIONS: usize = 1000;

@@ -17,11 +17,11 @@ use clap::{Args, ValueEnum};
 use super::table::Table;
 use super::terminal::Style;
 use super::{fail, java_options, warn};
-use crate::client::{Admin, Client, ClientError, keys};
 use crate::config::properties;
-use crate::model::shown;
-use crate::properties::encoding;
-use crate::security::sasl::Mechanism;
+use milena_client::{Admin, Client, ClientError, keys};
+use milena_security::sasl::Mechanism;
+use milena_wire::model::shown;
+use milena_wire::properties::encoding;
 
 /// How long a broker is looked for: one that was just started is there by then.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,10 +12,10 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use super::terminal::Progress;
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, DiskFile, SystemDisk};
-use crate::storage::log_dir::{DirectoryRole, LOCK_FILE, PartitionDirectory};
-use crate::storage::verify::{
+use milena_storage::StorageError;
+use milena_storage::disk::{Disk, DiskFile, SystemDisk};
+use milena_storage::log_dir::{DirectoryRole, LOCK_FILE, PartitionDirectory};
+use milena_storage::verify::{
     Checked, Ends, Finding, Weight, check_checkpoints, list_directory, verify_partition,
 };
 

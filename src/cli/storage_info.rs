@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use super::sources::SourceArguments;
-use crate::storage::disk::SystemDisk;
-use crate::storage::log_dir::{MetaProperties, read_meta_properties};
+use milena_storage::disk::SystemDisk;
+use milena_storage::log_dir::{MetaProperties, read_meta_properties};
 
 /// Prints the report. The status is 1 if it lists a problem.
 pub(super) fn run(sources: &SourceArguments) -> ExitCode {

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::model::shown;
+use milena_wire::model::shown;
 
 /// No column is cut below this.
 const WIDTH_MIN: usize = 8;

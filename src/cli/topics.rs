@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use crate::client::{
+use milena_client::{
     ClientError, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, NewPartitions,
     NewTopic, PartitionReassignment, TopicDescription, TopicPartitionInfo,
 };
-use crate::model::{
+use milena_wire::model::{
     BrokerId, ErrorCode, TopicPartition, has_collision_characters, validate_topic_name,
 };
 

@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::table::Table;
-use crate::client::{AbortTransactionSpec, ProducerState, TransactionFilter};
-use crate::model::{BrokerId, Offset, TopicPartition};
+use milena_client::{AbortTransactionSpec, ProducerState, TransactionFilter};
+use milena_wire::model::{BrokerId, Offset, TopicPartition};
 
 /// The columns of this command's tables that are numbers in JSON.
 const NUMERIC_COLUMNS: &[&str] = &[

@@ -5,8 +5,8 @@
 use serde_json::{Value, json};
 
 use super::session::{Done, Failure, Session};
-use crate::client::UserScramCredentialAlteration as Alteration;
-use crate::security::sasl::WrittenCredential;
+use milena_client::UserScramCredentialAlteration as Alteration;
+use milena_security::sasl::WrittenCredential;
 
 /// By which mechanisms a user logs in, or all of them, as lines and as JSON. Somebody who is known otherwise may
 /// have none.

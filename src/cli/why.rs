@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::session::{self, SessionArguments};
-use crate::model::{Explained, Explanation, Timestamp};
+use milena_wire::model::{Explained, Explanation, Timestamp};
 
 /// What is asked about.
 #[derive(Debug, Args)]

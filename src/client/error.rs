@@ -2,8 +2,8 @@
 //!
 //! Invariant: an error that says "nothing has changed" is right; whoever cannot know says so.
 
-use crate::model::ErrorCode;
-use crate::net::connector::CallError;
+use milena_net::connector::CallError;
+use milena_wire::model::ErrorCode;
 
 /// Why a request of a client did not work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -2,7 +2,7 @@
 //!
 //! Committed by consumers, by producers within a transaction and by the admin client.
 
-use crate::model::{LeaderEpoch, Offset};
+use milena_wire::model::{LeaderEpoch, Offset};
 
 /// Where a group goes on with a partition (Kafka's `OffsetAndMetadata`).
 ///

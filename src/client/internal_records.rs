@@ -4,40 +4,46 @@
 
 use serde_json::{Value, json};
 
-use crate::protocol::consumer_offsets::{
+use milena_security::sasl::encode_base64;
+use milena_wire::protocol::consumer_offsets::{
     self, Assignment, ClassicGroupValue, CurrentMemberValue, MemberState, MemberValue, OffsetValue,
     Record,
 };
-use crate::protocol::consumer_protocol::{MemberAssignment, NamedPartitions, Subscription};
-use crate::protocol::transaction_state::{self, TransactionState, TransactionValue};
-use crate::security::sasl::encode_base64;
+use milena_wire::protocol::consumer_protocol::{MemberAssignment, NamedPartitions, Subscription};
+use milena_wire::protocol::transaction_state::{self, TransactionState, TransactionValue};
 
 /// Whose records they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum InternalTopic {
+#[doc(hidden)]
+pub enum InternalTopic {
     ConsumerOffsets,
     TransactionState,
 }
 
 /// How fields are shown whose bytes are a structure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fields {
+#[doc(hidden)]
+pub enum Fields {
     AsStored,
     Explained,
 }
 
 /// One record.
 #[derive(Debug)]
-pub(crate) struct Decoded {
+#[doc(hidden)]
+pub struct Decoded {
     /// Its type, and the fields of its key.
-    pub(crate) key: (i16, Value),
+    #[doc(hidden)]
+    pub key: (i16, Value),
     /// The version and the fields of its value, unless it is a tombstone.
-    pub(crate) value: Option<(i16, Value)>,
+    #[doc(hidden)]
+    pub value: Option<(i16, Value)>,
 }
 
 impl InternalTopic {
     /// `None` for a record of a type that is not known here. The error is a sentence.
-    pub(crate) fn decode(
+    #[doc(hidden)]
+    pub fn decode(
         self,
         key: &[u8],
         value: Option<&[u8]>,

@@ -3,9 +3,9 @@
 //! `settings` logs the warnings, and `cli` prints them. A key is known if any of Kafka's clients has it, because one
 //! file usually configures producers, consumers and admin clients.
 
-use crate::model::shown;
-use crate::properties::suggest::nearest;
-use crate::properties::{HIDDEN_KEY, is_safe_to_show, list_entries};
+use milena_wire::model::shown;
+use milena_wire::properties::suggest::nearest;
+use milena_wire::properties::{HIDDEN_KEY, is_safe_to_show, list_entries};
 
 /// Returns whether Kafka's clients have this key.
 pub(super) fn is_known(key: &str) -> bool {
@@ -13,7 +13,8 @@ pub(super) fn is_known(key: &str) -> bool {
 }
 
 /// Returns a warning if the key is unknown or names a Java class that is not part of Kafka.
-pub(crate) fn warning(key: &str, value: &str) -> Option<String> {
+#[doc(hidden)]
+pub fn warning(key: &str, value: &str) -> Option<String> {
     if CLASS_KEYS.contains(&key) {
         let class = list_entries(value).find(|class| !class.starts_with("org.apache.kafka."))?;
         return Some(format!(

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use super::ClientError;
 use super::keys;
-use crate::net::issuer_tls_settings;
-use crate::properties::providers::{ProviderError, Providers};
-use crate::security::sasl::{ClientLogin, Jaas, Mechanism};
+use milena_net::issuer_tls_settings;
+use milena_security::sasl::{ClientLogin, Jaas, Mechanism};
+use milena_wire::properties::providers::{ProviderError, Providers};
 
 /// See the module. The later of two values counts.
 #[derive(Clone, Default)]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::ClientError;
 use super::settings::{PROTOCOLS, SECURITY_PROTOCOL, Settings};
-use crate::net::Network;
-use crate::net::tls::{TlsNetwork, TlsSettings};
+use milena_net::Network;
+use milena_net::tls::{TlsNetwork, TlsSettings};
 
 /// The network as `security.protocol` wants it.
 pub(super) fn protected(

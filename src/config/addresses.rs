@@ -8,8 +8,8 @@ use std::net::IpAddr;
 
 use super::error::ConfigError;
 use super::values::StaticValues;
-use crate::metadata::dynamic_limits::parse_overrides;
-use crate::model::BrokerId;
+use milena_metadata::dynamic_limits::parse_overrides;
+use milena_wire::model::BrokerId;
 
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

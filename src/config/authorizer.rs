@@ -6,7 +6,7 @@ use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol};
 use super::notice::Notice;
 use super::values::StaticValues;
-use crate::security::{Principal, StandardAuthorizer};
+use milena_security::{Principal, StandardAuthorizer};
 
 const CLASS: &str = "authorizer.class.name";
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";

@@ -11,7 +11,7 @@ use super::error::ConfigError;
 use super::listeners::Listeners;
 use super::server_config::ServerConfig;
 use super::values::{Place, StaticValues};
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 const VOTERS: &str = "controller.quorum.voters";
 const SERVERS: &str = "controller.quorum.bootstrap.servers";

@@ -7,7 +7,7 @@ use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol, protocol};
 use super::notice::Notice;
 use super::values::{Place, StaticValues};
-use crate::security::sasl::{Jaas, JaasFile, Mechanism};
+use milena_security::sasl::{Jaas, JaasFile, Mechanism};
 
 const JAAS: &str = "sasl.jaas.config";
 const SERVER_SECTION: &str = "KafkaServer";

@@ -6,8 +6,8 @@
 
 use super::notice::Notice;
 use super::values::{Place, StaticValue, StaticValues};
-use crate::model::config_key::ConfigKey;
-use crate::security::sasl::Mechanism;
+use milena_security::sasl::Mechanism;
+use milena_wire::model::config_key::ConfigKey;
 
 const PREFIX: &str = "listener.name.";
 /// The connection limits that a listener can have.

@@ -12,12 +12,12 @@ use super::unknown::{explain, is_invisible, visible};
 use super::values::{Place, StaticValues};
 use super::variables::Variable;
 use super::{keys, properties};
-use crate::metadata::config_check::check_value;
-use crate::model::ProviderReference;
-use crate::model::config_key::{Allowed, ConfigKey, ConfigType};
-use crate::properties::is_safe_to_show;
-use crate::properties::providers::{CONFIG_PROVIDERS, Providers};
-use crate::security::sasl::JaasFile;
+use milena_metadata::config_check::check_value;
+use milena_security::sasl::JaasFile;
+use milena_wire::model::ProviderReference;
+use milena_wire::model::config_key::{Allowed, ConfigKey, ConfigType};
+use milena_wire::properties::is_safe_to_show;
+use milena_wire::properties::providers::{CONFIG_PROVIDERS, Providers};
 
 /// What a configuration is made of, before it is read.
 #[derive(Debug, Clone, Copy, Default)]

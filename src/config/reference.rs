@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use super::keys::{BROKER_CHAPTERS, Chapter, OTHER_CHAPTERS};
-use crate::model::config_key::{Allowed, ConfigKey, ConfigType, UpdateMode};
+use milena_wire::model::config_key::{Allowed, ConfigKey, ConfigType, UpdateMode};
 
 const HEAD: &str = "\
 # Configuration keys

@@ -12,7 +12,7 @@ use super::keys;
 use super::listeners::Listeners;
 use super::notice::Notice;
 use super::values::{Place, StaticValues};
-use crate::metadata::config_check::check_log_defaults;
+use milena_metadata::config_check::check_log_defaults;
 
 /// `broker.id` and `node.id` are one thing; whichever is set, both have its value.
 pub(super) fn settle_node_id(values: &mut StaticValues) -> Result<(), ConfigError> {

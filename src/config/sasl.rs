@@ -12,9 +12,9 @@ use super::cluster::{Roles, is_one_node};
 use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol, protocol};
 use super::values::StaticValues;
-use crate::net::tls::TlsSettings;
-use crate::security::redaction::redact_url;
-use crate::security::sasl::{BearerRules, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
+use milena_net::tls::TlsSettings;
+use milena_security::redaction::redact_url;
+use milena_security::sasl::{BearerRules, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";

@@ -4,7 +4,7 @@ use expect_test::expect;
 
 use super::*;
 use crate::config::ServerConfig;
-use crate::security::{Principal, ScramMechanism};
+use milena_security::{Principal, ScramMechanism};
 
 const LISTENERS: (&str, &str) = (
     "listeners",

@@ -21,10 +21,10 @@ use super::sasl::{SaslConfig, sasl};
 use super::values::{Place, StaticValues};
 use super::variables::Variable;
 use super::{cluster, jaas_file, java_classes, keys, tls};
-use crate::metadata::ConfigTables;
-use crate::metadata::config_check::{CORDONED_LOG_DIRS, check_cordoned};
-use crate::model::BrokerId;
-use crate::security::StandardAuthorizer;
+use milena_metadata::ConfigTables;
+use milena_metadata::config_check::{CORDONED_LOG_DIRS, check_cordoned};
+use milena_security::StandardAuthorizer;
+use milena_wire::model::BrokerId;
 
 /// Who this node is.
 #[derive(Debug, Clone, PartialEq, Eq)]

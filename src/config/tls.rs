@@ -7,8 +7,8 @@ use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol, protocol};
 use super::server_config::ServerConfig;
 use super::values::StaticValues;
-use crate::metadata::ConfigValues;
-use crate::net::tls::{TlsError, TlsSettings};
+use milena_metadata::ConfigValues;
+use milena_net::tls::{TlsError, TlsSettings};
 
 impl SecurityProtocol {
     /// Whether its bytes are encrypted.

@@ -5,9 +5,9 @@
 //! that nobody sees.
 
 use super::{keys, removed};
-use crate::model::config_key::ConfigTable;
-use crate::model::is_hidden;
-use crate::properties::{HIDDEN_KEY, suggest};
+use milena_wire::model::config_key::ConfigTable;
+use milena_wire::model::is_hidden;
+use milena_wire::properties::{HIDDEN_KEY, suggest};
 
 /// Returns the warning about `name`, which `table` does not have. Unless `may_show` is set, the warning contains the
 /// name only if it is a known key or close to one.

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use super::error::ConfigError;
-use crate::metadata::FileValues;
-use crate::metadata::config_layers::in_units;
-use crate::model::config_key::{ConfigKey, ConfigTable, ConfigType};
-use crate::security::redaction::redact_url;
+use milena_metadata::FileValues;
+use milena_metadata::config_layers::in_units;
+use milena_security::redaction::redact_url;
+use milena_wire::model::config_key::{ConfigKey, ConfigTable, ConfigType};
 
 /// Where a value was set.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::model::{Offset, Timestamp};
+use milena_wire::model::{Offset, Timestamp};
 
 /// So many commits are looked at together.
 const COMMITS: usize = 10;

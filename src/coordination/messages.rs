@@ -7,8 +7,10 @@ use bytes::Bytes;
 
 use super::topic_access::TopicAccess;
 use super::transaction::messages::TransactionError;
-use crate::model::{Explanation, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, Uuid};
-use crate::protocol::consumer_offsets::Assignment;
+use milena_wire::model::{
+    Explanation, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, Uuid,
+};
+use milena_wire::protocol::consumer_offsets::Assignment;
 
 /// Who asks, as DescribeGroups will show it.
 #[derive(Debug, Clone, PartialEq, Eq)]

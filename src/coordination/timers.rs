@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::Moment;
+use milena_wire::model::Moment;
 
 /// Deadlines by name.
 #[derive(Debug)]

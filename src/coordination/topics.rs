@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::model::TopicId;
+use milena_wire::model::TopicId;
 
 /// A topic, as far as groups care.
 #[derive(Debug, Clone, PartialEq, Eq)]

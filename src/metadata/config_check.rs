@@ -7,8 +7,10 @@
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::entries;
 use super::image::ConfigValues;
-use crate::model::config_key::{Allowed, ConfigKey, ConfigTable, ConfigType, InvalidConfigValue};
-use crate::security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
+use milena_security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
+use milena_wire::model::config_key::{
+    Allowed, ConfigKey, ConfigTable, ConfigType, InvalidConfigValue,
+};
 
 /// The longest value of a key, in bytes: what the versions of DescribeConfigs with two-byte lengths
 /// can tell. Kafka has no limit of its own, but a longer value cannot be shown by its tools.

@@ -1,7 +1,7 @@
 use super::*;
-use crate::config::keys::{broker_table, group_table, topic_table};
-use crate::metadata::image::Image;
-use crate::model::BrokerId;
+use crate::image::Image;
+use milena_wire::keys::{broker_table, group_table, topic_table};
+use milena_wire::model::BrokerId;
 
 fn told(name: &str, value: &str) -> String {
     let key = topic_table().get(name).expect("a topic key");

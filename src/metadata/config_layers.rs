@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::image::{ConfigValues, Image};
 use super::records::ResourceKind;
-use crate::model::BrokerId;
-use crate::model::config_key::{ConfigKey, ConfigTable};
+use milena_wire::model::BrokerId;
+use milena_wire::model::config_key::{ConfigKey, ConfigTable};
 
 /// Where a value came from (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -305,7 +305,7 @@ impl Found {
 }
 
 /// A value of an alias in the unit of its key; negative ones mean "no limit" in every unit.
-pub(crate) fn in_units(value: &str, units: i64) -> String {
+pub fn in_units(value: &str, units: i64) -> String {
     match value.trim().parse::<i64>() {
         Ok(number) if units != 1 && number < 0 => "-1".to_owned(),
         Ok(number) if units != 1 => number.saturating_mul(units).to_string(),

@@ -1,6 +1,6 @@
 use super::*;
-use crate::config::keys::{broker_table, topic_table};
-use crate::metadata::{ConfigResource, MetadataRecord, TopicSettings};
+use crate::{ConfigResource, MetadataRecord, TopicSettings};
+use milena_wire::keys::{broker_table, topic_table};
 
 fn values(pairs: &[(&str, &str)]) -> ConfigValues {
     let owned = pairs

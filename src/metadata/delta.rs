@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::image::{Image, PartitionImage, TopicImage};
 use super::records::{ConfigResource, MetadataRecord};
-use crate::model::{BrokerId, TopicId};
+use milena_wire::model::{BrokerId, TopicId};
 
 /// A partition that is new or changed, of a topic that was there before.
 #[derive(Debug, Clone, PartialEq, Eq)]

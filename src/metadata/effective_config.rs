@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
 use super::records::ResourceKind;
-use crate::model::BrokerId;
-use crate::model::config_key::{ConfigKey, ConfigType};
+use milena_wire::model::BrokerId;
+use milena_wire::model::config_key::{ConfigKey, ConfigType};
 
 /// The configuration of a topic, a group or a broker, read by the names of its keys.
 ///
@@ -132,9 +132,9 @@ pub(super) fn entries(text: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::keys::{broker_table, group_table, topic_table};
-    use crate::metadata::{ConfigResource, MetadataRecord, TopicSettings};
-    use crate::model::config_key::ConfigTable;
+    use crate::{ConfigResource, MetadataRecord, TopicSettings};
+    use milena_wire::keys::{broker_table, group_table, topic_table};
+    use milena_wire::model::config_key::ConfigTable;
 
     /// A table in which every whole number has another default.
     fn with_sevens(table: &ConfigTable) -> ConfigTable {
@@ -198,7 +198,7 @@ mod tests {
         let tables = ConfigTables {
             broker: broker_table().into(),
             group: group_table().into(),
-            static_broker: crate::metadata::ConfigValues::from(set).into(),
+            static_broker: crate::ConfigValues::from(set).into(),
             ..ConfigTables::default()
         };
         let group = EffectiveConfig::of_group(&image, &tables, BrokerId(1), "a");

@@ -11,7 +11,7 @@ use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use super::records::{ConfigResource, EndpointRecord, MetadataRecord, ResourceKind};
 use super::security_image::SecurityImage;
 use super::special_replicas::SpecialReplicas;
-use crate::model::{
+use milena_wire::model::{
     BrokerId, DirectoryId, LOST_DIRECTORY, LeaderEpoch, TopicId, Uuid, is_internal,
 };
 

@@ -1,7 +1,7 @@
 //! Broker keys that are set for one listener: `listener.name.NAME.KEY` and `listener.name.NAME.MECHANISM.KEY`.
 
 use super::config_layers::ConfigTables;
-use crate::model::config_key::ConfigKey;
+use milena_wire::model::config_key::ConfigKey;
 
 /// The prefix of such keys.
 pub const LISTENER_PREFIX: &str = "listener.name.";

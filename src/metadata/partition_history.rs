@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::image::{Image, PartitionImage};
 use super::records::{FencingReason, MetadataRecord};
-use crate::model::{BrokerId, LOST_DIRECTORY, Timestamp, TopicId};
+use milena_wire::model::{BrokerId, LOST_DIRECTORY, Timestamp, TopicId};
 
 /// How many changes are kept: a megabyte or two.
 const CHANGES_MAX: usize = 16_384;

@@ -4,7 +4,7 @@
 
 use super::image::{Image, PartitionImage, TopicImage};
 use super::partition_history::{InSync, Listed};
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 /// How a partition is, and what helps. `min_isr` is the topic's `min.insync.replicas`.
 pub fn present(

@@ -6,10 +6,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{BrokerId, DirectoryId, TopicId};
-use crate::security::{
+use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
+use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
 /// What a configuration belongs to (`ConfigResource.Type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ pub enum MetadataRecord {
         /// Its id.
         id: BrokerId,
         /// Identifies this run of the broker's process.
-        incarnation: crate::model::Uuid,
+        incarnation: milena_wire::model::Uuid,
         /// Rises with every registration.
         broker_epoch: i64,
         /// How clients reach it.

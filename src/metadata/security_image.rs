@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use super::records::MetadataRecord;
-use crate::security::{
+use milena_security::{
     Acl, AclIndex, DelegationToken, QuotaEntity, QuotaKey, QuotaName, QuotaShare, QuotaValue,
     ScramCredential, ScramMechanism,
 };

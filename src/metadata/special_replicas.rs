@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::image::PartitionImage;
 use super::records::MetadataRecord;
-use crate::model::{BrokerId, TopicId};
+use milena_wire::model::{BrokerId, TopicId};
 
 /// The replicas of a partition that are more, or less, than replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

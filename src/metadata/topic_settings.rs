@@ -10,7 +10,7 @@ use std::str::FromStr;
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::{EffectiveConfig, entries};
 use super::image::Image;
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 /// Which codec a topic keeps its batches in (`compression.type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

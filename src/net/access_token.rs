@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::http_client::HttpClient;
 use super::network::Network;
 use super::tls::{TlsError, TlsSettings};
-use crate::security::redaction::redact_url;
-use crate::security::sasl::{AccessToken, ClientCredentials, token_error_code};
+use milena_security::redaction::redact_url;
+use milena_security::sasl::{AccessToken, ClientCredentials, token_error_code};
 
 /// The fraction of its lifetime after which a token is replaced; Kafka's default.
 const REFRESH_FACTOR: f64 = 0.8;
@@ -125,9 +125,7 @@ impl TokenCache {
 }
 
 /// Reads the TLS settings for the connection to the issuer. As in Kafka, they are JAAS options.
-pub(crate) fn issuer_tls_settings(
-    credentials: &ClientCredentials,
-) -> Result<TlsSettings, TlsError> {
+pub fn issuer_tls_settings(credentials: &ClientCredentials) -> Result<TlsSettings, TlsError> {
     TlsSettings::read(|key| credentials.jaas.option(key).map(str::to_owned))
 }
 
@@ -171,8 +169,8 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::net::http_client::tests::ScriptedServer;
-    use crate::security::sasl::Jaas;
+    use crate::http_client::tests::ScriptedServer;
+    use milena_security::sasl::Jaas;
 
     const FIRST: &str = "HTTP/1.0 200 OK\r\n\r\n{\"access_token\":\"first\",\"expires_in\":100}";
     const SECOND: &str = "HTTP/1.0 200 OK\r\n\r\n{\"access_token\":\"second\",\"expires_in\":100}";

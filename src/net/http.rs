@@ -22,8 +22,8 @@ use super::listener::{Accepted, Listener};
 use super::quota::{ConnectionQuota, QuotaLimits};
 use super::shutdown::Shutdown;
 use super::transport::Transport;
-use crate::telemetry::connection_metrics::ConnectionMetrics;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_telemetry::connection_metrics::ConnectionMetrics;
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// The largest head of a request, and how many lines it may have.
 const HEAD_BYTES_MAX: usize = 8 * 1024;

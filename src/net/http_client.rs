@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::network::Network;
 use super::tls::{TlsError, TlsNetwork, TlsSettings};
 use super::transport::Transport;
-use crate::security::sasl::encode_base64;
+use milena_security::sasl::encode_base64;
 
 /// The deadline of a request, including its redirects.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ const READ_BYTES: usize = 8 << 10;
 
 /// Why a request returned no document.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HttpError {
+pub enum HttpError {
     #[error("the URL is not of the form http://HOST/PATH or https://HOST/PATH")]
     InvalidUrl,
     #[error(transparent)]
@@ -149,14 +149,14 @@ fn percent_decode(text: &str) -> Vec<u8> {
 
 /// Sends requests over a network, adding TLS for `https` URLs.
 #[derive(Clone)]
-pub(crate) struct HttpClient {
-    pub(crate) network: Arc<dyn Network>,
-    pub(crate) tls: TlsSettings,
+pub struct HttpClient {
+    pub network: Arc<dyn Network>,
+    pub tls: TlsSettings,
 }
 
 impl HttpClient {
     /// Fetches a document, following redirects.
-    pub(crate) async fn get(&self, url: &str) -> Result<Vec<u8>, HttpError> {
+    pub async fn get(&self, url: &str) -> Result<Vec<u8>, HttpError> {
         let mut url = Url::parse(url)?;
         with_deadline(async {
             for _ in 0..=REDIRECTS_MAX {

@@ -7,26 +7,26 @@ use std::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::net::listener::{ListenOptions, Listener};
-use crate::net::{Connecting, NetError};
+use crate::listener::{ListenOptions, Listener};
+use crate::{Connecting, NetError};
 
 /// Answers each connection with the next response. Without one it never responds.
 #[derive(Default)]
-pub(in crate::net) struct ScriptedServer {
+pub(crate) struct ScriptedServer {
     responses: Mutex<VecDeque<String>>,
     /// Each request, preceded by the address that it was sent to.
     requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl ScriptedServer {
-    pub(in crate::net) fn new(responses: &[&str]) -> Arc<ScriptedServer> {
+    pub(crate) fn new(responses: &[&str]) -> Arc<ScriptedServer> {
         Arc::new(ScriptedServer {
             responses: Mutex::new(responses.iter().map(|one| (*one).to_owned()).collect()),
             ..ScriptedServer::default()
         })
     }
 
-    pub(in crate::net) fn requests(&self) -> Vec<String> {
+    pub(crate) fn requests(&self) -> Vec<String> {
         self.requests.lock().unwrap().clone()
     }
 }

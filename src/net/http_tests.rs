@@ -5,7 +5,7 @@ use tokio::net::TcpStream;
 use tokio::task::LocalSet;
 
 use super::*;
-use crate::net::listener::ListenOptions;
+use crate::listener::ListenOptions;
 
 /// Says what was asked, in one piece or in several.
 struct Echo;

@@ -15,7 +15,7 @@ use super::error::NetError;
 use super::quota::{ConnectionQuota, ConnectionSlot};
 use super::shutdown::Shutdown;
 use super::transport::{Stream, Transport};
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// How long accepting pauses when it fails for want of descriptors or memory.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -240,7 +240,7 @@ mod tests {
 
     use super::super::quota::QuotaLimits;
     use super::*;
-    use crate::telemetry::connection_metrics::ConnectionMetrics;
+    use milena_telemetry::connection_metrics::ConnectionMetrics;
 
     fn loopback() -> SocketAddr {
         (Ipv4Addr::LOCALHOST, 0).into()

@@ -17,12 +17,12 @@ use super::listener::{ListenOptions, Listener};
 use super::network::{Connecting, Network};
 use super::question::ask;
 use super::transport::Transport;
-use crate::message;
-use crate::protocol::messages::{
+use milena_security::sasl::{ClientExchange, ClientLogin};
+use milena_wire::message;
+use milena_wire::protocol::messages::{
     Request, RequestResponsePair, SaslAuthenticateRequest, SaslHandshakeRequest, StrBytes,
 };
-use crate::protocol::{decode_response, encode_request};
-use crate::security::sasl::{ClientExchange, ClientLogin};
+use milena_wire::protocol::{decode_response, encode_request};
 
 /// The versions in which it speaks: every broker since Kafka 2.2 knows them, and tells how long a login holds.
 const VERSION: i16 = 1;
@@ -76,7 +76,7 @@ impl LoggingIn {
     }
 
     /// Requests OAUTHBEARER tokens over this network, which must not add the TLS of the brokers.
-    pub(crate) fn with_issuer_network(self, issuer_network: Arc<dyn Network>) -> LoggingIn {
+    pub fn with_issuer_network(self, issuer_network: Arc<dyn Network>) -> LoggingIn {
         LoggingIn {
             issuer_network,
             ..self
@@ -84,7 +84,7 @@ impl LoggingIn {
     }
 
     /// Returns the message with which a peer rejected the last connection attempt, if it did.
-    pub(crate) fn rejection(&self, host: &str, port: u16) -> Option<String> {
+    pub fn rejection(&self, host: &str, port: u16) -> Option<String> {
         let rejections = self.rejections.lock();
         let rejections = rejections.unwrap_or_else(PoisonError::into_inner);
         rejections.get(&(host.to_owned(), port)).cloned()
@@ -218,10 +218,12 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
     use super::*;
-    use crate::net::http_client::tests::ScriptedServer;
-    use crate::protocol::messages::{Answer, SaslAuthenticateResponse, SaslHandshakeResponse};
-    use crate::protocol::{decode_body, encode_response, parse_request};
-    use crate::security::sasl::{Jaas, Mechanism};
+    use crate::http_client::tests::ScriptedServer;
+    use milena_security::sasl::{Jaas, Mechanism};
+    use milena_wire::protocol::messages::{
+        Answer, SaslAuthenticateResponse, SaslHandshakeResponse,
+    };
+    use milena_wire::protocol::{decode_body, encode_response, parse_request};
 
     /// One connection, to the test.
     struct Pipe(Mutex<Option<DuplexStream>>);

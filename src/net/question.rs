@@ -10,13 +10,13 @@ use super::frame::{Cut, FrameReader, is_tls};
 use super::transport::Transport;
 use super::turn::{TURN, Turn};
 use super::writer::Writer;
-use crate::protocol::Response;
+use milena_wire::protocol::Response;
 
 /// The largest answer that is believed: room for ten thousand requests in ApiVersions.
 const ANSWER_BYTES_MAX: usize = 128 * 1024;
 
 /// Sends a frame, and gives the one that comes back. There is no deadline. The error is a sentence.
-pub(crate) async fn ask(transport: &mut Transport, question: Bytes) -> Result<Bytes, String> {
+pub async fn ask(transport: &mut Transport, question: Bytes) -> Result<Bytes, String> {
     let mut writer = Writer::default();
     writer.push(Response::from_bytes(question));
     let mut turn = Turn::new(TURN, Instant::now());

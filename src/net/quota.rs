@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::model::Moment;
-use crate::security::TokenBucket;
-use crate::telemetry::connection_metrics::ConnectionMetrics;
+use milena_security::TokenBucket;
+use milena_telemetry::connection_metrics::ConnectionMetrics;
+use milena_wire::model::Moment;
 
 /// The limits; they may be changed while connections are open, which closes none.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,17 +26,17 @@ pub struct QuotaLimits {
 
 /// The connection rates, and the limits of single listeners. Listener names are lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ListenerLimits {
+pub struct ListenerLimits {
     /// Open connections, by listener.
-    pub(crate) connections: HashMap<String, usize>,
+    pub connections: HashMap<String, usize>,
     /// New connections per second, by listener.
-    pub(crate) rates: HashMap<String, u32>,
+    pub rates: HashMap<String, u32>,
     /// New connections per second of all listeners together.
-    pub(crate) total_rate: Option<u32>,
+    pub total_rate: Option<u32>,
     /// The listener that `total_rate` does not apply to.
-    pub(crate) exempt: Option<String>,
+    pub exempt: Option<String>,
     /// How much of a rate may be used in one burst.
-    pub(crate) burst: Duration,
+    pub burst: Duration,
 }
 
 /// Who says how often each address may connect.
@@ -131,7 +131,7 @@ impl ConnectionQuota {
     }
 
     /// A clone that also counts its connections against the limits of this listener.
-    pub(crate) fn for_listener(&self, name: &str) -> ConnectionQuota {
+    pub fn for_listener(&self, name: &str) -> ConnectionQuota {
         ConnectionQuota {
             shared: Arc::clone(&self.shared),
             listener: name.to_ascii_lowercase().into(),
@@ -139,7 +139,7 @@ impl ConnectionQuota {
     }
 
     /// Replaces the connection rates and the limits of listeners. Open connections stay open.
-    pub(crate) fn set_listener_limits(&self, limits: ListenerLimits) {
+    pub fn set_listener_limits(&self, limits: ListenerLimits) {
         self.shared.lock().listener_limits = limits;
         self.shared.changed.notify_waiters();
     }

@@ -37,7 +37,7 @@ mod tests {
     use std::net::TcpStream;
 
     use super::*;
-    use crate::net::listener::{ListenOptions, Listener};
+    use crate::listener::{ListenOptions, Listener};
 
     #[tokio::test]
     async fn who_asks_for_a_reserved_port_listens_there_as_often_as_it_likes() {

@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::transport::Transport;
 use super::turn::Turn;
-use crate::protocol::{FileRange, Response, Segment};
+use milena_wire::protocol::{FileRange, Response, Segment};
 
 /// Pieces given to one writev(2).
 const SLICES_MAX: usize = 32;

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::follower::truncation_offset;
 use super::*;
-use crate::model::{BrokerId, LeaderEpoch, Moment, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
 const NODES: [BrokerId; 3] = [BrokerId(0), BrokerId(1), BrokerId(2)];
 const LAG_MAX: Duration = Duration::from_millis(60);

@@ -15,7 +15,7 @@ use std::time::Duration;
 pub use self::messages::{
     Fetch, FetchAnswer, FetchEnd, FetchLimits, FetchSession, PartitionKey, Position, Step, Task,
 };
-use crate::model::{ErrorCode, LeaderEpoch, Moment};
+use milena_wire::model::{ErrorCode, LeaderEpoch, Moment};
 
 /// A fetch waits so long for partitions whose logs are at work; then it goes without them.
 const SLOW_AFTER: Duration = Duration::from_millis(10);

@@ -1,7 +1,7 @@
 //! What is fetched when, step by step.
 
 use super::*;
-use crate::model::{Offset, TopicId};
+use milena_wire::model::{Offset, TopicId};
 
 const LIMITS: FetchLimits = FetchLimits {
     partition_bytes_max: 1 << 20,

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::model::{Moment, ProducerEpoch, ProducerId};
+use milena_wire::model::{Moment, ProducerEpoch, ProducerId};
 
 /// How many producers are remembered. Beyond that all are forgotten.
 const PRODUCERS_MAX: usize = 1_000;

@@ -2,7 +2,7 @@
 //!
 //! Part of the machine in `partition`. Source: KIP-101, KIP-279, KIP-320, KIP-595.
 
-use crate::model::{LeaderEpoch, Offset};
+use milena_wire::model::{LeaderEpoch, Offset};
 
 /// What the leader said last.
 #[derive(Debug, Clone, Copy, Default)]

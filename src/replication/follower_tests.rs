@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::model::{BrokerId, LeaderEpoch, Moment, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
 /// Broker 2 follows broker 1, with ten records.
 fn follower() -> Partition {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{ProducerEpoch, ProducerId};
+use milena_wire::model::{ProducerEpoch, ProducerId};
 
 /// A producer in one epoch.
 type Key = (ProducerId, i16);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::messages::{Assignment, FollowerFetch, IsrChange};
-use crate::model::{BrokerId, Moment, Offset};
+use milena_wire::model::{BrokerId, Moment, Offset};
 
 /// After a refusal the controller is not asked again for so long.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::model::{BrokerId, LeaderEpoch, Moment, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
 const SECOND: u64 = 1000;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::parked::Ticket;
-use crate::model::{BrokerId, LeaderEpoch, Moment, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
 /// How many replicas must have a record before its producer is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::model::{Moment, Offset};
+use milena_wire::model::{Moment, Offset};
 
 /// A caller waiting for a write. The shell knows who it is; the machine only keeps the number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -12,7 +12,7 @@ use super::messages::{
 };
 use super::parked::{Need, Parked, Ticket};
 use super::transactions::Transactions;
-use crate::model::{BrokerId, LeaderEpoch, Moment, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
 /// The machine.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 //! The log tells of them whenever one begins or ends. Invariant: a transaction holds readers back
 //! until its marker is below the high watermark (`ProducerStateManager.firstUnstableOffset`).
 
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 /// A transaction whose marker is in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

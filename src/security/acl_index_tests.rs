@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::security::authorizer::{Rule, StandardAuthorizer};
+use crate::authorizer::{Rule, StandardAuthorizer};
 
 fn acl(principal: &str, operation: AclOperation, pattern: AclPattern) -> Acl {
     Acl {

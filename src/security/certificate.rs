@@ -82,12 +82,14 @@ impl<'a> Certificate<'a> {
     }
 
     /// The encoding, without any bytes that followed it in the input.
-    pub(crate) fn der(&self) -> &'a [u8] {
+    #[doc(hidden)]
+    pub fn der(&self) -> &'a [u8] {
         self.whole.whole
     }
 
     /// The signed part, and the encoded algorithm and signature that follow it.
-    pub(crate) fn signed_part(&self) -> (Element<'a>, &'a [u8]) {
+    #[doc(hidden)]
+    pub fn signed_part(&self) -> (Element<'a>, &'a [u8]) {
         (self.signed, &self.whole.content[self.signed.whole.len()..])
     }
 
@@ -99,18 +101,21 @@ impl<'a> Certificate<'a> {
         self.issuer
     }
 
-    pub(crate) fn subject_der(&self) -> &'a [u8] {
+    #[doc(hidden)]
+    pub fn subject_der(&self) -> &'a [u8] {
         self.subject.whole
     }
 
-    pub(crate) fn is_version_1(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_version_1(&self) -> bool {
         !self.has_version && self.extensions.is_none()
     }
 
     /// Whether it may issue certificates.
     ///
     /// Version 1 has no extension to state that, so only a root counts: a certificate that a CA issued is a leaf.
-    pub(crate) fn is_ca(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_ca(&self) -> bool {
         if self.is_version_1() {
             return self.is_root();
         }
@@ -133,7 +138,8 @@ impl<'a> Certificate<'a> {
     }
 
     /// The name of the digest in its signature, if that is SHA-1 or MD5.
-    pub(crate) fn weak_signature_digest(&self) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub fn weak_signature_digest(&self) -> Option<&'static str> {
         match self.signature_algorithm.elements().read().ok()?.content {
             [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 4] => Some("MD5"),
             // With RSA, ECDSA and DSA.
@@ -192,7 +198,8 @@ impl<'a> Certificate<'a> {
     }
 
     /// The validity period in seconds since 1970, or `None` if it is malformed.
-    pub(crate) fn validity(&self) -> Option<RangeInclusive<i64>> {
+    #[doc(hidden)]
+    pub fn validity(&self) -> Option<RangeInclusive<i64>> {
         let mut times = self.validity.elements();
         let mut time = || times.read().ok().and_then(seconds_of);
         Some(time()?..=time()?)
@@ -241,7 +248,7 @@ fn seconds_of(time: Element<'_>) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::keystore::{Keystore, Passwords};
+    use crate::keystore::{Keystore, Passwords};
 
     #[test]
     fn a_certificate_says_whose_it_is_and_since_when() {

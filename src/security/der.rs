@@ -140,7 +140,8 @@ impl<'a> Der<'a> {
 }
 
 /// Encodes one element.
-pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
+#[doc(hidden)]
+pub fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     let mut element = vec![tag];
     match u8::try_from(content.len()) {
         Ok(length @ 0..=0x7f) => element.push(length),

@@ -124,7 +124,7 @@ fn dotted(id: &[u8]) -> Result<String, NoDer> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::der::Der;
+    use crate::der::Der;
 
     fn written(hexadecimal: &str) -> String {
         let digits = |at: usize| u8::from_str_radix(&hexadecimal[at..at + 2], 16);

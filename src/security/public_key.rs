@@ -17,7 +17,8 @@ const P521: &[u8] = &[0x2b, 0x81, 4, 0, 0x23];
 
 /// The algorithm and size of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyType {
+#[doc(hidden)]
+pub enum KeyType {
     Rsa {
         bits: usize,
     },
@@ -30,7 +31,8 @@ pub(crate) enum KeyType {
 
 impl KeyType {
     /// Whether signatures by a key of this type can be verified.
-    pub(crate) fn is_supported(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_supported(self) -> bool {
         match self {
             KeyType::Rsa { bits } => (2047..=8192).contains(&bits),
             KeyType::Unsupported(_) => false,
@@ -53,14 +55,17 @@ impl fmt::Display for KeyType {
 
 /// A parsed `SubjectPublicKeyInfo`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct PublicKey<'a> {
-    pub(crate) key_type: KeyType,
+#[doc(hidden)]
+pub struct PublicKey<'a> {
+    #[doc(hidden)]
+    pub key_type: KeyType,
     /// The content of the key's bit string.
     bit_string: &'a [u8],
 }
 
 impl<'a> PublicKey<'a> {
-    pub(crate) fn parse(info: &'a [u8]) -> Result<PublicKey<'a>, NoDer> {
+    #[doc(hidden)]
+    pub fn parse(info: &'a [u8]) -> Result<PublicKey<'a>, NoDer> {
         let mut fields = Der::new(info).expect(tag::SEQUENCE)?.elements();
         let mut algorithm = fields.expect(tag::SEQUENCE)?.elements();
         let bit_string = fields.expect(tag::BIT_STRING)?.content;
@@ -90,7 +95,8 @@ impl<'a> PublicKey<'a> {
     ///
     /// The public key is optional in that format. Java omits it and `ring` requires it. `ring` also verifies that
     /// the two belong together.
-    pub(crate) fn complete_ec_key(&self, private: &PrivateKey) -> Option<Vec<u8>> {
+    #[doc(hidden)]
+    pub fn complete_ec_key(&self, private: &PrivateKey) -> Option<Vec<u8>> {
         let scalar_bytes: usize = match self.key_type {
             KeyType::P256 => 32,
             KeyType::P384 => 48,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::Moment;
+use milena_wire::model::Moment;
 
 /// One user, client id or address, or all that have no quota of their own.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -173,7 +173,8 @@ impl TokenBucket {
     }
 
     /// Whether a whole burst of `saved` is available, so that a new bucket would behave the same.
-    pub(crate) fn is_full(&self, saved: Duration, now: Moment) -> bool {
+    #[doc(hidden)]
+    pub fn is_full(&self, saved: Duration, now: Moment) -> bool {
         self.paid_until.load(Ordering::Relaxed) <= at(now).saturating_sub(micros(saved))
     }
 

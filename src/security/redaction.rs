@@ -3,12 +3,14 @@
 use super::sasl::decode_base64;
 
 /// The explanation for a value that [`is_key_material`] recognizes.
-pub(crate) const KEY_INSTEAD_OF_PATH: &str = "expected the path of a file, but the value is a key or certificate; save it to a file, or set it in PEM format as ssl.keystore.key, ssl.keystore.certificate.chain or ssl.truststore.certificates";
+#[doc(hidden)]
+pub const KEY_INSTEAD_OF_PATH: &str = "expected the path of a file, but the value is a key or certificate; save it to a file, or set it in PEM format as ssl.keystore.key, ssl.keystore.certificate.chain or ssl.truststore.certificates";
 
 /// Returns `url` without its user information, query and fragment, any of which may contain a credential.
 ///
 /// The URL need not be valid: a password with an unescaped `/`, `?` or `@` is removed as well.
-pub(crate) fn redact_url(url: &str) -> String {
+#[doc(hidden)]
+pub fn redact_url(url: &str) -> String {
     let scheme_end = url
         .find("://")
         .filter(|end| url[..*end].bytes().all(|byte| byte.is_ascii_alphabetic()))
@@ -25,7 +27,8 @@ pub(crate) fn redact_url(url: &str) -> String {
 }
 
 /// Whether a value that should be a path is the content of a key or keystore, as PEM or as bare Base64.
-pub(crate) fn is_key_material(value: &str) -> bool {
+#[doc(hidden)]
+pub fn is_key_material(value: &str) -> bool {
     /// The Base64 length of the shortest key, Ed25519.
     const PREFIX_LENGTH: usize = 64;
     if value.contains("-----BEGIN") || value.contains("PRIVATE KEY") {
@@ -45,7 +48,7 @@ pub(crate) fn is_key_material(value: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::sasl::encode_base64;
+    use crate::sasl::encode_base64;
 
     #[test]
     fn credentials_are_removed_from_urls() {

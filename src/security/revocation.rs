@@ -14,11 +14,13 @@ const CERTIFICATE_ISSUER: &[u8] = &[0x55, 0x1d, 0x1d];
 
 /// The revoked serial numbers of each issuer name.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RevokedCertificates(BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>);
+#[doc(hidden)]
+pub struct RevokedCertificates(BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>);
 
 /// A file of revocation lists that cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CrlError {
+#[doc(hidden)]
+pub enum CrlError {
     #[error("the file is damaged or contains no certificate revocation list in PEM or DER format")]
     Malformed,
     #[error("indirect revocation lists are not supported; supply the list of each issuing CA")]
@@ -33,7 +35,8 @@ impl From<NoDer> for CrlError {
 
 impl RevokedCertificates {
     /// Parses a file with one or more lists in PEM or DER format.
-    pub(crate) fn parse(file: &[u8]) -> Result<RevokedCertificates, CrlError> {
+    #[doc(hidden)]
+    pub fn parse(file: &[u8]) -> Result<RevokedCertificates, CrlError> {
         let blocks = pem_blocks(file, "X509 CRL").map_err(|_| CrlError::Malformed)?;
         let der = if blocks.is_empty() {
             file.to_vec()
@@ -80,7 +83,8 @@ impl RevokedCertificates {
     }
 
     /// Whether a list of the certificate's issuer contains its serial number.
-    pub(crate) fn contains(&self, certificate: &Certificate<'_>) -> bool {
+    #[doc(hidden)]
+    pub fn contains(&self, certificate: &Certificate<'_>) -> bool {
         self.0
             .get(certificate.issuer_der())
             .is_some_and(|serials| serials.contains(certificate.serial_number()))

@@ -71,9 +71,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::actors::runtime::clock::Clock;
-use crate::model::Timestamp;
-use crate::storage::disk::seeded::Random;
+use milena_actors::runtime::clock::Clock;
+use milena_storage::disk::seeded::Random;
+use milena_wire::model::Timestamp;
 
 use self::network::SimulatedNetwork;
 pub use self::node::Node;

@@ -49,8 +49,8 @@ use tokio::time::Instant;
 
 use self::state::{HostId, State};
 pub use self::stream::SimulatedStream;
-use crate::net::listener::{ListenOptions, Listener};
-use crate::net::{Connecting, NetError, Network, Transport};
+use milena_net::listener::{ListenOptions, Listener};
+use milena_net::{Connecting, NetError, Network, Transport};
 
 /// How long a connection that found no room in a backlog waits before it tries again, as TCP does.
 const RETRY: Duration = Duration::from_secs(1);

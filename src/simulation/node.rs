@@ -16,12 +16,12 @@ use tokio::task::{JoinHandle, LocalSet};
 use super::network::SimulatedNetwork;
 use super::pause::Pause;
 use super::woken::WhenWoken;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::disk_threads::{Pace, ThreadSource};
 use crate::broker::{BrokerHandle, Environment, StartError, World, live};
 use crate::config::ServerConfig;
-use crate::storage::disk::Call;
-use crate::storage::disk::seeded::{Fault, Random, SeededDisk};
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::disk_threads::{Pace, ThreadSource};
+use milena_storage::disk::Call;
+use milena_storage::disk::seeded::{Fault, Random, SeededDisk};
 
 tokio::task_local! {
     /// The name of the node whose broker is at work.
@@ -188,14 +188,14 @@ impl Node {
     /// Takes a directory off its disk.
     #[cfg(test)]
     pub(super) fn remove_directory(&self, path: &std::path::Path) {
-        use crate::storage::disk::Disk;
+        use milena_storage::disk::Disk;
         self.disk.remove_dir_all(path).expect("a disk that works");
     }
 
     /// Puts a file on its disk.
     #[cfg(test)]
     pub(super) fn write_file(&self, path: &std::path::Path, bytes: &[u8]) {
-        use crate::storage::disk::Disk;
+        use milena_storage::disk::Disk;
         let directory = path.parent().expect("a path below the root");
         self.disk.create_dir_all(directory).expect("a directory");
         let written = self.disk.write_file_atomically(path, bytes);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::StorageError;
 use super::disk::Disk;
-use crate::model::{Offset, TopicPartition};
+use milena_wire::model::{Offset, TopicPartition};
 
 /// Up to where each log is surely on the disk.
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";

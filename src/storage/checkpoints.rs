@@ -12,7 +12,7 @@ use super::checkpoint::{
     read_offsets, write_offsets,
 };
 use super::disk::Disk;
-use crate::model::{Offset, TopicPartition};
+use milena_wire::model::{Offset, TopicPartition};
 
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl Checkpoints {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::disk::MemoryDisk;
+    use crate::disk::MemoryDisk;
 
     #[test]
     fn what_was_written_is_read_and_a_damaged_recovery_point_only_costs_time() {

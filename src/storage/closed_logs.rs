@@ -16,7 +16,7 @@ use super::StorageError;
 use super::disk::Disk;
 use super::quorum_log::codec::{self, digest};
 use super::recovery::ClosedLog;
-use crate::model::TopicPartition;
+use milena_wire::model::TopicPartition;
 
 /// The file's name.
 pub const CLOSED_LOGS_FILE: &str = "milena-closed-logs";
@@ -107,7 +107,7 @@ fn read(disk: &dyn Disk, directory: &Path, expected: u64) -> Result<ClosedLogs, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::disk::MemoryDisk;
+    use crate::disk::MemoryDisk;
 
     #[test]
     fn a_file_that_is_not_the_one_the_mark_speaks_of_says_nothing() {

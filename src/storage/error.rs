@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use crate::model::shown_path;
+use milena_wire::model::shown_path;
 
 /// An error of storage.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,7 @@
 
 use std::io::IoSlice;
 
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 use super::StorageError;
 use super::disk::DiskFile;

@@ -9,7 +9,7 @@ use std::path::Path;
 use super::StorageError;
 use super::checkpoint::{InvalidCheckpoint, parse_lines, read_text, write_lines};
 use super::disk::Disk;
-use crate::model::{LeaderEpoch, Offset};
+use milena_wire::model::{LeaderEpoch, Offset};
 
 /// The file's name inside a partition's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";

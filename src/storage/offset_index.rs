@@ -3,7 +3,7 @@
 //! An entry says: the batch at this position ends with this offset. Called by the segment writer,
 //! by readers and by recovery, most of it through [`IndexEntry`].
 
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 use super::StorageError;
 use super::disk::DiskFile;

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::StorageError;
 use super::checkpoint::read_text;
 use super::disk::Disk;
-use crate::model::TopicId;
+use milena_wire::model::TopicId;
 
 /// The file's name inside a partition's directory.
 pub const PARTITION_METADATA: &str = "partition.metadata";

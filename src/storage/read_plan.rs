@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 use super::StorageError;
 use super::disk::DiskFile;
-use crate::protocol::{FileRange, RangeSource};
+use milena_wire::protocol::{FileRange, RangeSource};
 
 /// Bytes read at once for their effect on the page cache.
 const WARM_UP_CHUNK: usize = 256 << 10;

@@ -9,12 +9,12 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
-use crate::storage::quorum_log::codec::{self, digest};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::time_index::TimeEntry;
+use crate::StorageError;
+use crate::disk::Disk;
+use crate::quorum_log::codec::{self, digest};
+use crate::segment::SegmentInfo;
+use crate::time_index::TimeEntry;
+use milena_wire::model::{Offset, Timestamp};
 
 /// The file's name inside a partition's directory. Kafka leaves it alone.
 pub(crate) const SEGMENT_TIMES_FILE: &str = "milena-segment-times";

@@ -4,7 +4,7 @@
 //! the batch that ends with this offset has it. Timestamps rise strictly. Called by the segment
 //! writer, by readers and by recovery, most of it through [`IndexEntry`].
 
-use crate::model::{Offset, Timestamp};
+use milena_wire::model::{Offset, Timestamp};
 
 use super::StorageError;
 use super::disk::DiskFile;

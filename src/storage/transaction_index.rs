@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::StorageError;
 use super::disk::{Disk, DiskFile, OpenMode};
 use super::producer_state::CompletedTransaction;
-use crate::model::{Offset, ProducerId};
+use milena_wire::model::{Offset, ProducerId};
 
 /// How the files' names end.
 pub const TRANSACTION_INDEX_SUFFIX: &str = ".txnindex";

@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage::disk::SystemDisk;
+use crate::disk::SystemDisk;
 
 fn aborted(producer_id: i64, first: i64, last: i64, stable: i64) -> AbortedTransaction {
     AbortedTransaction {

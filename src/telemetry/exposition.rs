@@ -164,7 +164,7 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::telemetry::metrics::Metrics;
+    use crate::metrics::Metrics;
 
     fn written(format: Format) -> String {
         let mut text = Exposition::new(format);

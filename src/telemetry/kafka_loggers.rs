@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn every_module_that_is_named_exists() {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for (name, module) in KAFKA_LOGGERS {
             let Some(path) = module.strip_prefix("milena::") else {
                 continue;

@@ -4,6 +4,7 @@
 //! Invariant: a logger without a level of its own has that of the nearest one above it, and the
 //! root always has one.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +27,18 @@ const MODULES: &[&str] = &[
     "milena::storage",
     "openraft",
 ];
+
+/// Converts a log target, which starts with the name of a crate, to the logger name that users see
+/// and configure: `milena_net::tls` becomes `milena::net::tls`.
+pub(crate) fn logger_name(target: &str) -> Cow<'_, str> {
+    let path = target
+        .strip_prefix("milena_wire::")
+        .or_else(|| target.strip_prefix("milena_"));
+    match path {
+        Some(path) => Cow::Owned(format!("milena::{path}")),
+        None => Cow::Borrowed(target),
+    }
+}
 
 /// The levels of all loggers. Cheap to ask, shared by all threads.
 #[derive(Debug)]
@@ -82,7 +95,8 @@ impl LogLevels {
     /// The level of the lines a module writes: its own, or that of the nearest module around it.
     pub fn level(&self, target: &str) -> LevelFilter {
         let levels = self.levels.load();
-        let mut name = target;
+        let target = logger_name(target);
+        let mut name = &*target;
         loop {
             if let Some(level) = levels.get(name) {
                 return *level;
@@ -119,7 +133,7 @@ impl LogLevels {
     pub fn set(&self, name: &str, level: LevelFilter) {
         self.levels.rcu(|levels| {
             let mut levels = BTreeMap::clone(levels);
-            levels.insert(name.to_owned(), level);
+            levels.insert(logger_name(name).into_owned(), level);
             levels
         });
         self.tell();
@@ -132,7 +146,7 @@ impl LogLevels {
         }
         self.levels.rcu(|levels| {
             let mut levels = BTreeMap::clone(levels);
-            levels.remove(name);
+            levels.remove(&*logger_name(name));
             levels
         });
         self.tell();
@@ -171,6 +185,18 @@ mod tests {
         assert_eq!(level("milena::net::frame::reader"), LevelFilter::Debug);
         assert_eq!(level("milena::network"), LevelFilter::Warn);
         assert_eq!(level("milena::net::tls"), LevelFilter::Off);
+    }
+
+    #[test]
+    fn a_logger_name_applies_to_the_targets_of_its_crate() {
+        let levels =
+            LogLevels::of_directives("warn,milena=info,milena::net=debug,milena::record=off")
+                .unwrap();
+        assert_eq!(levels.level("milena_net"), LevelFilter::Debug);
+        assert_eq!(levels.level("milena_net::listener"), LevelFilter::Debug);
+        assert_eq!(levels.level("milena_api::fetch"), LevelFilter::Info);
+        assert_eq!(levels.level("milena_wire::record"), LevelFilter::Off);
+        assert_eq!(levels.level("openraft"), LevelFilter::Warn);
     }
 
     #[test]

@@ -14,8 +14,8 @@ use chrono::{SecondsFormat, Utc};
 use env_logger::{Builder, Logger};
 use log::{LevelFilter, Log, Metadata, Record};
 
-use super::log_levels::LogLevels;
-use crate::model::shown;
+use super::log_levels::{LogLevels, logger_name};
+use milena_wire::model::shown;
 
 /// The modules whose messages may have several lines: the command itself, which lists the
 /// configuration in effect.
@@ -75,7 +75,7 @@ fn lines() -> Logger {
                 "{} {style}{:<5}{style:#} {} {}",
                 now.to_rfc3339_opts(SecondsFormat::Millis, true),
                 record.level(),
-                record.target(),
+                logger_name(record.target()),
                 Message(record)
             )
         })

@@ -53,7 +53,7 @@ fn boot_time() -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::exposition::Format;
+    use crate::exposition::Format;
 
     #[test]
     fn this_process_has_memory_files_and_a_start() {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use log::Level;
 use tokio::time::Instant;
 
-use crate::model::shown;
+use milena_wire::model::shown;
 
 /// Lines in one interval.
 const LINES_MAX: u32 = 5;

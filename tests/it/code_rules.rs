@@ -1,186 +1,50 @@
-//! The rules of STYLE.md that a machine can check: which module may use which, how big a file may
-//! grow, which words are used, and whether the pages that describe the code still match it.
+//! The rules of STYLE.md that Cargo and clippy cannot enforce: the layers inside a crate, the purity
+//! of state machines, file sizes, and that ARCHITECTURE.md matches the code.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each module and those it may use. THINK HARD ABOUT THE LAYERING BEFORE CHANGING THIS TABLE.
-const MODULES: &[(&str, &[&str])] = &[
-    // words
-    ("model", &[]),
-    // bytes
-    ("record", &["model"]),
-    ("protocol", &["model", "record"]),
-    // deciding and keeping; these do not see each other
-    ("replication", &["model"]),
-    ("security", &["model"]),
-    ("metadata", &["model", "security"]),
-    ("assignment", &["model", "protocol"]),
-    (
-        "coordination",
-        &["model", "record", "protocol", "assignment"],
-    ),
-    ("storage", &["model", "record", "protocol"]),
-    // configuration syntax of brokers and clients
-    ("properties", &["model"]),
-    // connections and actors
-    ("telemetry", &["model"]),
-    ("net", &["model", "protocol", "security", "telemetry"]),
-    (
-        "actors",
-        &[
-            "model",
-            "record",
-            "protocol",
-            "replication",
-            "security",
-            "metadata",
-            "coordination",
-            "storage",
-            "net",
-            "telemetry",
-        ],
-    ),
-    // request handlers
-    (
-        "api",
-        &[
-            "model",
-            "record",
-            "protocol",
-            "replication",
-            "security",
-            "metadata",
-            "coordination",
-            "storage",
-            "net",
-            "telemetry",
-            "actors",
-        ],
-    ),
-    // what people and programs begin with
-    (
-        "client",
-        &[
-            "model",
-            "record",
-            "protocol",
-            "security",
-            "assignment",
-            "properties",
-            "net",
-        ],
-    ),
-    (
-        "config",
-        &[
-            "model",
-            "security",
-            "metadata",
-            "storage",
-            "properties",
-            "net",
-        ],
-    ),
-    (
-        "cli",
-        &[
-            "model",
-            "record",
-            "security",
-            "properties",
-            "config",
-            "telemetry",
-            "client",
-            "broker",
-            "storage",
-            "actors",
-        ],
-    ),
-    (
-        "broker",
-        &[
-            "model",
-            "record",
-            "protocol",
-            "replication",
-            "security",
-            "metadata",
-            "coordination",
-            "storage",
-            "net",
-            "telemetry",
-            "actors",
-            "api",
-            "client",
-            "config",
-        ],
-    ),
-    // for the tests of other programs
-    ("testing", &["broker", "config"]),
-    (
-        "simulation",
-        &["model", "storage", "net", "actors", "config", "broker"],
-    ),
+/// The top-level modules of the crates that have several layers, each with the modules that it may
+/// import. Cargo enforces the layers between crates.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("src/wire/model", &[]),
+    ("src/wire/keys", &["model"]),
+    ("src/wire/properties", &["model"]),
+    ("src/wire/record", &["model"]),
+    ("src/wire/protocol", &["model", "record", "message"]),
+    ("src/wire/assignment", &["model", "protocol"]),
+    ("src/config", &[]),
+    ("src/broker", &["config"]),
+    ("src/testing", &["broker", "config"]),
+    ("src/simulation", &["broker", "config"]),
+    ("src/cli", &["broker", "config"]),
 ];
 
-/// Modules of pure machines, and what they must never name.
+/// Code that performs no I/O and starts no thread.
 const PURE: &[&str] = &[
-    "model",
-    "record",
-    "protocol",
-    "assignment",
-    "replication",
-    "security",
-    "metadata",
-    "coordination",
-    "storage",
+    "src/wire",
+    "src/replication",
+    "src/security",
+    "src/metadata",
+    "src/coordination",
+    "src/storage",
 ];
-const IMPURE: &[&str] = &[
-    "actix",
-    "tokio::",
-    "std::fs",
-    "std::net",
-    "std::thread",
-    "Instant::now",
-    "SystemTime::now",
-    "rand::random",
-    "getrandom",
-];
-/// The one place below the actors that may touch files.
-const DISK: &str = "src/storage/disk";
-
-/// Outside `protocol/` nobody names the codec, so that it can be changed.
-const CODEC: &[&str] = &["kafka_wire::", "kafka_wire_core::"];
-
-/// A macro of `protocol`: exported macros live at the root of the crate, whoever they belong to.
-const PROTOCOL_MACRO: &str = "message";
+/// The exceptions: the disk abstraction, and the config providers that read secrets from files.
+const MAY_USE_FILES: &[&str] = &["src/storage/disk", "src/wire/properties"];
+const IMPURE: &[&str] = &["std::fs", "std::net", "std::thread"];
 
 const LINES_MAX: usize = 800;
 
 #[test]
-fn modules_only_use_lower_ones() {
+fn modules_import_only_lower_layers() {
     let mut faults = Vec::new();
-    for line in source_lines() {
-        let Some((_, allowed)) = MODULES.iter().find(|(name, _)| *name == line.module) else {
-            faults.push(format!(
-                "{}: module `{}` is not in the table",
-                line.place(),
-                line.module
-            ));
-            continue;
-        };
-        for used in line.code.split("crate::").skip(1).filter_map(first_word) {
-            let used = match used {
-                PROTOCOL_MACRO => "protocol",
-                module => module,
-            };
-            if used != line.module && !allowed.contains(&used) {
-                faults.push(format!(
-                    "{}: `{}` must not use `{used}`",
-                    line.place(),
-                    line.module
-                ));
+    for (module, allowed) in LAYERS {
+        let name = module.rsplit('/').next().expect("a path");
+        for (place, code) in product_lines(module) {
+            for used in code.split("crate::").skip(1).filter_map(first_word) {
+                if used != name && !allowed.contains(&used) {
+                    faults.push(format!("{place}: `{name}` must not use `{used}`"));
+                }
             }
         }
     }
@@ -188,40 +52,19 @@ fn modules_only_use_lower_ones() {
 }
 
 #[test]
-fn pure_modules_touch_neither_clock_nor_file_nor_actor() {
-    let mut faults = Vec::new();
-    for line in source_lines() {
-        let pure = PURE.contains(&line.module.as_str());
-        if !pure || line.path.to_string_lossy().starts_with(DISK) {
-            continue;
-        }
-        for word in IMPURE.iter().filter(|word| line.code.contains(**word)) {
-            faults.push(format!(
-                "{}: `{}` is pure and names `{word}`",
-                line.place(),
-                line.module
-            ));
-        }
-    }
+fn state_machines_use_no_files_sockets_or_threads() {
+    let faults: Vec<String> = PURE
+        .iter()
+        .flat_map(|module| product_lines(module))
+        .filter(|(place, _)| !MAY_USE_FILES.iter().any(|path| place.starts_with(path)))
+        .filter(|(_, code)| IMPURE.iter().any(|name| code.contains(name)))
+        .map(|(place, code)| format!("{place}: {code}"))
+        .collect();
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
 }
 
 #[test]
-fn only_the_protocol_module_names_the_codec() {
-    let faults: Vec<String> = source_lines()
-        .filter(|line| line.module != "protocol")
-        .filter(|line| CODEC.iter().any(|word| line.code.contains(word)))
-        .map(|line| line.place())
-        .collect();
-    assert!(
-        faults.is_empty(),
-        "the codec is named outside protocol/:\n{}",
-        faults.join("\n")
-    );
-}
-
-#[test]
-fn files_stay_readable_and_say_what_they_are() {
+fn files_are_short_and_start_with_a_module_comment() {
     let mut faults = Vec::new();
     for path in rust_files(Path::new("src")) {
         let text = fs::read_to_string(&path).expect("readable");
@@ -233,125 +76,30 @@ fn files_stay_readable_and_say_what_they_are() {
             ));
         }
         if !is_test(&path) && !text.starts_with("//!") {
-            faults.push(format!("{}: begins without a module doc", path.display()));
+            faults.push(format!("{}: has no module comment", path.display()));
         }
     }
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
 }
 
-/// Words that need a key, and what is said instead: Kafka's term, or plain English.
-const PRIVATE_WORDS: &[(&str, &str)] = &[
-    ("bench", "fixture"),
-    ("caretaker", "service"),
-    ("complaint", "warning"),
-    ("desk", "request handler, request context"),
-    ("door", "request validation, listener"),
-    ("downstairs", "the module that is used"),
-    ("doubt", "suspect"),
-    ("farewell", "shutdown grace"),
-    ("filthiest", "dirtiest"),
-    ("hallway", "network"),
-    ("homeless", "offline"),
-    ("patience", "timeout"),
-    ("reception", "connection acceptor"),
-    ("reign", "leader epoch; in the quorum: term"),
-    ("residence", "assigned log directory"),
-    ("resident", "hosted partition, open log"),
-    ("rival", "duplicate log"),
-    ("rot", "corruption"),
-    ("seat", "log ownership"),
-    ("surroundings", "context"),
-    ("tidy", "retention pass"),
-    ("upstairs", "the caller"),
-    ("wish", "requested"),
-];
-
-/// Names that others have given, whatever words they are made of.
-const NAMES_OF_OTHERS: &[&str] = &["process_resident_memory_bytes"];
-
 #[test]
-fn no_private_words_are_used() {
-    let mut faults = Vec::new();
-    for path in rust_files(Path::new("src")) {
-        let text = fs::read_to_string(&path).expect("readable");
-        for (line, number) in text.lines().zip(1..) {
-            let ours = NAMES_OF_OTHERS.iter();
-            let ours = ours.fold(line.to_owned(), |line, name| line.replace(name, ""));
-            for word in words(&ours) {
-                let singular = word.strip_suffix('s').unwrap_or(&word);
-                let private = PRIVATE_WORDS
-                    .iter()
-                    .find(|(private, _)| *private == word || *private == singular);
-                if let Some((private, instead)) = private {
-                    let place = format!("{}:{number}", path.display());
-                    faults.push(format!("{place}: `{private}`; say {instead}"));
-                }
-            }
-        }
-    }
-    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
-}
-
-/// The words of a line in lower case, those of names too: `LeaderEpoch` and `leader_epoch`
-/// have two.
-fn words(line: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let mut before = ' ';
-    for letter in line.chars() {
-        if !letter.is_alphabetic() || letter.is_uppercase() && before.is_lowercase() {
-            words.push(String::new());
-        }
-        if let (true, Some(word)) = (letter.is_alphabetic(), words.last_mut()) {
-            word.extend(letter.to_lowercase());
-        }
-        before = letter;
-    }
-    words
-}
-
-#[test]
-fn every_dependency_has_its_reason_in_the_architecture_page() {
+fn the_architecture_page_names_every_crate_and_dependency() {
     let manifest = fs::read_to_string("Cargo.toml").expect("readable");
     let page = fs::read_to_string("ARCHITECTURE.md").expect("readable");
-    let missing: Vec<&str> = manifest
+    let names: Vec<&str> = manifest
         .lines()
-        .skip_while(|line| *line != "[dependencies]")
+        .skip_while(|line| *line != "[workspace.dependencies]")
         .skip(1)
         .take_while(|line| !line.starts_with('['))
-        .filter_map(|line| line.split([' ', '=']).next())
-        .filter(|name| !name.is_empty() && !page.contains(&format!("`{name}`")))
+        .filter_map(|line| line.split_once(" = "))
+        .map(|(name, _)| name)
         .collect();
-    assert!(
-        missing.is_empty(),
-        "without a reason in ARCHITECTURE.md: {missing:?}"
-    );
-}
-
-#[test]
-fn every_module_is_on_the_map() {
-    let page = fs::read_to_string("ARCHITECTURE.md").expect("readable");
-    let missing: Vec<&str> = MODULES
-        .iter()
-        .map(|(module, _)| *module)
-        .filter(|module| !page.contains(&format!("`{module}")))
+    assert!(names.contains(&"tokio"), "no dependencies were found");
+    let missing: Vec<&str> = names
+        .into_iter()
+        .filter(|name| !page.contains(&format!("`{name}`")))
         .collect();
-    assert!(
-        missing.is_empty(),
-        "modules that ARCHITECTURE.md does not name: {missing:?}"
-    );
-}
-
-struct Line {
-    module: String,
-    path: PathBuf,
-    number: usize,
-    code: String,
-}
-
-impl Line {
-    fn place(&self) -> String {
-        format!("{}:{}", self.path.display(), self.number)
-    }
+    assert!(missing.is_empty(), "not in ARCHITECTURE.md: {missing:?}");
 }
 
 fn first_word(text: &str) -> Option<&str> {
@@ -364,38 +112,23 @@ fn is_test(path: &Path) -> bool {
     path.to_string_lossy().ends_with("tests.rs") || path.iter().any(|part| part == "tests")
 }
 
-/// Code lines of the library, without comments and without test modules.
-fn source_lines() -> impl Iterator<Item = Line> {
-    rust_files(Path::new("src"))
-        .into_iter()
-        .filter(|path| !is_test(path))
-        .flat_map(|path| {
-            let module = path
-                .components()
-                .nth(1)
-                .expect("a path under src/")
-                .as_os_str();
-            let module = module.to_string_lossy().trim_end_matches(".rs").to_owned();
-            let text = fs::read_to_string(&path).expect("readable");
-            let code = text
-                .split("#[cfg(test)]\nmod tests {")
-                .next()
-                .unwrap_or("")
-                .to_owned();
-            let skip = matches!(module.as_str(), "lib" | "main");
-            let lines: Vec<Line> = code
-                .lines()
-                .enumerate()
-                .filter(|_| !skip)
-                .map(|(index, line)| Line {
-                    module: module.clone(),
-                    path: path.clone(),
-                    number: index + 1,
-                    code: line.split("//").next().unwrap_or("").to_owned(),
-                })
-                .collect();
-            lines
-        })
+/// Returns the `file:line` and the code of each line of a module, without comments and tests.
+fn product_lines(module: &str) -> Vec<(String, String)> {
+    let mut files = rust_files(Path::new(module));
+    files.extend(Some(Path::new(module).with_extension("rs")).filter(|path| path.exists()));
+    let mut lines = Vec::new();
+    for path in files.iter().filter(|path| !is_test(path)) {
+        let text = fs::read_to_string(path).expect("readable");
+        let product = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        for (line, number) in product.lines().zip(1..) {
+            let code = line.split("//").next().unwrap_or_default();
+            lines.push((format!("{}:{number}", path.display()), code.to_owned()));
+        }
+    }
+    lines
 }
 
 fn rust_files(dir: &Path) -> Vec<PathBuf> {

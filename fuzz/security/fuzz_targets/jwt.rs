@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| milena_security_fuzz::jwt(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| milena_security::parser_checks::jwt(input));

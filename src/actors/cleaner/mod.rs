@@ -22,14 +22,14 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::disk_threads::ThreadSource;
-use crate::metadata::{Image, ResourceKind};
-use crate::model::TopicPartition;
-use crate::storage::CleaningStats;
-use crate::telemetry::cleaner_metrics::CleanerMetrics;
+use crate::log_dir::assignment::LogDirs;
+use crate::quorum::metadata::MetadataChanged;
+use crate::runtime::clock::Clock;
+use crate::runtime::disk_threads::ThreadSource;
+use milena_metadata::{Image, ResourceKind};
+use milena_storage::CleaningStats;
+use milena_telemetry::cleaner_metrics::CleanerMetrics;
+use milena_wire::model::TopicPartition;
 use schedule::{Dirt, Schedule};
 use settings::{CleanerSettings, CleanerSettingsSource};
 use throttle::Reins;
@@ -223,7 +223,7 @@ impl CleanerActor {
     fn clean(
         &mut self,
         candidate: Candidate,
-        cleanable: crate::storage::Cleanable,
+        cleanable: milena_storage::Cleanable,
         ctx: &mut Context<Self>,
     ) {
         let Some(crew) = self.crew() else {

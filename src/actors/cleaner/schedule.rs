@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::model::{Moment, TopicPartition};
+use milena_wire::model::{Moment, TopicPartition};
 
 /// A log that cannot be cleaned is tried again at least this often.
 const RETRY_MAX: Duration = Duration::from_secs(30 * 60);

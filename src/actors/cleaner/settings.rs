@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::metadata::{ConfigTables, EffectiveConfig, Image};
-use crate::model::BrokerId;
+use milena_metadata::{ConfigTables, EffectiveConfig, Image};
+use milena_wire::model::BrokerId;
 
 /// Answers what the settings are under an image. `broker` makes one.
 pub type CleanerSettingsSource = Arc<dyn Fn(&Image) -> CleanerSettings + Send + Sync>;
@@ -58,7 +58,7 @@ mod tests {
     impl Default for CleanerSettings {
         fn default() -> CleanerSettings {
             let tables = ConfigTables {
-                broker: Arc::new(crate::config::keys::broker_table()),
+                broker: Arc::new(milena_wire::keys::broker_table()),
                 ..ConfigTables::default()
             };
             CleanerSettings::resolve(&Image::default(), &tables, BrokerId(1))

@@ -8,16 +8,14 @@ use actix::prelude::*;
 
 use super::settings::CleanerSettings;
 use super::{CleanerActor, StopCleaning};
-use crate::actors::partition::host::tests::fixture::{
-    DIRECTORY, Fixture, outcome, topic, topic_id,
-};
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::unfinished::unfinished;
-use crate::metadata::{ConfigResource, Delta, Image, MetadataRecord, ResourceKind};
-use crate::model::{Offset, Timestamp, TopicPartition};
-use crate::record::{BatchBuilder, Scratch, ValidBatch};
-use crate::storage::checkpoint::{CLEANER_CHECKPOINT, read_offsets};
-use crate::storage::disk::{Disk, FaultyDisk, MemoryDisk};
+use crate::partition::host::tests::fixture::{DIRECTORY, Fixture, outcome, topic, topic_id};
+use crate::quorum::metadata::MetadataChanged;
+use crate::runtime::unfinished::unfinished;
+use milena_metadata::{ConfigResource, Delta, Image, MetadataRecord, ResourceKind};
+use milena_storage::checkpoint::{CLEANER_CHECKPOINT, read_offsets};
+use milena_storage::disk::{Disk, FaultyDisk, MemoryDisk};
+use milena_wire::model::{Offset, Timestamp, TopicPartition};
+use milena_wire::record::{BatchBuilder, Scratch, ValidBatch};
 
 const BACKOFF: Duration = Duration::from_secs(15);
 /// Every batch gets a segment of its own.
@@ -78,7 +76,7 @@ async fn a_while(backoffs: u32) {
     tokio::time::sleep(backoffs * BACKOFF + Duration::from_secs(1)).await;
 }
 
-fn metrics(fixture: &Fixture) -> &crate::telemetry::cleaner_metrics::CleanerMetrics {
+fn metrics(fixture: &Fixture) -> &milena_telemetry::cleaner_metrics::CleanerMetrics {
     &fixture.dir.device.metrics().cleaner
 }
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use actix::Addr;
 
-use crate::actors::log::LogActor;
-use crate::actors::runtime::clock::Clock;
-use crate::model::Moment;
-use crate::storage::{CleaningStopped, Pace};
+use crate::log::LogActor;
+use crate::runtime::clock::Clock;
+use milena_storage::{CleaningStopped, Pace};
+use milena_wire::model::Moment;
 
 /// A waiting thread looks again at least so often: the rate may have changed.
 const WAIT_MAX: Duration = Duration::from_millis(300);

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::throttle::{LogPace, Reins};
-use crate::actors::log::cleaning::{BeginCleaning, ReplaceSegments};
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::open_logs::OpenLog;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::model::{Moment, Offset, Timestamp, TopicPartition};
-use crate::storage::{
+use crate::log::cleaning::{BeginCleaning, ReplaceSegments};
+use crate::log_dir::LogDir;
+use crate::log_dir::open_logs::OpenLog;
+use crate::runtime::clock::Clock;
+use crate::runtime::disk_threads::DiskThreads;
+use milena_storage::{
     Cleanable, Cleaning, CleaningError, CleaningStats, OffsetMap, Replacement, StorageError,
 };
+use milena_wire::model::{Moment, Offset, Timestamp, TopicPartition};
 
 /// The threads under one set of settings.
 pub(super) struct Crew {

@@ -6,6 +6,6 @@
 //! appended, in another epoch than the one in which the log was read.
 
 pub mod places;
-pub(in crate::actors) mod reading;
+pub(crate) mod reading;
 pub mod router;
-pub(in crate::actors) mod shards;
+pub(crate) mod shards;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::model::RecentCount;
+use milena_wire::model::RecentCount;
 
 /// See the module. Clones count together.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ impl Places {
     }
 
     /// A place for one more; `None` when all are taken.
-    pub(in crate::actors) fn place(&self) -> Option<Place> {
+    pub(crate) fn place(&self) -> Option<Place> {
         let add = |held| (held < self.max).then_some(held + 1);
         let taken = self
             .held
@@ -33,13 +33,13 @@ impl Places {
     }
 
     /// A place for one that is there already, whatever the limit.
-    pub(in crate::actors) fn place_loaded(&self) -> Place {
+    pub(crate) fn place_loaded(&self) -> Place {
         self.held.fetch_add(1, Ordering::Relaxed);
         Place(Arc::clone(&self.held))
     }
 
     /// How many decisions are remembered about all of them.
-    pub(in crate::actors) fn decisions(&self) -> &RecentCount {
+    pub(crate) fn decisions(&self) -> &RecentCount {
         &self.decisions
     }
 
@@ -51,7 +51,7 @@ impl Places {
 
 /// A place, given back when dropped.
 #[derive(Debug)]
-pub(in crate::actors) struct Place(Arc<AtomicUsize>);
+pub(crate) struct Place(Arc<AtomicUsize>);
 
 impl Drop for Place {
     fn drop(&mut self) {

@@ -7,19 +7,19 @@
 
 use bytes::BytesMut;
 
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::messages::{HighWatermarkMoved, Listen, Look, View};
-use crate::actors::runtime::disk_threads::DiskThreadsEnded;
-use crate::actors::runtime::gather::gather;
-use crate::model::Offset;
-use crate::record::{BatchHeader, batches, verify_crc};
-use crate::storage::{LogReader, ReadError, StorageError};
+use crate::partition::host::PartitionRouter;
+use crate::partition::messages::{HighWatermarkMoved, Listen, Look, View};
+use crate::runtime::disk_threads::DiskThreadsEnded;
+use crate::runtime::gather::gather;
+use milena_storage::{LogReader, ReadError, StorageError};
+use milena_wire::model::Offset;
+use milena_wire::record::{BatchHeader, batches, verify_crc};
 
 use super::shards::Led;
 
 /// Why a shard could not be loaded.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::actors) enum LoadError {
+pub(crate) enum LoadError {
     /// The partition is offline, or is not led here.
     #[error("the partition is offline or not led by this broker")]
     Absent,
@@ -42,7 +42,7 @@ pub(in crate::actors) enum LoadError {
 }
 
 /// What a log is read into.
-pub(in crate::actors) trait Replay: Send + 'static {
+pub(crate) trait Replay: Send + 'static {
     /// Takes a batch whose checksum is right, from a chunk that begins at `from`.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ pub(in crate::actors) trait Replay: Send + 'static {
 
 /// Has the shard told of what is committed from now on, and gives a view of its partition as soon as that
 /// is open.
-pub(in crate::actors) async fn view(
+pub(crate) async fn view(
     partitions: PartitionRouter,
     led: Led,
     listener: actix::Recipient<HighWatermarkMoved>,
@@ -77,7 +77,7 @@ pub(in crate::actors) async fn view(
 
 /// Reads the log up to its end as it is now, which is told too; so many bytes at a time. A log that holds
 /// nothing costs nothing.
-pub(in crate::actors) async fn read<R: Replay>(
+pub(crate) async fn read<R: Replay>(
     view: View,
     bytes_max: usize,
     replay: R,

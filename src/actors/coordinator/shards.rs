@@ -14,45 +14,45 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
 use super::router::ShardRouter;
-use crate::actors::partition::host::{PartitionRouter, Share};
-use crate::actors::partition::messages::PartitionKey;
-use crate::actors::runtime::probe::{self, Point};
-use crate::actors::runtime::unfinished::{Finished, Unfinished, unfinished};
-use crate::metadata::Image;
-use crate::model::{BrokerId, LeaderEpoch, Uuid};
+use crate::partition::host::{PartitionRouter, Share};
+use crate::partition::messages::PartitionKey;
+use crate::runtime::probe::{self, Point};
+use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
+use milena_metadata::Image;
+use milena_wire::model::{BrokerId, LeaderEpoch, Uuid};
 
 /// How often a host looks whether all of its shards run.
-pub(in crate::actors) const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a change of the metadata waits for shards to load once their partitions are open.
 const LOADS_WAITED_FOR: Duration = Duration::from_millis(200);
 
 /// The leader epoch of the shard is over.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(in crate::actors) struct Resign;
+pub(crate) struct Resign;
 
 /// A partition that this broker leads, and since which epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::actors) struct Led {
-    pub(in crate::actors) key: PartitionKey,
-    pub(in crate::actors) epoch: LeaderEpoch,
+pub(crate) struct Led {
+    pub(crate) key: PartitionKey,
+    pub(crate) epoch: LeaderEpoch,
 }
 
 /// What a shard begins with.
-pub(in crate::actors) struct Beginning {
+pub(crate) struct Beginning {
     /// Its partition, and the epoch in which this broker leads it.
-    pub(in crate::actors) led: Led,
+    pub(crate) led: Led,
     /// The end of the shard of an earlier epoch, before which nothing is loaded.
-    pub(in crate::actors) before: Option<Finished>,
+    pub(crate) before: Option<Finished>,
     /// Dropped when the first load has ended.
-    pub(in crate::actors) first_load: Unfinished,
+    pub(crate) first_load: Unfinished,
     /// Dropped when the shard has ended, and all before it.
-    pub(in crate::actors) alive: Unfinished,
+    pub(crate) alive: Unfinished,
 }
 
 /// Waits for the end of the shards before, if there was one. It goes on when this shard has ended: the
 /// next one waits for all of them.
-pub(in crate::actors) fn after(
+pub(crate) fn after(
     before: Option<Finished>,
     alive: &Unfinished,
 ) -> impl Future<Output = ()> + use<> {
@@ -80,7 +80,7 @@ struct Hosted<S: Actor> {
 }
 
 /// See the module.
-pub(in crate::actors) struct Shards<S: Actor> {
+pub(crate) struct Shards<S: Actor> {
     share: Share,
     topic: &'static str,
     /// This broker, and this run of it.
@@ -96,7 +96,7 @@ where
     S: Actor<Context = Context<S>> + Handler<Resign>,
 {
     /// None yet, of this topic; `router` will find them.
-    pub(in crate::actors) fn new(
+    pub(crate) fn new(
         share: Share,
         topic: &'static str,
         broker: (BrokerId, Uuid),
@@ -132,7 +132,7 @@ where
     }
 
     /// Ends the shards whose leader epoch is over, and starts those of new ones.
-    pub(in crate::actors) fn settle(
+    pub(crate) fn settle(
         &mut self,
         image: &Image,
         start: impl Fn(Beginning) -> Addr<S>,
@@ -173,12 +173,12 @@ where
     }
 
     /// Whether a shard has ended that should run: it panicked. It is begun anew when all are settled.
-    pub(in crate::actors) fn is_one_lost(&self) -> bool {
+    pub(crate) fn is_one_lost(&self) -> bool {
         self.running.values().any(|shard| !shard.actor.connected())
     }
 
     /// Tells every shard.
-    pub(in crate::actors) fn tell<M>(&self, message: impl Fn() -> M)
+    pub(crate) fn tell<M>(&self, message: impl Fn() -> M)
     where
         M: Message<Result = ()> + Send + 'static,
         S: Handler<M>,
@@ -191,7 +191,7 @@ where
 }
 
 /// Shards that were started, and load.
-pub(in crate::actors) struct Started {
+pub(crate) struct Started {
     keys: Vec<PartitionKey>,
     loaded: Finished,
 }
@@ -199,7 +199,7 @@ pub(in crate::actors) struct Started {
 impl Started {
     /// Holds back the end of a change of metadata until they serve, so that who is told of a
     /// coordinator finds one; but for large ones, which are still loading then and say so.
-    pub(in crate::actors) fn hold_back(self, partitions: &PartitionRouter, change: Unfinished) {
+    pub(crate) fn hold_back(self, partitions: &PartitionRouter, change: Unfinished) {
         if self.keys.is_empty() {
             return;
         }

@@ -10,15 +10,15 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
 use super::requests;
-use crate::actors::log::following::{FollowerReply, Truncate, Truncation};
-use crate::actors::partition::PartitionActor;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::host::questions::Question;
-use crate::actors::partition::messages::{FetchedBy, FetchingReplica, LogStartMoved, Look, View};
-use crate::actors::runtime::gather::{Slot, gather};
-use crate::net::connector::Connector;
-use crate::replication::fetcher::{Position, Step, Task};
-use crate::replication::truncation_offset;
+use crate::log::following::{FollowerReply, Truncate, Truncation};
+use crate::partition::PartitionActor;
+use crate::partition::host::PartitionRouter;
+use crate::partition::host::questions::Question;
+use crate::partition::messages::{FetchedBy, FetchingReplica, LogStartMoved, Look, View};
+use crate::runtime::gather::{Slot, gather};
+use milena_net::connector::Connector;
+use milena_replication::fetcher::{Position, Step, Task};
+use milena_replication::truncation_offset;
 
 /// The partition that a task is for, and the two who know of it.
 pub(super) struct FollowedLog {

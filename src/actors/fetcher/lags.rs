@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::actors::partition::messages::PartitionKey;
+use crate::partition::messages::PartitionKey;
 
 /// See the module. Most partitions have nothing to copy, and are not in it.
 pub(super) struct Lags {

@@ -10,8 +10,8 @@ mod lags;
 mod repairing;
 mod replica_fetcher;
 mod requests;
-#[cfg(test)]
-pub(crate) mod tests;
+#[cfg(any(test, feature = "test-support"))]
+pub mod test_support;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,12 +31,12 @@ use super::quorum::metadata::MetadataChanged;
 use super::runtime::clock::Clock;
 use super::runtime::panic_watch::{OnPanic, PanicWatch};
 use super::runtime::placement::Placement;
-use crate::metadata::{Delta, Image};
-use crate::model::{BrokerId, ClusterId, LeaderEpoch};
-use crate::net::Network;
-use crate::net::connector::Random;
-use crate::replication::fetcher::FetchLimits;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_metadata::{Delta, Image};
+use milena_net::Network;
+use milena_net::connector::Random;
+use milena_replication::fetcher::FetchLimits;
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::{BrokerId, ClusterId, LeaderEpoch};
 
 /// Returns `num.replica.fetchers` under a metadata image.
 pub type FetcherCount = Arc<dyn Fn(&Image) -> usize + Send + Sync>;

@@ -11,16 +11,16 @@ use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
 
 use super::requests;
-use crate::actors::log::repairing::Repair;
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::open_logs::OpenLog;
-use crate::actors::partition::messages::PartitionKey;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ClusterId, Offset, TopicPartition};
-use crate::net::Network;
-use crate::net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
-use crate::record::batches;
-use crate::storage::Damage;
+use crate::log::repairing::Repair;
+use crate::log_dir::LogDir;
+use crate::log_dir::open_logs::OpenLog;
+use crate::partition::messages::PartitionKey;
+use milena_metadata::Image;
+use milena_net::Network;
+use milena_net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
+use milena_storage::Damage;
+use milena_wire::model::{BrokerId, ClusterId, Offset, TopicPartition};
+use milena_wire::record::batches;
 
 /// The first pause, so that a start is over and a scrubber has found all of a segment; and the longest.
 const PAUSES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(3600)];

@@ -17,14 +17,14 @@ use super::copying::{FollowedLog, taken};
 use super::lags::Lags;
 use super::requests::Answers;
 use super::{Address, FetcherParts, requests};
-use crate::actors::log::following::Replicate;
-use crate::actors::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
-use crate::actors::runtime::gather::Slot;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::model::{BrokerId, LeaderEpoch, Moment};
-use crate::net::connector::{Connector, ConnectorOptions, PeerCheck};
-use crate::record::BatchHeader;
-use crate::replication::fetcher::{Fetch, FetchEnd, Fetcher, Position, Step, Task};
+use crate::log::following::Replicate;
+use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
+use crate::runtime::gather::Slot;
+use crate::runtime::panic_watch::PanicWatch;
+use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
+use milena_replication::fetcher::{Fetch, FetchEnd, Fetcher, Position, Step, Task};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment};
+use milena_wire::record::BatchHeader;
 
 /// Whom a fetcher copies from.
 pub(super) struct Leader {

@@ -2,16 +2,18 @@
 
 use bytes::Bytes;
 
-use crate::actors::partition::messages::{FetchingReplica, PartitionKey};
-use crate::message;
-use crate::model::{ErrorCode, LeaderEpoch, Offset};
-use crate::net::connector::{CallError, Connector, EncodedAnswer, EncodedRequest};
-use crate::protocol::fetch::{FetchResponse, FetchedPartition};
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
-use crate::protocol::{ProtocolError, api_key, encode_body};
-use crate::replication::fetcher::{Fetch, FetchAnswer, FetchEnd, FetchLimits};
+use crate::partition::messages::{FetchingReplica, PartitionKey};
+use milena_net::connector::{CallError, Connector, EncodedAnswer, EncodedRequest};
+use milena_replication::fetcher::{Fetch, FetchAnswer, FetchEnd, FetchLimits};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
+use milena_wire::protocol::fetch::{FetchResponse, FetchedPartition};
+use milena_wire::protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use milena_wire::protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsTopic,
+};
+use milena_wire::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
+use milena_wire::protocol::{ProtocolError, api_key, encode_body};
 
 /// The first version in which a follower tells who it is as it does here (KIP-903), and the last one
 /// that is known.

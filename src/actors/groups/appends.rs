@@ -7,14 +7,14 @@
 use std::collections::VecDeque;
 
 use super::messages::{AppendRecords, Committed, NotStored, Stored};
-use crate::actors::partition::host::questions::Question;
-use crate::actors::partition::messages::WriteMarker;
-use crate::coordination::group::offsets::RECORD_OVERHEAD;
-use crate::coordination::messages::TransactionalProducer;
-use crate::model::{Offset, Timestamp};
-use crate::protocol::consumer_offsets::{EncodedRecord, encode};
-use crate::record::{BatchBuilder, Codec, Scratch, ValidBatch};
+use crate::partition::host::questions::Question;
+use crate::partition::messages::WriteMarker;
 use actix::Recipient;
+use milena_coordination::group::offsets::RECORD_OVERHEAD;
+use milena_coordination::messages::TransactionalProducer;
+use milena_wire::model::{Offset, Timestamp};
+use milena_wire::protocol::consumer_offsets::{EncodedRecord, encode};
+use milena_wire::record::{BatchBuilder, Codec, Scratch, ValidBatch};
 
 /// Coordinators do not count what they write for a producer.
 const NO_SEQUENCE: i32 = -1;

@@ -10,8 +10,8 @@ use actix::prelude::*;
 
 use super::group::GroupActor;
 use super::shard::GroupShardActor;
-use crate::actors::runtime::gather::{Slot, gather};
-use crate::model::{Offset, Timestamp};
+use crate::runtime::gather::{Slot, gather};
+use milena_wire::model::{Offset, Timestamp};
 
 /// An offset that a group has committed.
 #[derive(Debug, Clone, PartialEq, Eq)]

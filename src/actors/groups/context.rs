@@ -8,20 +8,20 @@ use std::time::Duration;
 use actix::Recipient;
 
 use super::topics::ImageTopics;
-pub(super) use crate::actors::coordinator::places::Place as GroupPlace;
-pub use crate::actors::coordinator::places::Places as GroupQuota;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::settings::SettingsSource;
-use crate::actors::partition::verifying::Verify;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::panic_watch::OnPanic;
-use crate::coordination::Now;
-use crate::coordination::config::GroupConfig;
-use crate::metadata::Image;
-use crate::model::{BrokerId, Uuid};
-use crate::record::Codec;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::warnings::RateLimitedWarnings;
+pub(super) use crate::coordinator::places::Place as GroupPlace;
+pub use crate::coordinator::places::Places as GroupQuota;
+use crate::partition::host::PartitionRouter;
+use crate::partition::settings::SettingsSource;
+use crate::partition::verifying::Verify;
+use crate::runtime::clock::Clock;
+use crate::runtime::panic_watch::OnPanic;
+use milena_coordination::Now;
+use milena_coordination::config::GroupConfig;
+use milena_metadata::Image;
+use milena_telemetry::metrics::Metrics;
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::{BrokerId, Uuid};
+use milena_wire::record::Codec;
 
 /// In which so many warnings about groups are written, and no more.
 const WARNINGS_INTERVAL: Duration = Duration::from_secs(60);

@@ -17,14 +17,14 @@ use super::messages::{
     TopicsChanged, TransactionEnded, Word,
 };
 use super::router::partition_of;
-use crate::actors::runtime::gather::Slot;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::coordination::group::Group;
-use crate::coordination::group::offsets::CommittedOffsets;
-use crate::coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
-use crate::coordination::transaction::messages::TransactionError;
-use crate::coordination::{Step, Ticket};
-use crate::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
+use crate::runtime::gather::Slot;
+use crate::runtime::panic_watch::PanicWatch;
+use milena_coordination::group::Group;
+use milena_coordination::group::offsets::CommittedOffsets;
+use milena_coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
+use milena_coordination::transaction::messages::TransactionError;
+use milena_coordination::{Step, Ticket};
+use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
 
 /// Replies that wait for a commit.
 struct Held {

@@ -9,12 +9,12 @@ use super::context::{CoordinatorSettings, GroupContext};
 use super::messages::TopicsChanged;
 use super::router::GroupRouter;
 use super::shard::{ConfigsChanged, GroupShardActor, ShardParts};
-use crate::actors::coordinator::shards::{LOOK_INTERVAL, Shards, Started};
-use crate::actors::partition::host::{PartitionRouter, Share};
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::clock::Clock;
-use crate::metadata::{Delta, Image, ResourceKind};
-use crate::model::CONSUMER_OFFSETS;
+use crate::coordinator::shards::{LOOK_INTERVAL, Shards, Started};
+use crate::partition::host::{PartitionRouter, Share};
+use crate::quorum::metadata::MetadataChanged;
+use crate::runtime::clock::Clock;
+use milena_metadata::{Delta, Image, ResourceKind};
+use milena_wire::model::CONSUMER_OFFSETS;
 
 /// See the module.
 pub struct GroupHost {

@@ -12,15 +12,15 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::context::CoordinatorSettings;
-use crate::actors::partition::messages::View;
-use crate::actors::runtime::disk_threads::DiskThreadsEnded;
-use crate::coordination::group::Group;
-use crate::metadata::Image;
-use crate::model::{Offset, ProducerId};
-use crate::protocol::consumer_offsets::Decoder;
-use crate::record::{BatchHeader, Scratch, batches, records, verify_crc};
-use crate::storage::producer_state::marker_of;
-use crate::storage::{LogReader, ReadError, StorageError};
+use crate::partition::messages::View;
+use crate::runtime::disk_threads::DiskThreadsEnded;
+use milena_coordination::group::Group;
+use milena_metadata::Image;
+use milena_storage::producer_state::marker_of;
+use milena_storage::{LogReader, ReadError, StorageError};
+use milena_wire::model::{Offset, ProducerId};
+use milena_wire::protocol::consumer_offsets::Decoder;
+use milena_wire::record::{BatchHeader, Scratch, batches, records, verify_crc};
 
 /// Why a shard could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -230,9 +230,9 @@ impl Loading {
         if self.loaded.skipped == 0 {
             log::warn!(
                 "skipped in {} from offset {} on: {}",
-                crate::model::CONSUMER_OFFSETS,
+                milena_wire::model::CONSUMER_OFFSETS,
                 self.next,
-                crate::model::shown(what)
+                milena_wire::model::shown(what)
             );
         }
         self.loaded.skipped += 1;

@@ -9,13 +9,13 @@ use actix::prelude::*;
 
 use super::messages::{AppendRecords, TransactionEnded};
 use super::shard::GroupShardActor;
-use crate::actors::partition::host::questions::Question;
-use crate::actors::partition::messages::{
+use crate::partition::host::questions::Question;
+use crate::partition::messages::{
     AppendAnswer, AppendReply, WriteError, WriteHandedMarker, WriteMarker,
 };
-use crate::actors::runtime::gather::{Slot, gather};
-use crate::model::{Moment, Offset};
-use crate::replication::WriteOutcome;
+use crate::runtime::gather::{Slot, gather};
+use milena_replication::WriteOutcome;
+use milena_wire::model::{Moment, Offset};
 
 /// A marker that is in the log.
 struct Uncommitted {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use crate::actors::runtime::gather::Slot;
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{GroupError, Reply, Request, Summary, TransactionalProducer};
-use crate::model::{Offset, ProducerId};
-use crate::protocol::consumer_offsets::Record;
+use crate::runtime::gather::Slot;
+use milena_coordination::config::GroupConfig;
+use milena_coordination::messages::{GroupError, Reply, Request, Summary, TransactionalProducer};
+use milena_wire::model::{Offset, ProducerId};
+use milena_wire::protocol::consumer_offsets::Record;
 
 /// Ask a group something. A slot that is dropped tells the asker that this broker does not
 /// coordinate the group.

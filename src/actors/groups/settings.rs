@@ -6,10 +6,10 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::context::GroupSettingsSource;
-use crate::actors::partition::settings::SettingsSource;
-use crate::coordination::config::GroupConfig;
-use crate::metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind};
-use crate::model::{BrokerId, CONSUMER_OFFSETS};
+use crate::partition::settings::SettingsSource;
+use milena_coordination::config::GroupConfig;
+use milena_metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind};
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS};
 
 /// Resolves a group's configuration: what is set on it above the broker's file. Groups on which
 /// nothing is set share one.
@@ -84,11 +84,15 @@ mod tests {
 
     #[test]
     fn the_assignment_interval_follows_a_reloaded_file_and_the_dynamic_configuration() {
-        use crate::config::ServerConfig;
-        use crate::metadata::{ConfigResource, MetadataRecord, TopicSettings};
+        use milena_metadata::{ConfigResource, MetadataRecord, TopicSettings};
 
         let key = "group.consumer.assignment.interval.ms";
-        let tables = ServerConfig::embedded(&[]).unwrap().tables();
+        let tables = ConfigTables {
+            topic: Arc::new(milena_wire::keys::topic_table()),
+            broker: Arc::new(milena_wire::keys::broker_table()),
+            group: Arc::new(milena_wire::keys::group_table()),
+            ..ConfigTables::default()
+        };
         let topics: SettingsSource = {
             let tables = tables.clone();
             Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, BrokerId(1), topic))
@@ -120,7 +124,7 @@ mod tests {
     #[test]
     fn without_a_line_in_the_file_groups_obey_the_defaults_of_the_tables() {
         let tables = ConfigTables {
-            broker: Arc::new(crate::config::keys::broker_table()),
+            broker: Arc::new(milena_wire::keys::broker_table()),
             ..ConfigTables::default()
         };
         let members_max = i32::MAX.unsigned_abs() as usize;

@@ -22,22 +22,22 @@ use super::messages::{
     AskGroup, Committed, Configure, Expire, FromGroup, Handle, ListGroups, NotStored, Retire,
     TopicsChanged, Word,
 };
-use crate::actors::coordinator::shards::{Led, Resign};
-use crate::actors::partition::messages::{
+use crate::coordinator::shards::{Led, Resign};
+use crate::partition::messages::{
     Append, AppendReply, HandMarkersTo, HighWatermarkMoved, Listen, Look, PartitionKey, WriteError,
 };
-use crate::actors::runtime::gather::{Slot, gather};
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::actors::runtime::unfinished::{Finished, Unfinished};
-use crate::coordination::Ticket;
-use crate::coordination::group::Group;
-use crate::coordination::messages::{GroupError, Reply, Request, Summary};
-use crate::model::{CONSUMER_OFFSETS, LeaderEpoch, Offset, shown};
-use crate::record::ValidBatch;
-use crate::replication::Acks;
-use crate::replication::gate::TransactionGate;
-use crate::storage::AppendError;
-use crate::storage::producer_state::SequenceError;
+use crate::runtime::gather::{Slot, gather};
+use crate::runtime::panic_watch::PanicWatch;
+use crate::runtime::unfinished::{Finished, Unfinished};
+use milena_coordination::Ticket;
+use milena_coordination::group::Group;
+use milena_coordination::messages::{GroupError, Reply, Request, Summary};
+use milena_replication::Acks;
+use milena_replication::gate::TransactionGate;
+use milena_storage::AppendError;
+use milena_storage::producer_state::SequenceError;
+use milena_wire::model::{CONSUMER_OFFSETS, LeaderEpoch, Offset, shown};
+use milena_wire::record::ValidBatch;
 
 /// How long a shard whose partition is offline waits before it looks again.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::coordination::topics::{TopicFacts, Topics};
-use crate::metadata::{Image, PartitionImage, TopicImage};
-use crate::model::TopicId;
+use milena_coordination::topics::{TopicFacts, Topics};
+use milena_metadata::{Image, PartitionImage, TopicImage};
+use milena_wire::model::TopicId;
 
 /// See the module.
 #[derive(Debug, Clone)]

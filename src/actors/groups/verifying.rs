@@ -9,13 +9,13 @@ use actix::prelude::*;
 
 use super::messages::{AppendRecords, AskGroup, NotStored};
 use super::shard::GroupShardActor;
-use crate::actors::partition::messages::Marker;
-use crate::actors::partition::verifying::{Transaction, Verify};
-use crate::actors::runtime::gather::Slot;
-use crate::coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
-use crate::coordination::transaction::messages::TransactionError;
-use crate::model::{CONSUMER_OFFSETS, ProducerEpoch, ProducerId, TopicPartition};
-use crate::replication::gate::Entry;
+use crate::partition::messages::Marker;
+use crate::partition::verifying::{Transaction, Verify};
+use crate::runtime::gather::Slot;
+use milena_coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
+use milena_coordination::transaction::messages::TransactionError;
+use milena_replication::gate::Entry;
+use milena_wire::model::{CONSUMER_OFFSETS, ProducerEpoch, ProducerId, TopicPartition};
 
 /// The first version of TxnOffsetCommit that adds the group to the transaction (KIP-890).
 const FIRST_TO_ADD_GROUPS: i16 = 5;

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::upkeep::unlink_later;
 use super::{LogActor, show};
-use crate::storage::{Cleanable, Cleaning, Replacement, StorageError};
+use milena_storage::{Cleanable, Cleaning, Replacement, StorageError};
 
 /// Begin to clean; `None` when there is nothing to clean any more.
 #[derive(Message)]

@@ -9,18 +9,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::opening::LogSite;
-use crate::actors::log_dir::LogDir;
-use crate::model::{LeaderEpoch, Offset, Uuid};
-use crate::storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
-use crate::storage::partition_metadata::read_partition_metadata;
-use crate::storage::{Log, StorageError};
+use crate::log_dir::LogDir;
+use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
+use milena_storage::partition_metadata::read_partition_metadata;
+use milena_storage::{Log, StorageError};
+use milena_wire::model::{LeaderEpoch, Offset, Uuid};
 
 /// How far a log reaches; `None` is the log of another topic, or none.
 type Reach = Option<(LeaderEpoch, Offset)>;
 
 impl LogSite {
     /// Decides for one directory and sets what the others have aside.
-    pub(in crate::actors) fn settle_duplicates(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn settle_duplicates(&mut self) -> Result<(), StorageError> {
         if self.duplicates.is_empty() {
             return Ok(());
         }

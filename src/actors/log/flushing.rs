@@ -12,8 +12,8 @@ use actix::prelude::*;
 
 use super::messages::FromLog;
 use super::{LogActor, Ownership};
-use crate::model::Offset;
-use crate::storage::{Flushed, Log};
+use milena_storage::{Flushed, Log};
+use milena_wire::model::Offset;
 
 /// How long a flush waits that found too many files open.
 const FLUSH_RETRY: Duration = Duration::from_millis(100);

@@ -12,13 +12,13 @@ use bytes::Bytes;
 use super::messages::{FromLog, Replicated, transactions_of};
 use super::upkeep::unlink_later;
 use super::{Done, LogActor, Ownership, Waiting, Written, show};
-use crate::actors::runtime::gather::Slot;
-use crate::model::{LeaderEpoch, Offset};
-use crate::record::BatchHeader;
-use crate::replication::fetcher::Position;
-use crate::replication::{Leadership, Role, Transactions};
-use crate::storage::{AppendError, DeletedFiles, Log, StorageError};
-use crate::telemetry::topic_metrics::TopicCount;
+use crate::runtime::gather::Slot;
+use milena_replication::fetcher::Position;
+use milena_replication::{Leadership, Role, Transactions};
+use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
+use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::record::BatchHeader;
 
 /// What a leader answered to this replica's fetch: append the batches, as they are.
 #[derive(Message)]
@@ -79,7 +79,7 @@ pub(super) enum Stepped {
     Written(Box<Written>),
     Led(LeaderEpoch, Offset),
     Replicated {
-        result: Result<crate::storage::Replicated, AppendError>,
+        result: Result<milena_storage::Replicated, AppendError>,
         replicated: Replicated,
         unflushed_messages: u64,
     },

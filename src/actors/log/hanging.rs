@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::Log;
+use milena_storage::Log;
+use milena_wire::model::{Offset, Timestamp};
 
 /// See the module.
 pub(super) struct HangingTransaction {

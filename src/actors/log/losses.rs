@@ -8,11 +8,11 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::opening::LogSite;
-use crate::actors::log_dir::assignment::Elsewhere;
-use crate::actors::partition::messages::PartitionKey;
-use crate::model::Offset;
-use crate::storage::StorageError;
-use crate::storage::partition_metadata::read_partition_metadata;
+use crate::log_dir::assignment::Elsewhere;
+use crate::partition::messages::PartitionKey;
+use milena_storage::StorageError;
+use milena_storage::partition_metadata::read_partition_metadata;
+use milena_wire::model::Offset;
 
 impl LogSite {
     /// There is no directory at `path`: refuses to begin an empty log in the place of one that had records.

@@ -7,7 +7,7 @@ use actix::prelude::*;
 use super::following::Stepped;
 use super::messages::AppendMarker;
 use super::{LogActor, Ownership, written};
-use crate::storage::Log;
+use milena_storage::Log;
 
 impl Handler<AppendMarker> for LogActor {
     type Result = ();

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::following::FollowerReply;
-use crate::actors::partition::messages::{Append, AppendAnswer, AppendReply, DeleteRecordsError};
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::actors::runtime::gather::Slot;
-use crate::model::{LeaderEpoch, Moment, Offset};
-use crate::replication::{Acks, EndedTransaction, Leadership, Transactions};
-use crate::storage::producer_state::SequenceError;
-use crate::storage::{Log, LogConfig, LogReader};
+use crate::partition::messages::{Append, AppendAnswer, AppendReply, DeleteRecordsError};
+use crate::runtime::disk_threads::DiskThreads;
+use crate::runtime::gather::Slot;
+use milena_replication::{Acks, EndedTransaction, Leadership, Transactions};
+use milena_storage::producer_state::SequenceError;
+use milena_storage::{Log, LogConfig, LogReader};
+use milena_wire::model::{LeaderEpoch, Moment, Offset};
 
 /// Append a batch under an epoch; the partition has judged it. Refused when the log is led in another
 /// one, or not at all.
@@ -182,7 +182,7 @@ pub struct Replicated {
 }
 
 /// The transactions of a log that is committed up to `high_watermark`.
-pub(in crate::actors) fn transactions_of(log: &mut Log, high_watermark: Offset) -> Transactions {
+pub(crate) fn transactions_of(log: &mut Log, high_watermark: Offset) -> Transactions {
     log.advance_high_watermark(high_watermark);
     let producers = log.producers();
     let ended = producers.ended_transactions();

@@ -14,7 +14,7 @@ mod hanging;
 mod losses;
 mod markers;
 pub mod messages;
-pub(in crate::actors) mod opening;
+pub(crate) mod opening;
 pub mod repairing;
 pub mod switch;
 pub mod upkeep;
@@ -32,19 +32,19 @@ use self::messages::{
     AppendToLog, Appended, ChangeRole, FromLog, MoveLogStart, Reconfigure, ReportTo,
     transactions_of,
 };
-use crate::actors::log_dir::device::Device;
-use crate::actors::partition::gauges::PartitionGauges;
-use crate::actors::partition::messages::{
+use crate::log_dir::device::Device;
+use crate::partition::gauges::PartitionGauges;
+use crate::partition::messages::{
     Append, AppendAnswer, DescribedProducer, ListProducers, WriteError,
 };
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::model::{LeaderEpoch, Timestamp};
-use crate::record::{BatchHeader, TimestampType};
-use crate::replication::{AppendRefusal, Leadership, Role, Transactions};
-use crate::storage::{AppendError, Log, LogConfig, RUN_BATCHES_MAX, RUN_BYTES_MAX, StorageError};
-use crate::telemetry::record_metrics::AppendedRecords;
-use crate::telemetry::topic_metrics::TopicCount;
+use crate::runtime::clock::Clock;
+use crate::runtime::panic_watch::PanicWatch;
+use milena_replication::{AppendRefusal, Leadership, Role, Transactions};
+use milena_storage::{AppendError, Log, LogConfig, RUN_BATCHES_MAX, RUN_BYTES_MAX, StorageError};
+use milena_telemetry::record_metrics::AppendedRecords;
+use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::model::{LeaderEpoch, Timestamp};
+use milena_wire::record::{BatchHeader, TimestampType};
 
 /// Where the log is.
 pub(super) enum Ownership {
@@ -363,7 +363,7 @@ enum Done {
 struct Written {
     append: Append,
     epoch: LeaderEpoch,
-    result: Result<crate::storage::Appended, AppendError>,
+    result: Result<milena_storage::Appended, AppendError>,
     unflushed_messages: u64,
     /// Those there are now, if it began or ended one.
     transactions: Option<Transactions>,
@@ -440,7 +440,7 @@ fn step(
 fn written(
     log: &mut Log,
     AppendToLog { append, epoch, .. }: AppendToLog,
-    result: Result<crate::storage::Appended, AppendError>,
+    result: Result<milena_storage::Appended, AppendError>,
     gauges: &PartitionGauges,
 ) -> Written {
     Written {

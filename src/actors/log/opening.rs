@@ -7,40 +7,40 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::assignment::Elsewhere;
-use crate::actors::log_dir::opening_progress::Told;
-use crate::actors::runtime::clock::Clock;
-use crate::model::{Offset, TopicId, TopicPartition, Uuid};
-use crate::storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
-use crate::storage::partition_metadata::{read_partition_metadata, write_partition_metadata};
-use crate::storage::{ClosedLog, Log, LogConfig, RecoveryInput, RecoveryReport, StorageError};
+use crate::log_dir::LogDir;
+use crate::log_dir::assignment::Elsewhere;
+use crate::log_dir::opening_progress::Told;
+use crate::runtime::clock::Clock;
+use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
+use milena_storage::partition_metadata::{read_partition_metadata, write_partition_metadata};
+use milena_storage::{ClosedLog, Log, LogConfig, RecoveryInput, RecoveryReport, StorageError};
+use milena_wire::model::{Offset, TopicId, TopicPartition, Uuid};
 
 /// A log to be opened.
-pub(in crate::actors) struct LogSite {
+pub(crate) struct LogSite {
     /// Where it is, or will be.
-    pub(in crate::actors) dir: Arc<LogDir>,
+    pub(crate) dir: Arc<LogDir>,
     /// Further directories in which a log of this name was found.
-    pub(in crate::actors) duplicates: Vec<Arc<LogDir>>,
+    pub(crate) duplicates: Vec<Arc<LogDir>>,
     /// Whose it is.
-    pub(in crate::actors) name: TopicPartition,
+    pub(crate) name: TopicPartition,
     /// Which topic of that name.
-    pub(in crate::actors) topic_id: TopicId,
+    pub(crate) topic_id: TopicId,
     /// What other brokers have of it.
-    pub(in crate::actors) elsewhere: Elsewhere,
+    pub(crate) elsewhere: Elsewhere,
     /// Whether the partition has a leader.
-    pub(in crate::actors) is_led: bool,
+    pub(crate) is_led: bool,
     /// Its settings.
-    pub(in crate::actors) config: Arc<LogConfig>,
+    pub(crate) config: Arc<LogConfig>,
     /// For segment jitter, and the name of a directory that is set aside.
-    pub(in crate::actors) random: [u8; 16],
+    pub(crate) random: [u8; 16],
     /// The time.
-    pub(in crate::actors) clock: Clock,
+    pub(crate) clock: Clock,
 }
 
 impl LogSite {
     /// Opens the log; the second value is its high watermark as last known.
-    pub(in crate::actors) fn open(&self) -> Result<(Log, Offset), StorageError> {
+    pub(crate) fn open(&self) -> Result<(Log, Offset), StorageError> {
         let path = self
             .dir
             .device
@@ -125,7 +125,7 @@ impl LogSite {
     }
 
     /// The log is open, or will not be.
-    pub(in crate::actors) fn note_done(&self, is_open: bool) {
+    pub(crate) fn note_done(&self, is_open: bool) {
         let progress = self.dir.startup.progress();
         progress.note_done(self.dir.device.path(), self.clock, is_open);
     }
@@ -211,7 +211,7 @@ impl LogSite {
         }
     }
 
-    pub(in crate::actors) fn input(&self, is_known: bool) -> RecoveryInput {
+    pub(crate) fn input(&self, is_known: bool) -> RecoveryInput {
         let unknown = RecoveryInput {
             topic_id: Some(self.topic_id),
             random: u64::from_le_bytes(*self.random.first_chunk().expect("16 bytes hold 8")),

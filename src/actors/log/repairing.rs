@@ -5,7 +5,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::LogActor;
-use crate::storage::{Damage, StorageError};
+use milena_storage::{Damage, StorageError};
 
 /// Write these batches over a damaged range, if they fit; answers whether they did.
 #[derive(Message)]
@@ -25,7 +25,7 @@ impl Handler<Repair> for LogActor {
             return Box::pin(std::future::ready(Ok(false)));
         }
         let (told, repaired) = oneshot::channel();
-        let action = move |log: &mut crate::storage::Log| {
+        let action = move |log: &mut milena_storage::Log| {
             let _ = told.send(log.repair(&repair.damage, &repair.batches));
         };
         self.on_disk_thread(action, ctx);

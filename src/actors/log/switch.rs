@@ -15,14 +15,14 @@ use tokio::sync::oneshot;
 use super::messages::FromLog;
 use super::upkeep::{remove_later, rename_away};
 use super::{LogActor, Ownership, show};
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::log_dir::device::Device;
-use crate::actors::log_dir::open_logs::OpenLog;
-use crate::actors::runtime::probe::{self, Point};
-use crate::model::{Offset, Timestamp, TopicPartition, Uuid};
-use crate::storage::log_dir::current_directory_name;
-use crate::storage::{Blueprint, CleaningHold, CopyError, Log, LogReader, StorageError};
+use crate::log_dir::LogDir;
+use crate::log_dir::assignment::LogDirs;
+use crate::log_dir::device::Device;
+use crate::log_dir::open_logs::OpenLog;
+use crate::runtime::probe::{self, Point};
+use milena_storage::log_dir::current_directory_name;
+use milena_storage::{Blueprint, CleaningHold, CopyError, Log, LogReader, StorageError};
+use milena_wire::model::{Offset, Timestamp, TopicPartition, Uuid};
 
 /// So much is copied at most while the log is held.
 const HELD_BYTES_MAX: usize = 1 << 20;

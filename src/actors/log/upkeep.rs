@@ -13,12 +13,12 @@ use tokio::sync::oneshot;
 
 use super::messages::FromLog;
 use super::{LogActor, show};
-use crate::actors::log_dir::device::Device;
-use crate::model::{Offset, Uuid};
-use crate::replication::Role;
-use crate::storage::disk::Disk;
-use crate::storage::log_dir::{DirectoryRole, PartitionDirectory, rename_partition};
-use crate::storage::{ClosedLog, DeletedFiles, Log, StorageError};
+use crate::log_dir::device::Device;
+use milena_replication::Role;
+use milena_storage::disk::Disk;
+use milena_storage::log_dir::{DirectoryRole, PartitionDirectory, rename_partition};
+use milena_storage::{ClosedLog, DeletedFiles, Log, StorageError};
+use milena_wire::model::{Offset, Uuid};
 
 /// Delete what retention allows, forget idle producers, close idle files; answers when it is done.
 #[derive(Message)]

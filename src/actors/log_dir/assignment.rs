@@ -18,11 +18,11 @@ use super::LogDir;
 use super::device::DirectoryFailed;
 use super::open_logs::OpenLog;
 use super::strays::partition_named;
-use crate::actors::partition::messages::PartitionKey;
-use crate::actors::runtime::unfinished::{Finished, Unfinished, unfinished};
-use crate::metadata::Image;
-use crate::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
-use crate::storage::log_dir::current_directory_name;
+use crate::partition::messages::PartitionKey;
+use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
+use milena_metadata::Image;
+use milena_storage::log_dir::current_directory_name;
+use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
 
 /// How many partitions that are not here may have a requested directory; further
 /// requests are forgotten.
@@ -79,18 +79,18 @@ impl Place {
 }
 
 /// The directory of a partition.
-pub(in crate::actors) struct Location {
+pub(crate) struct Location {
     /// It.
-    pub(in crate::actors) dir: Arc<LogDir>,
+    pub(crate) dir: Arc<LogDir>,
     /// Others in which a log of the partition was found: a move that did not come to its end.
-    pub(in crate::actors) duplicates: Vec<Arc<LogDir>>,
+    pub(crate) duplicates: Vec<Arc<LogDir>>,
     /// What it had is gone for good, with the directory it was in.
-    pub(in crate::actors) begins_anew: bool,
+    pub(crate) begins_anew: bool,
 }
 
 /// What other brokers have of a partition, when this one has lost its replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::actors) enum Elsewhere {
+pub(crate) enum Elsewhere {
     /// All that is committed: this broker is neither in sync nor an eligible leader.
     All,
     /// All that is committed, but this broker counts as having that, too.
@@ -102,7 +102,7 @@ pub(in crate::actors) enum Elsewhere {
 }
 
 /// Why a partition is not opened.
-pub(in crate::actors) enum NotLocated {
+pub(crate) enum NotLocated {
     /// It is offline.
     Offline(OfflineReason),
     /// Another one of this name is not deleted yet; when it is.
@@ -117,7 +117,7 @@ impl From<OfflineReason> for NotLocated {
 
 /// Why a partition is offline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(in crate::actors) enum OfflineReason {
+pub(crate) enum OfflineReason {
     /// Its directory has failed.
     #[error("their log directory has failed")]
     Failed,
@@ -198,7 +198,7 @@ impl LogDirs {
     }
 
     /// Tells the controller where replicas are, if somebody is there to do so.
-    pub(in crate::actors) fn report(&self, placed: Vec<(PartitionKey, DirectoryId)>) {
+    pub(crate) fn report(&self, placed: Vec<(PartitionKey, DirectoryId)>) {
         if let Some(reporter) = self.reporter.get().filter(|_| !placed.is_empty()) {
             reporter.do_send(ReplicasPlaced(placed));
         }
@@ -244,7 +244,7 @@ impl LogDirs {
     /// fewest.
     /// `others` are the directories this broker had in its previous run. The name is taken until
     /// [`Self::release`] or [`Self::forget`].
-    pub(in crate::actors) fn locate(
+    pub(crate) fn locate(
         &self,
         name: &TopicPartition,
         recorded: DirectoryId,
@@ -373,7 +373,7 @@ impl LogDirs {
     }
 
     /// The directory of a partition.
-    pub(in crate::actors) fn directory_of(&self, name: &TopicPartition) -> Option<Arc<LogDir>> {
+    pub(crate) fn directory_of(&self, name: &TopicPartition) -> Option<Arc<LogDir>> {
         let locations = self.locations();
         let place = locations.by_name.get(name)?;
         self.dirs.get(place.dir()).cloned()
@@ -390,7 +390,7 @@ impl LogDirs {
 
     /// An open log is in another directory now, whether it still lived in the one before or that has
     /// failed meanwhile. Whoever looks for it at any moment finds it.
-    pub(in crate::actors) fn move_log(
+    pub(crate) fn move_log(
         &self,
         name: &TopicPartition,
         from: &LogDir,
@@ -406,7 +406,7 @@ impl LogDirs {
     }
 
     /// A partition is in another directory now.
-    pub(in crate::actors) fn relocate(&self, name: &TopicPartition, to: &LogDir) {
+    pub(crate) fn relocate(&self, name: &TopicPartition, to: &LogDir) {
         let mut locations = self.locations();
         let Some(index) = self.index_of(to.device.id()) else {
             return;
@@ -422,7 +422,7 @@ impl LogDirs {
     }
 
     /// Remembers where a partition shall go when it comes (`maybeUpdatePreferredLogDir`).
-    pub(in crate::actors) fn request(&self, name: &TopicPartition, to: &LogDir) {
+    pub(crate) fn request(&self, name: &TopicPartition, to: &LogDir) {
         let mut locations = self.locations();
         if let Some(index) = self.index_of(to.device.id())
             && (locations.requested.len() < REQUESTED_MAX || locations.requested.contains_key(name))
@@ -432,12 +432,12 @@ impl LogDirs {
     }
 
     /// A move of this partition is under way; `stop` ends it.
-    pub(in crate::actors) fn note_move(&self, name: &TopicPartition, stop: Arc<AtomicBool>) {
+    pub(crate) fn note_move(&self, name: &TopicPartition, stop: Arc<AtomicBool>) {
         self.locations().moves.insert(name.clone(), stop);
     }
 
     /// The move with this switch is over.
-    pub(in crate::actors) fn forget_move(&self, name: &TopicPartition, stop: &Arc<AtomicBool>) {
+    pub(crate) fn forget_move(&self, name: &TopicPartition, stop: &Arc<AtomicBool>) {
         let mut locations = self.locations();
         if locations
             .moves
@@ -449,25 +449,25 @@ impl LogDirs {
     }
 
     /// Where a partition is, unless it is just being moved.
-    pub(in crate::actors) fn resting_in(&self, name: &TopicPartition) -> Option<DirectoryId> {
+    pub(crate) fn resting_in(&self, name: &TopicPartition) -> Option<DirectoryId> {
         let locations = self.locations();
         let dir = self.dirs.get(locations.by_name.get(name)?.dir())?;
         (!locations.moves.contains_key(name)).then(|| dir.device.id())
     }
 
     /// The partitions with a move under way.
-    pub(in crate::actors) fn moving(&self) -> BTreeSet<TopicPartition> {
+    pub(crate) fn moving(&self) -> BTreeSet<TopicPartition> {
         self.locations().moves.keys().cloned().collect()
     }
 
     /// How many partitions are in each directory.
     #[cfg(test)]
-    pub(in crate::actors) fn counts(&self) -> Vec<usize> {
+    pub(crate) fn counts(&self) -> Vec<usize> {
         self.locations().counts.clone()
     }
 
     /// The log of a partition was not opened; it is where it was.
-    pub(in crate::actors) fn release(&self, name: &TopicPartition) {
+    pub(crate) fn release(&self, name: &TopicPartition) {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get_mut(name) {
             place.is_taken = false;
@@ -477,7 +477,7 @@ impl LogDirs {
 
     /// A partition that is offline is not wanted any more: its place is free for another one of the
     /// name, unless that is there already.
-    pub(in crate::actors) fn forget_offline(&self, name: &TopicPartition) {
+    pub(crate) fn forget_offline(&self, name: &TopicPartition) {
         let place = self.locations().by_name.get(name).copied();
         if place.is_some_and(|place| !place.is_taken) {
             self.forget(name);
@@ -485,7 +485,7 @@ impl LogDirs {
     }
 
     /// A partition is not in any directory any more.
-    pub(in crate::actors) fn forget(&self, name: &TopicPartition) {
+    pub(crate) fn forget(&self, name: &TopicPartition) {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.remove(name) {
             locations.counts[place.dir()] -= 1;

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 
 use super::device::lock;
 use super::open_logs::OpenLogs;
-use crate::model::{Offset, TopicPartition};
-use crate::storage::{Checkpoints, StorageError};
+use milena_storage::{Checkpoints, StorageError};
+use milena_wire::model::{Offset, TopicPartition};
 
 impl OpenLogs {
     /// Brings the checkpoints up to date; blocks. `force` writes them even when nothing changed.
@@ -151,7 +151,7 @@ impl OpenLogs {
     }
 
     /// The log turned out to end before the recovery point that the checkpoint says.
-    pub(in crate::actors) fn forget_recovery_point(&self, partition: &TopicPartition) {
+    pub(crate) fn forget_recovery_point(&self, partition: &TopicPartition) {
         lock(&self.carried).recovery_points.remove(partition);
     }
 

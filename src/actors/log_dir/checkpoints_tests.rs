@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::actors::partition::host::tests::fixture::{DIRECTORY, Fixture, topic};
-use crate::model::{Offset, TopicPartition};
-use crate::storage::checkpoint::{
+use crate::partition::host::tests::fixture::{DIRECTORY, Fixture, topic};
+use milena_storage::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, read_offsets,
 };
-use crate::storage::disk::MemoryDisk;
+use milena_storage::disk::MemoryDisk;
+use milena_wire::model::{Offset, TopicPartition};
 
 const FILES: [&str; 3] = [
     CLEANER_CHECKPOINT,

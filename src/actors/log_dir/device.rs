@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::model::{DirectoryId, Moment};
-use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::{OpenFiles, StorageError, log_dir};
-use crate::telemetry::metrics::Metrics;
+use crate::runtime::disk_threads::DiskThreads;
+use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::{OpenFiles, StorageError, log_dir};
+use milena_telemetry::metrics::Metrics;
+use milena_wire::model::{DirectoryId, Moment};
 
 /// Between two lines about the same full directory.
 const FULL_SAID_EVERY_MS: u64 = 10_000;

@@ -10,7 +10,7 @@ mod checkpoints;
 pub mod device;
 pub mod open_logs;
 pub mod opening;
-pub(in crate::actors) mod opening_progress;
+pub(crate) mod opening_progress;
 mod presence;
 pub mod reporter;
 mod rounds;

@@ -15,11 +15,11 @@ use tokio::sync::Notify;
 
 use super::device::{Device, lock};
 use super::suspects::Suspects;
-use crate::actors::log::LogActor;
-use crate::actors::partition::gauges::PartitionGauges;
-use crate::model::{Offset, TopicPartition};
-use crate::storage::scrub::{DamagedRanges, read_damaged_ranges};
-use crate::storage::{Checkpoints, LogConfig, LogReader};
+use crate::log::LogActor;
+use crate::partition::gauges::PartitionGauges;
+use milena_storage::scrub::{DamagedRanges, read_damaged_ranges};
+use milena_storage::{Checkpoints, LogConfig, LogReader};
+use milena_wire::model::{Offset, TopicPartition};
 
 /// An open log of the directory.
 #[derive(Clone)]
@@ -265,7 +265,7 @@ impl OpenLogs {
     }
 
     /// Returns when other ranges are known to be damaged than before.
-    pub(in crate::actors) async fn damaged(&self) {
+    pub(crate) async fn damaged(&self) {
         self.damaged.notified().await;
     }
 

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use super::survey::Survey;
 pub use super::survey::{ConfiguredDirectories, DirectoryRefused};
-use crate::model::{BrokerId, ClusterId, DirectoryId, TopicPartition, Uuid};
-use crate::storage::closed_logs::{ClosedLogs, read_closed_logs};
-use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::log_dir::{
+use milena_storage::closed_logs::{ClosedLogs, read_closed_logs};
+use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::log_dir::{
     self, CleanShutdown, DirectoryRole, KnownDirectories, MetaProperties, Owner, QUORUM_DIRECTORY,
 };
-use crate::storage::{Checkpoints, StorageError};
+use milena_storage::{Checkpoints, StorageError};
+use milena_wire::model::{BrokerId, ClusterId, DirectoryId, TopicPartition, Uuid};
 
 /// A directory taken into use.
 pub struct TakenDirectory {

@@ -7,9 +7,9 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use crate::actors::runtime::clock::Clock;
-use crate::model::Moment;
-use crate::storage::{Progress, RecoveryReport};
+use crate::runtime::clock::Clock;
+use milena_storage::{Progress, RecoveryReport};
+use milena_wire::model::Moment;
 
 /// Between two lines about one directory.
 const SAID_EVERY_MS: u64 = 3_000;
@@ -19,7 +19,7 @@ const MIB: f64 = 1_048_576.0;
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(in crate::actors) struct OpeningProgress {
+pub(crate) struct OpeningProgress {
     /// Whether the last broker here stopped after flushing everything.
     was_stopped_cleanly: bool,
     /// Whether the broker does not just start.
@@ -49,7 +49,7 @@ impl OpeningProgress {
     }
 
     /// So many more logs are to be opened.
-    pub(in crate::actors) fn begin(&self, now: Moment, logs: usize) {
+    pub(crate) fn begin(&self, now: Moment, logs: usize) {
         if self.done.load(Relaxed) == self.logs.load(Relaxed) {
             for counter in [
                 &self.logs,
@@ -80,7 +80,7 @@ impl OpeningProgress {
     }
 
     /// A log was looked into.
-    pub(in crate::actors) fn note_recovered(&self, directory: &Path, report: &RecoveryReport) {
+    pub(crate) fn note_recovered(&self, directory: &Path, report: &RecoveryReport) {
         self.recovered.fetch_add(1, Relaxed);
         self.segments
             .fetch_add(report.segments_scanned as u64, Relaxed);
@@ -96,7 +96,7 @@ impl OpeningProgress {
     }
 
     /// A log is open, or offline.
-    pub(in crate::actors) fn note_done(&self, directory: &Path, clock: Clock, is_open: bool) {
+    pub(crate) fn note_done(&self, directory: &Path, clock: Clock, is_open: bool) {
         self.offline.fetch_add(u64::from(!is_open), Relaxed);
         let done = self.done.fetch_add(1, Relaxed) + 1;
         if done < self.logs.load(Relaxed) {
@@ -167,10 +167,10 @@ fn mebibytes(bytes: &AtomicU64) -> f64 {
 }
 
 /// What a recovery tells.
-pub(in crate::actors) struct Told<'a> {
-    pub(in crate::actors) progress: &'a OpeningProgress,
-    pub(in crate::actors) directory: &'a Path,
-    pub(in crate::actors) clock: Clock,
+pub(crate) struct Told<'a> {
+    pub(crate) progress: &'a OpeningProgress,
+    pub(crate) directory: &'a Path,
+    pub(crate) clock: Clock,
 }
 
 impl Progress for Told<'_> {

@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 
 use super::*;
-use crate::storage::disk::{MemoryDisk, MountedDisk, OpenMode};
+use milena_storage::disk::{MemoryDisk, MountedDisk, OpenMode};
 
 const NODE: BrokerId = BrokerId(1);
 const OF_KAFKA: &str = "#\n#Fri Dec 18 00:48:59 UTC 2026\nnode.id=1\ndirectory.id=VkdhyGHYS86XEc_EewO2IA\nversion=1\ncluster.id=kujlpuHRQl2IDqXYHXG91g\n";

@@ -7,8 +7,8 @@
 use std::io;
 
 use super::device::Device;
-use crate::storage::StorageError;
-use crate::storage::log_dir::{LOCK_FILE, META_PROPERTIES};
+use milena_storage::StorageError;
+use milena_storage::log_dir::{LOCK_FILE, META_PROPERTIES};
 
 impl Device {
     /// Puts the directory offline when its path does not lead to it any more; says whether it is

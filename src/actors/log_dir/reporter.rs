@@ -18,15 +18,15 @@ use tokio::sync::oneshot;
 
 use super::assignment::{LogDirs, ReplicasPlaced};
 use super::device::DirectoryFailed;
-use crate::actors::partition::messages::PartitionKey;
-use crate::actors::quorum::controller::AskController;
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::actors::runtime::probe::{self, Point};
-use crate::metadata::Image;
-use crate::metadata::ResourceKind;
-use crate::metadata::controller::{Assignments, Reply, Request};
-use crate::model::{BrokerId, DirectoryId, TopicId};
+use crate::partition::messages::PartitionKey;
+use crate::quorum::controller::AskController;
+use crate::quorum::metadata::MetadataChanged;
+use crate::runtime::panic_watch::PanicWatch;
+use crate::runtime::probe::{self, Point};
+use milena_metadata::Image;
+use milena_metadata::ResourceKind;
+use milena_metadata::controller::{Assignments, Reply, Request};
+use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
 /// After so long a request that failed is made again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -178,7 +178,7 @@ impl LogDirReporter {
         &mut self,
         told: Told,
         answer: Result<
-            Result<Reply, crate::actors::quorum::controller::ControllerUnavailable>,
+            Result<Reply, crate::quorum::controller::ControllerUnavailable>,
             MailboxError,
         >,
         ctx: &mut Context<Self>,

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::*;
-use crate::actors::partition::host::tests::fixture::{Fixture, NODE, topic_id};
-use crate::actors::quorum::controller::ControllerUnavailable;
-use crate::model::Uuid;
-use crate::storage::disk::MemoryDisk;
+use crate::partition::host::tests::fixture::{Fixture, NODE, topic_id};
+use crate::quorum::controller::ControllerUnavailable;
+use milena_storage::disk::MemoryDisk;
+use milena_wire::model::Uuid;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -12,9 +12,9 @@ use actix::prelude::*;
 use super::LogDir;
 use super::checkpoints::write_checkpoints;
 use super::scrubber::Scrubber;
-use crate::actors::log::upkeep::ApplyRetention;
-use crate::model::Offset;
-use crate::storage::StorageError;
+use crate::log::upkeep::ApplyRetention;
+use milena_storage::StorageError;
+use milena_wire::model::Offset;
 
 /// Logs of one directory that delete at a time: each is away from its arbiter meanwhile, and
 /// what is to be written waits behind them on the disk threads.

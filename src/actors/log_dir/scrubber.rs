@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::LogDir;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::disk_threads::DiskThreadsEnded;
-use crate::model::{Moment, Offset, Timestamp, TopicPartition};
-use crate::storage::scrub::{
+use crate::runtime::clock::Clock;
+use crate::runtime::disk_threads::DiskThreadsEnded;
+use milena_storage::scrub::{
     DamagedRanges, ScrubProgress, read_scrub_progress, write_damaged_ranges, write_scrub_progress,
 };
-use crate::storage::{Inspection, LogReader, StorageError, Suspect, Verdict};
-use crate::telemetry::metrics::Metrics;
+use milena_storage::{Inspection, LogReader, StorageError, Suspect, Verdict};
+use milena_telemetry::metrics::Metrics;
+use milena_wire::model::{Moment, Offset, Timestamp, TopicPartition};
 
 /// A segment is not looked at again for the same reason for this long.
 const SUSPECT_AGAIN: Duration = Duration::from_secs(60);

@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::device::{Device, lock};
 use super::opening_progress::OpeningProgress;
-use crate::actors::partition::messages::PartitionKey;
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::model::TopicPartition;
-use crate::storage::closed_logs::{ClosedLogs, write_closed_logs};
-use crate::storage::{Checkpoints, ClosedLog, StorageError};
+use crate::partition::messages::PartitionKey;
+use crate::runtime::disk_threads::DiskThreads;
+use milena_storage::closed_logs::{ClosedLogs, write_closed_logs};
+use milena_storage::{Checkpoints, ClosedLog, StorageError};
+use milena_wire::model::TopicPartition;
 
 /// What the last broker left in a directory.
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl Startup {
     }
 
     /// What else the last run has left: these copies of partitions that it was moving here, and all it wrote or not.
-    pub(crate) fn note_left(&self, copies: Vec<(TopicPartition, PathBuf)>, may_lack_records: bool) {
+    pub fn note_left(&self, copies: Vec<(TopicPartition, PathBuf)>, may_lack_records: bool) {
         *lock(&self.copies) = copies;
         self.may_lack_records
             .store(may_lack_records, Ordering::Release);
@@ -90,25 +90,25 @@ impl Startup {
     }
 
     /// Where the last run has left copies of a partition.
-    pub(in crate::actors) fn copies_of(&self, partition: &TopicPartition) -> Vec<PathBuf> {
+    pub(crate) fn copies_of(&self, partition: &TopicPartition) -> Vec<PathBuf> {
         let copies = lock(&self.copies);
         let copies = copies.iter().filter(|(name, _)| name == partition);
         copies.map(|(_, path)| path.clone()).collect()
     }
 
     /// Replicas that are offline because they have less than the last run left (`log/losses`).
-    pub(in crate::actors) fn lost(&self) -> MutexGuard<'_, BTreeSet<PartitionKey>> {
+    pub(crate) fn lost(&self) -> MutexGuard<'_, BTreeSet<PartitionKey>> {
         lock(&self.lost)
     }
 
     /// Where to open logs.
-    pub(in crate::actors) fn threads(&self) -> DiskThreads {
+    pub(crate) fn threads(&self) -> DiskThreads {
         let own = lock(&self.recovery_threads).clone();
         own.unwrap_or_else(|| self.device.threads().clone())
     }
 
     /// How far the opening of logs is.
-    pub(in crate::actors) fn progress(&self) -> &OpeningProgress {
+    pub(crate) fn progress(&self) -> &OpeningProgress {
         &self.progress
     }
 
@@ -121,7 +121,7 @@ impl Startup {
     }
 
     /// Whether a partition that is opened now is new on this broker.
-    pub(in crate::actors) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
 

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use super::assignment::LogDirs;
 use super::device::Device;
-use crate::metadata::{Image, PartitionImage};
-use crate::model::{BrokerId, TopicId, TopicPartition, Uuid};
-use crate::storage::StorageError;
-use crate::storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
-use crate::storage::partition_metadata::read_partition_metadata;
+use milena_metadata::{Image, PartitionImage};
+use milena_storage::StorageError;
+use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
+use milena_storage::partition_metadata::read_partition_metadata;
+use milena_wire::model::{BrokerId, TopicId, TopicPartition, Uuid};
 
 impl LogDirs {
     /// Renames the directories of partitions whose replicas are all on other brokers, on disk threads.
@@ -51,12 +51,7 @@ impl LogDirs {
     }
 
     /// Deletes what these topics have left here, one partition after the other, on disk threads.
-    pub(crate) async fn delete_remains(
-        &self,
-        image: &Image,
-        deleted: BTreeSet<TopicId>,
-        unique: Uuid,
-    ) {
+    pub async fn delete_remains(&self, image: &Image, deleted: BTreeSet<TopicId>, unique: Uuid) {
         let (deleted, mut count) = (Arc::new(deleted), 0);
         for (name, dir) in self.take_unopened(|name| partition_named(image, name).is_none()) {
             let (device, deleted) = (Arc::clone(&dir.device), Arc::clone(&deleted));

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::model::{BrokerId, ClusterId, DirectoryId};
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
-use crate::storage::log_dir::{
+use milena_storage::StorageError;
+use milena_storage::disk::Disk;
+use milena_storage::log_dir::{
     KNOWN_DIRECTORIES_FILE, KnownDirectories, Owner, QUORUM_DIRECTORY, find_use, read_owner,
 };
+use milena_wire::model::{BrokerId, ClusterId, DirectoryId};
 
 /// Where a broker's directories are.
 #[derive(Debug, Clone, Copy)]

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::device::lock;
-use crate::storage::{DamageWatch, Suspect};
+use milena_storage::{DamageWatch, Suspect};
 
 /// Segments that wait to be looked at. More are met again by whoever reads them.
 const SUSPECTS_MAX: usize = 1024;
@@ -33,12 +33,12 @@ impl Suspects {
     }
 
     /// The next one, and whether it is looked at though it just was.
-    pub(in crate::actors) fn take(&self) -> Option<(Suspect, bool)> {
+    pub(crate) fn take(&self) -> Option<(Suspect, bool)> {
         self.queue().pop_front()
     }
 
     /// Has a segment inspected that was repaired.
-    pub(in crate::actors) fn look_again(&self, suspect: Suspect) {
+    pub(crate) fn look_again(&self, suspect: Suspect) {
         let mut queue = self.queue();
         queue.retain(|(other, _)| !other.is(&suspect));
         queue.push_front((suspect, true));

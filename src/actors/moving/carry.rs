@@ -16,16 +16,16 @@ use actix::prelude::*;
 use tokio::sync::Semaphore;
 
 use super::pace::Pace;
-use crate::actors::log::LogActor;
-use crate::actors::log::switch::{DescribeCopy, NotSwitched, Switch};
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::log_dir::reporter::Assign;
-use crate::actors::partition::messages::PartitionKey;
-use crate::actors::runtime::clock::Clock;
-use crate::model::{TopicPartition, Uuid};
-use crate::storage::log_dir::{DirectoryRole, suffixed_directory_name};
-use crate::storage::{Chunk, CopyError, Log, LogReader, StorageError};
+use crate::log::LogActor;
+use crate::log::switch::{DescribeCopy, NotSwitched, Switch};
+use crate::log_dir::LogDir;
+use crate::log_dir::assignment::LogDirs;
+use crate::log_dir::reporter::Assign;
+use crate::partition::messages::PartitionKey;
+use crate::runtime::clock::Clock;
+use milena_storage::log_dir::{DirectoryRole, suffixed_directory_name};
+use milena_storage::{Chunk, CopyError, Log, LogReader, StorageError};
+use milena_wire::model::{TopicPartition, Uuid};
 
 /// So much of a copy waits for the device at most.
 const UNFLUSHED_BYTES_MAX: u64 = 16 << 20;
@@ -364,7 +364,11 @@ impl Move {
 }
 
 /// Appends a piece, and has the device keep up.
-fn write(copy: &mut Log, chunk: &Chunk, now: crate::model::Timestamp) -> Result<(), CopyError> {
+fn write(
+    copy: &mut Log,
+    chunk: &Chunk,
+    now: milena_wire::model::Timestamp,
+) -> Result<(), CopyError> {
     copy.append_chunk(chunk, now)?;
     match copy.unflushed_bytes() >= UNFLUSHED_BYTES_MAX {
         true => flush(copy),

@@ -18,14 +18,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::prelude::*;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::log_dir::open_logs::OpenLog;
-use crate::actors::log_dir::reporter::Assign;
-use crate::actors::partition::messages::PartitionKey;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::model::{TopicPartition, Uuid};
+use crate::log_dir::LogDir;
+use crate::log_dir::assignment::LogDirs;
+use crate::log_dir::open_logs::OpenLog;
+use crate::log_dir::reporter::Assign;
+use crate::partition::messages::PartitionKey;
+use crate::runtime::clock::Clock;
+use crate::runtime::panic_watch::PanicWatch;
+use milena_wire::model::{TopicPartition, Uuid};
 
 use carry::{Carried, Common, Move};
 use pace::Pace;

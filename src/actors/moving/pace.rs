@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::actors::runtime::clock::Clock;
-use crate::model::Moment;
+use crate::runtime::clock::Clock;
+use milena_wire::model::Moment;
 
 /// The rate in bytes per second, as the metadata has it now; `u64::MAX` is no limit.
 pub type RateSource = Arc<dyn Fn() -> u64 + Send + Sync>;
@@ -97,7 +97,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::model::Timestamp;
+    use milena_wire::model::Timestamp;
 
     #[tokio::test]
     async fn copies_are_paid_for_and_a_new_rate_counts_at_once() {

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::opening::HostedPartition;
-use crate::actors::log_dir::LogDir;
-use crate::model::{DirectoryId, TopicPartition};
-use crate::storage::StorageError;
+use crate::log_dir::LogDir;
+use milena_storage::StorageError;
+use milena_wire::model::{DirectoryId, TopicPartition};
 
 /// With at least so many logs to flush, the whole file system is flushed instead.
 const FLUSHED_TOGETHER_MIN: usize = 64;

@@ -4,8 +4,8 @@
 //! fetch is woken whenever asking again may give it enough; whether it does, who asked decides.
 
 use super::delayed_fetch::FetchWaker;
-use crate::model::Offset;
-use crate::replication::Reader;
+use milena_replication::Reader;
+use milena_wire::model::Offset;
 
 /// Where something ends, and the segment in which what comes next will be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl DelayedFetches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::partition::delayed_fetch::DelayedFetch;
+    use crate::partition::delayed_fetch::DelayedFetch;
 
     const SEGMENT: i64 = 100;
 

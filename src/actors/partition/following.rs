@@ -9,13 +9,13 @@ use actix::prelude::*;
 use super::PartitionActor;
 use super::host::questions::Question;
 use super::messages::{FetchedBy, LogStartMoved};
-use crate::actors::log::following::{FollowerReply, NotFollowed, Replicate, Truncate};
-use crate::actors::log::messages::{MoveLogStart, Replicated};
-use crate::actors::runtime::gather::Slot;
-use crate::actors::runtime::probe::{self, Event, Point};
-use crate::model::Offset;
-use crate::replication::fetcher::Position;
-use crate::storage::AppendError;
+use crate::log::following::{FollowerReply, NotFollowed, Replicate, Truncate};
+use crate::log::messages::{MoveLogStart, Replicated};
+use crate::runtime::gather::Slot;
+use crate::runtime::probe::{self, Event, Point};
+use milena_replication::fetcher::Position;
+use milena_storage::AppendError;
+use milena_wire::model::Offset;
 
 /// Answers that wait for the disk, in order.
 #[derive(Default)]

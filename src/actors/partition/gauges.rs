@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use crate::model::Offset;
-use crate::telemetry::topic_metrics::TopicCounters;
+use milena_telemetry::topic_metrics::TopicCounters;
+use milena_wire::model::Offset;
 
 /// See the module.
 #[derive(Debug, Default)]

@@ -26,11 +26,11 @@ use super::closing::close_all;
 use super::leader_lease::LeaderLease;
 use super::messages::PartitionKey;
 use super::opening::{HostedPartition, Opening};
-use crate::actors::log_dir::device::DirectoryFailed;
-use crate::actors::runtime::unfinished::unfinished;
-use crate::metadata::Image;
-use crate::model::DirectoryId;
-use crate::storage::StorageError;
+use crate::log_dir::device::DirectoryFailed;
+use crate::runtime::unfinished::unfinished;
+use milena_metadata::Image;
+use milena_storage::StorageError;
+use milena_wire::model::DirectoryId;
 
 /// See the module.
 pub struct PartitionHost {
@@ -75,7 +75,7 @@ impl Share {
         spread.wrapping_add(usize::try_from(*partition).unwrap_or(0)) % count.max(1)
     }
 
-    pub(in crate::actors) fn has(&self, key: &PartitionKey) -> bool {
+    pub(crate) fn has(&self, key: &PartitionKey) -> bool {
         Share::owner(key, self.count) == self.index
     }
 }
@@ -248,4 +248,4 @@ impl PartitionRouter {
 }
 
 #[cfg(test)]
-pub(in crate::actors) mod tests;
+pub(crate) mod tests;

@@ -14,12 +14,11 @@ use tokio::sync::mpsc;
 
 use super::PartitionActor;
 use super::messages::PartitionKey;
-use crate::actors::quorum::controller::AskController;
-use crate::actors::runtime::probe::{self, Point};
-use crate::metadata::controller::{IsrChange, Reply, Request};
-use crate::metadata::{Image, Refusal};
-use crate::model::BrokerId;
-use crate::replication;
+use crate::quorum::controller::AskController;
+use crate::runtime::probe::{self, Point};
+use milena_metadata::controller::{IsrChange, Reply, Request};
+use milena_metadata::{Image, Refusal};
+use milena_wire::model::BrokerId;
 
 /// After so long a request that was not answered is made again.
 const RETRY: Duration = Duration::from_millis(50);
@@ -46,7 +45,7 @@ impl AlterIsr {
     /// What a partition's machine wants.
     pub(super) fn new(
         (topic_id, partition): PartitionKey,
-        change: replication::IsrChange,
+        change: milena_replication::IsrChange,
         leader: Recipient<IsrRefused>,
     ) -> AlterIsr {
         let change = IsrChange {

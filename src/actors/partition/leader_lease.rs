@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use super::messages::PartitionKey;
 use super::opening::find;
-use crate::actors::runtime::clock::Clock;
-use crate::metadata::{Image, PartitionImage};
-use crate::model::{BrokerId, Moment};
+use crate::runtime::clock::Clock;
+use milena_metadata::{Image, PartitionImage};
+use milena_wire::model::{BrokerId, Moment};
 
 /// The lease of one broker, shared by all its threads. It does not expire before its first renewal.
 #[derive(Debug)]

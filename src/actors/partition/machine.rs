@@ -2,10 +2,10 @@
 //!
 //! Used by `partition/opening` alone.
 
-use crate::actors::log::messages::transactions_of;
-use crate::model::{BrokerId, Moment, Offset};
-use crate::replication::{Assignment, Partition, PartitionConfig};
-use crate::storage::Log;
+use crate::log::messages::transactions_of;
+use milena_replication::{Assignment, Partition, PartitionConfig};
+use milena_storage::Log;
+use milena_wire::model::{BrokerId, Moment, Offset};
 
 /// A replica on `broker`; `high_watermark` is the one last known.
 pub(super) fn load(

@@ -9,10 +9,10 @@ use actix::prelude::*;
 use super::PartitionActor;
 use super::host::questions::Question;
 use super::messages::{Append, HandMarkersTo, Marker, WriteHandedMarker, WriteMarker};
-use crate::actors::log::messages::{AppendMarker, AppendToLog};
-use crate::model::{CONSUMER_OFFSETS, Timestamp};
-use crate::record::{EndTransactionMarker, Scratch, ValidBatch};
-use crate::replication::{Acks, AppendRefusal};
+use crate::log::messages::{AppendMarker, AppendToLog};
+use milena_replication::{Acks, AppendRefusal};
+use milena_wire::model::{CONSUMER_OFFSETS, Timestamp};
+use milena_wire::record::{EndTransactionMarker, Scratch, ValidBatch};
 
 /// From this transaction version on a producer's epoch is raised with each end of a transaction.
 const FIRST_TO_RAISE_EPOCHS: i8 = 2;

@@ -8,17 +8,17 @@ use super::delayed_fetch::FetchWaker;
 use super::replica_watch::WatchedBy;
 use super::throttles::Throttles;
 use super::verifying::Transaction;
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::actors::runtime::gather::Slot;
-use crate::coordination::transaction::messages::TransactionError;
-use crate::model::{
+use crate::runtime::disk_threads::DiskThreads;
+use crate::runtime::gather::Slot;
+use milena_coordination::transaction::messages::TransactionError;
+use milena_replication::{Acks, AppendRefusal, FetchRefusal, WriteOutcome};
+use milena_storage::{AppendError, LogReader, ReadError, ReadPlan, StorageError};
+use milena_telemetry::topic_metrics::TopicCounters;
+use milena_wire::model::{
     BrokerId, LeaderEpoch, Moment, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId,
 };
-use crate::protocol::fetch::AbortedTransaction;
-use crate::record::ValidBatch;
-use crate::replication::{Acks, AppendRefusal, FetchRefusal, WriteOutcome};
-use crate::storage::{AppendError, LogReader, ReadError, ReadPlan, StorageError};
-use crate::telemetry::topic_metrics::TopicCounters;
+use milena_wire::protocol::fetch::AbortedTransaction;
+use milena_wire::record::ValidBatch;
 
 /// One partition of one topic, by identity.
 pub type PartitionKey = (TopicId, i32);

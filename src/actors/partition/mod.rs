@@ -42,24 +42,22 @@ use self::messages::{
 use self::replica_watch::ReplicaWatches;
 use self::throttles::Throttles;
 use self::verifying::{Verify, Verifying};
-use crate::actors::log::LogActor;
-use crate::actors::log::messages::{
-    AppendToLog, Appended, ChangeRole, Deleter, FromLog, MoveLogStart,
-};
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::actors::runtime::gather::Slot;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::actors::runtime::probe::{self, Event, Point};
-use crate::metadata::Image;
-use crate::model::{LOST_DIRECTORY, Moment, Offset, TopicPartition};
-use crate::replication::{
+use crate::log::LogActor;
+use crate::log::messages::{AppendToLog, Appended, ChangeRole, Deleter, FromLog, MoveLogStart};
+use crate::log_dir::LogDir;
+use crate::log_dir::assignment::LogDirs;
+use crate::runtime::clock::Clock;
+use crate::runtime::disk_threads::DiskThreads;
+use crate::runtime::gather::Slot;
+use crate::runtime::panic_watch::PanicWatch;
+use crate::runtime::probe::{self, Event, Point};
+use milena_metadata::Image;
+use milena_replication::{
     Assignment, Effect, FetchRefusal, Partition, PartitionConfig, Role, Ticket, WaitingWrite,
     WriteOutcome,
 };
-use crate::storage::LogReader;
+use milena_storage::LogReader;
+use milena_wire::model::{LOST_DIRECTORY, Moment, Offset, TopicPartition};
 
 /// Who waits for other replicas or for the disk, and what is answered when all is well.
 enum Caller {

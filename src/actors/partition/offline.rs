@@ -4,9 +4,9 @@
 //! Used by `partition/opening` alone. They are offline: whoever asks is told KAFKA_STORAGE_ERROR.
 
 use super::messages::PartitionKey;
-use crate::actors::log_dir::assignment::OfflineReason;
-use crate::metadata::Image;
-use crate::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicPartition};
+use crate::log_dir::assignment::OfflineReason;
+use milena_metadata::Image;
+use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicPartition};
 
 /// So many are named.
 const NAMED_MAX: usize = 10;

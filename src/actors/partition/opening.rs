@@ -19,22 +19,22 @@ use super::settings::{BrokerRulesSource, SettingsSource};
 use super::throttles::Throttles;
 use super::verifying::Verify;
 use super::{PartitionActor, PartitionParts, Reassign, Retire, machine};
-use crate::actors::log::LogActor;
-use crate::actors::log::messages::{FromLog, Reconfigure, ReportTo};
-use crate::actors::log::opening::LogSite;
-use crate::actors::log::upkeep::{Abandon, Close, Delete};
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::assignment::{Elsewhere, Location, LogDirs, NotLocated};
-use crate::actors::log_dir::open_logs::OpenLog;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
-use crate::actors::runtime::probe::{self, Event, Point};
-use crate::actors::runtime::unfinished::Finished;
-use crate::metadata::{Image, PartitionImage, TopicImage};
-use crate::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
-use crate::replication::{Assignment, PartitionConfig};
-use crate::storage::{Log, StorageError};
-use crate::telemetry::metrics::Metrics;
+use crate::log::LogActor;
+use crate::log::messages::{FromLog, Reconfigure, ReportTo};
+use crate::log::opening::LogSite;
+use crate::log::upkeep::{Abandon, Close, Delete};
+use crate::log_dir::LogDir;
+use crate::log_dir::assignment::{Elsewhere, Location, LogDirs, NotLocated};
+use crate::log_dir::open_logs::OpenLog;
+use crate::runtime::clock::Clock;
+use crate::runtime::panic_watch::{OnPanic, PanicWatch};
+use crate::runtime::probe::{self, Event, Point};
+use crate::runtime::unfinished::Finished;
+use milena_metadata::{Image, PartitionImage, TopicImage};
+use milena_replication::{Assignment, PartitionConfig};
+use milena_storage::{Log, StorageError};
+use milena_telemetry::metrics::Metrics;
+use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
 
 /// Into so many jobs an opening is split where there are enough partitions, so that all threads of
 /// the directory have some.

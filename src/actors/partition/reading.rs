@@ -10,12 +10,12 @@ use actix::prelude::*;
 use super::PartitionActor;
 use super::messages::{FetchingReplica, Read, ReadAnswer, ReadFailure, ReadReply};
 use super::replica_watch::WatchedBy;
-use crate::metadata::BrokerImage;
-use crate::model::{BrokerId, LeaderEpoch, Offset};
-use crate::protocol::fetch::AbortedTransaction;
-use crate::replication::{FollowerFetch, Reader};
-use crate::storage::{ReadError, ReadPlan};
-use crate::telemetry::topic_metrics::TopicCount;
+use milena_metadata::BrokerImage;
+use milena_replication::{FollowerFetch, Reader};
+use milena_storage::{ReadError, ReadPlan};
+use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
+use milena_wire::protocol::fetch::AbortedTransaction;
 
 impl Handler<Read> for PartitionActor {
     type Result = ();

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::Notify;
 
 use super::messages::PartitionKey;
-use crate::model::{BrokerId, Moment, Offset};
+use milena_wire::model::{BrokerId, Moment, Offset};
 
 /// The end of the session. It is over for the partitions when its last clone is dropped.
 #[derive(Debug, Clone, Default)]
@@ -171,7 +171,7 @@ impl ReplicaWatches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::TopicId;
+    use milena_wire::model::TopicId;
 
     const KEY: PartitionKey = (TopicId::ZERO, 7);
 

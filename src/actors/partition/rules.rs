@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::settings::{BrokerRules, SettingsSource, log_config};
-use crate::metadata::{Image, ResourceKind, TopicImage};
-use crate::model::TopicId;
-use crate::replication::PartitionConfig;
-use crate::storage::LogConfig;
+use milena_metadata::{Image, ResourceKind, TopicImage};
+use milena_replication::PartitionConfig;
+use milena_storage::LogConfig;
+use milena_wire::model::TopicId;
 
 /// What the settings of a topic mean to its partitions: the same for all of them.
 #[derive(Clone)]
@@ -72,8 +72,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::metadata::{ConfigResource, ConfigTables, MetadataRecord, TopicSettings};
-    use crate::model::{BrokerId, Uuid};
+    use milena_metadata::{ConfigResource, ConfigTables, MetadataRecord, TopicSettings};
+    use milena_wire::model::{BrokerId, Uuid};
 
     #[test]
     fn topics_without_settings_of_their_own_share_rules_that_are_read_once() {
@@ -95,7 +95,7 @@ mod tests {
         let asked: Arc<std::sync::Mutex<Vec<String>>> = Arc::default();
         let asking = Arc::clone(&asked);
         let tables = ConfigTables {
-            topic: Arc::new(crate::config::keys::topic_table()),
+            topic: Arc::new(milena_wire::keys::topic_table()),
             ..ConfigTables::default()
         };
         let settings: SettingsSource = Arc::new(move |image, topic| {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::metadata::{Image, TopicSettings};
-use crate::storage::LogConfig;
+use milena_metadata::{Image, TopicSettings};
+use milena_storage::LogConfig;
 
 /// Answers what the settings of a topic are under an image. `broker.rs` makes one from the tables of
 /// keys and the values of the configuration file.

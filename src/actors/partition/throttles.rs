@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::metadata::{Delta, Image, ResourceKind, ThrottledReplicas};
-use crate::model::{BrokerId, Moment};
+use milena_metadata::{Delta, Image, ResourceKind, ThrottledReplicas};
+use milena_wire::model::{BrokerId, Moment};
 
 /// How far one may be ahead of the rate. Fetches come in pieces, with pauses.
 const AHEAD_MAX: Duration = Duration::from_secs(1);

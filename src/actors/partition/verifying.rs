@@ -9,13 +9,13 @@ use actix::prelude::*;
 
 use super::PartitionActor;
 use super::messages::{Append, Marker, WriteError};
-use crate::actors::runtime::gather::Slot;
-use crate::actors::runtime::probe::{self, Point};
-use crate::coordination::transaction::messages::TransactionError;
-use crate::model::{ProducerEpoch, ProducerId, TopicPartition};
-use crate::replication::AppendRefusal;
-use crate::replication::first_sequences::FirstSequences;
-use crate::replication::gate::{Entry, TransactionGate};
+use crate::runtime::gather::Slot;
+use crate::runtime::probe::{self, Point};
+use milena_coordination::transaction::messages::TransactionError;
+use milena_replication::AppendRefusal;
+use milena_replication::first_sequences::FirstSequences;
+use milena_replication::gate::{Entry, TransactionGate};
+use milena_wire::model::{ProducerEpoch, ProducerId, TopicPartition};
 
 /// By what the coordinator of a transaction is asked about it.
 #[derive(Debug, PartialEq, Eq)]

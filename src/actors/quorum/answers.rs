@@ -22,8 +22,8 @@ use super::safeguards::{CatchUp, CommitGuard};
 use super::state::State;
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId, StoredVote};
 use super::types::{LogId, QuorumTypes, Raft, Snapshot, Vote};
-use crate::actors::runtime::probe::{self, Point};
-use crate::storage::quorum_log::codec::VALUE_LENGTH_MAX;
+use crate::runtime::probe::{self, Point};
+use milena_storage::quorum_log::codec::VALUE_LENGTH_MAX;
 
 /// A snapshot of which parts are missing.
 #[derive(Debug)]

@@ -18,12 +18,12 @@ use super::messages::{
     Committed, LeadershipChanged, LookForSpace, Propose, ProposeError, SnapshotInstalled,
 };
 use super::metadata::AwaitPublished;
-use crate::actors::runtime::panic_watch::PanicWatch;
-pub use crate::metadata::controller::ControllerUnavailable;
-use crate::metadata::controller::{Controller, Leadership, Pipeline, Reply, Request, Step};
-use crate::metadata::{Image, MetadataRecord};
+use crate::runtime::panic_watch::PanicWatch;
 pub use liveness::HasEnded;
 use liveness::Liveness;
+pub use milena_metadata::controller::ControllerUnavailable;
+use milena_metadata::controller::{Controller, Leadership, Pipeline, Reply, Request, Step};
+use milena_metadata::{Image, MetadataRecord};
 
 /// A proposal takes a flush and a round trip; one that takes this long has an unknown fate.
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(30);

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
 use super::*;
-use crate::actors::runtime::clock::Clock;
-use crate::metadata::Refusal;
-use crate::metadata::controller::Heartbeat;
-use crate::metadata::controller::tests::{Cluster, register, topic};
-use crate::model::BrokerId;
+use crate::runtime::clock::Clock;
+use milena_metadata::Refusal;
+use milena_metadata::controller::Heartbeat;
+use milena_metadata::controller::test_support::{controller, register, topic};
+use milena_wire::model::BrokerId;
 
 /// What becomes of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -134,7 +134,7 @@ impl Node {
             follower: None,
         };
         let quorum = quorum.start();
-        let machine = Cluster::of(0).controller;
+        let machine = controller();
         let mut counter = 0u8;
         let random = move || {
             counter = counter.wrapping_add(1);
@@ -304,7 +304,7 @@ async fn a_quorum_that_never_answers_does_not_hold_an_asker_for_ever() {
         follower: None,
     };
     let controller = ControllerActor::new(
-        Cluster::of(0).controller,
+        controller(),
         stuck.start().recipient(),
         FakePublication(PUBLICATION).start().recipient(),
         Box::new(|| [7; 16]),

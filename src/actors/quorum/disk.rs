@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;
 
 use super::stored_records::UnreadableRecord;
-use crate::actors::runtime::disk_threads::{DiskThreads, DiskThreadsEnded};
-use crate::storage::StorageError;
-use crate::storage::quorum_log::QuorumLog;
-use crate::storage::quorum_log::codec::CodecError;
+use crate::runtime::disk_threads::{DiskThreads, DiskThreadsEnded};
+use milena_storage::StorageError;
+use milena_storage::quorum_log::QuorumLog;
+use milena_storage::quorum_log::codec::CodecError;
 
 /// Why the quorum's storage failed, as a sentence. openraft stops at the first one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -119,7 +119,7 @@ impl From<DiskFailure> for io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::disk::MemoryDisk;
+    use milena_storage::disk::MemoryDisk;
 
     #[tokio::test]
     async fn a_write_of_the_engine_finds_room_behind_any_number_of_jobs() {

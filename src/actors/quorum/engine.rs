@@ -22,7 +22,7 @@ use super::state::State;
 use super::state_machine::StateMachine;
 use super::types::{Raft, broker_id};
 use super::{QuorumConfig, QuorumDescription, QuorumReplica, elections, members, voter_id};
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 const ENGINE_PANICKED: &str = "its engine panicked";
 

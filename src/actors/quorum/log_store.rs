@@ -20,8 +20,8 @@ use super::disk::{DiskFailure, QuorumDisk};
 use super::state::State;
 use super::stored::{StoredEntry, StoredLogId, StoredVote};
 use super::types::{Entry, LogId, QuorumTypes, Vote};
-use crate::actors::runtime::probe::{self, Point};
-use crate::storage::quorum_log::codec::{decode, encode};
+use crate::runtime::probe::{self, Point};
+use milena_storage::quorum_log::codec::{decode, encode};
 
 /// Bytes of entries kept in memory; the newest one is kept whatever its size.
 const CACHE_BYTES: usize = 4 << 20;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::state::State;
 use super::types::{Membership, Metrics, Raft, broker_id};
 use super::{QuorumActor, elections, members, voter_id};
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 /// How long a node may take to catch up before it votes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);

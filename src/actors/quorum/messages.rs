@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 
-use crate::metadata::MetadataRecord;
-pub use crate::metadata::controller::ProposeError;
-use crate::model::BrokerId;
+use milena_metadata::MetadataRecord;
+pub use milena_metadata::controller::ProposeError;
+use milena_wire::model::BrokerId;
 
 /// Makes these records one entry of the metadata log. Answers with its index once it is committed:
 /// durable on a majority, and told to every subscriber as [`Committed`].

@@ -24,11 +24,11 @@ pub use self::history::TellChanges;
 use self::publications::Publications;
 use super::messages::{Committed, SnapshotInstalled};
 use super::topic_changes;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::actors::runtime::probe::{self, Point};
-use crate::actors::runtime::unfinished::{Finished, Unfinished, unfinished};
-use crate::metadata::{ConfigResource, Delta, Image, MetadataRecord, ResourceKind, Touched};
-use crate::model::{BrokerId, TopicId, Uuid};
+use crate::runtime::panic_watch::PanicWatch;
+use crate::runtime::probe::{self, Point};
+use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
+use milena_metadata::{ConfigResource, Delta, Image, MetadataRecord, ResourceKind, Touched};
+use milena_wire::model::{BrokerId, TopicId, Uuid};
 
 /// Listeners act at once. One whose thread stands still, as behind a disk that hangs, does not keep
 /// the change from the others for longer; it finds it in its mailbox.
@@ -87,7 +87,7 @@ pub struct BrokerStarted;
 /// records of that. Answered once.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "BTreeSet<TopicId>")]
-pub(crate) struct TakeDeletedTopics;
+pub struct TakeDeletedTopics;
 
 /// The broker's file was reloaded: whatever is read there may be another now.
 #[derive(Debug, Clone, Copy, Message)]

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use super::*;
-use crate::metadata::MetadataRecord;
+use milena_metadata::MetadataRecord;
 
 type Diary = Arc<Mutex<Vec<String>>>;
 
@@ -105,7 +105,7 @@ fn start(takes: [u64; 2]) -> Subscribers {
 /// A change that listeners hear of and begin nothing for.
 fn register(id: i32) -> MetadataRecord {
     MetadataRecord::RegisterBroker {
-        id: crate::model::BrokerId(id),
+        id: milena_wire::model::BrokerId(id),
         incarnation: Uuid([7; 16]),
         broker_epoch: 1,
         endpoints: Vec::new(),
@@ -221,7 +221,7 @@ async fn a_thousand_changes_in_one_entry_are_one_message_for_each_listener() {
         replicas: Vec::new(),
         directories: Vec::new(),
         isr: Vec::new(),
-        leader: crate::model::BrokerId(1),
+        leader: milena_wire::model::BrokerId(1),
         leader_epoch: 0,
         partition_epoch: 0,
     }));
@@ -232,7 +232,7 @@ async fn a_thousand_changes_in_one_entry_are_one_message_for_each_listener() {
         topic_id: Uuid([1; 16]),
         partition,
         isr: None,
-        leader: Some(crate::model::BrokerId(2)),
+        leader: Some(milena_wire::model::BrokerId(2)),
         replicas: None,
     });
     subscribers.commit(2, moved.collect()).await;

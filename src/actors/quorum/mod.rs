@@ -54,12 +54,12 @@ pub use types::{QuorumTypes, Records};
 use types::{Raft, broker_id};
 
 use self::messages::{LookForSpace, Propose, ProposeError, Subscriber};
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::actors::runtime::unfinished::{Finished, unfinished};
-use crate::model::BrokerId;
-use crate::storage::StorageError;
-use crate::storage::quorum_log::QuorumLog;
+use crate::runtime::disk_threads::DiskThreads;
+use crate::runtime::panic_watch::PanicWatch;
+use crate::runtime::unfinished::{Finished, unfinished};
+use milena_storage::StorageError;
+use milena_storage::quorum_log::QuorumLog;
+use milena_wire::model::BrokerId;
 
 /// Messages that may wait before senders do.
 const MAILBOX_MESSAGES: usize = 1024;

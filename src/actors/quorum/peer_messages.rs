@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId, StoredVote};
-use crate::storage::quorum_log::codec::{CodecError, decode, digest, encode};
+use milena_storage::quorum_log::codec::{CodecError, decode, digest, encode};
 
 /// No message is longer: a proposal may have 64 MiB, and smaller entries go with it.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 80 << 20;

@@ -7,11 +7,11 @@ use expect_test::{Expect, expect};
 use openraft::{BasicNode, EntryPayload};
 
 use super::*;
-use crate::actors::quorum::types::{
+use crate::quorum::types::{
     Entry, LeaderId, LogId, Membership, Records, SnapshotMeta, StoredMembership, Vote,
 };
-use crate::metadata::MetadataRecord;
-use crate::storage::disk::seeded::Random;
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::seeded::Random;
 
 fn at(index: u64) -> LogId {
     let leader_id = LeaderId {

@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 use super::messages::ProposeError;
 use super::stored::write_records;
 use super::stored_records::StoredRecord;
-use crate::metadata::MetadataRecord;
-use crate::storage::quorum_log::codec::encode;
+use milena_metadata::MetadataRecord;
+use milena_storage::quorum_log::codec::encode;
 
 /// Bytes of proposals that are put together into one entry; a single one may be longer.
 const ENTRY_BYTES_MAX: usize = 1 << 20;

@@ -12,7 +12,7 @@ use std::cell::Cell;
 use super::disk::{DiskFailure, QuorumDisk};
 use super::stored::StoredLogId;
 use super::types::{LogId, Raft, Vote};
-use crate::storage::quorum_log::codec::{decode, encode};
+use milena_storage::quorum_log::codec::{decode, encode};
 
 /// Tracks whether this node is still copying the log that it started without.
 #[derive(Debug)]

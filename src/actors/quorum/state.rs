@@ -18,9 +18,9 @@ use super::stored::StateSnapshot;
 use super::types::{
     Entry, LeaderId, LogId, Records, ServerMetrics, StoredMembership, Vote, broker_id,
 };
-use crate::actors::runtime::probe::{self, Point};
-use crate::metadata::Image;
-use crate::metadata::controller::records_level;
+use crate::runtime::probe::{self, Point};
+use milena_metadata::Image;
+use milena_metadata::controller::records_level;
 
 /// Asks the actor to have a snapshot built.
 #[derive(Debug, Clone, Copy, actix::Message)]

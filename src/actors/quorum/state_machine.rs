@@ -17,8 +17,8 @@ use super::disk::{DiskFailure, QuorumDisk};
 use super::state::State;
 use super::stored::{StateSnapshot, records_received, records_to_send};
 use super::types::{LogId, QuorumTypes, Snapshot, SnapshotMeta, StoredMembership};
-use crate::actors::runtime::probe::{self, Point};
-use crate::storage::quorum_log::QuorumLog;
+use crate::runtime::probe::{self, Point};
+use milena_storage::quorum_log::QuorumLog;
 
 /// The state machine.
 #[derive(Debug)]

@@ -14,8 +14,8 @@ use super::stored_records::{FirstRecord, StoredRecord, UnreadableRecord};
 use super::types::{
     Entry, LeaderId, LogId, Membership, Records, SnapshotMeta, StoredMembership, Vote,
 };
-use crate::metadata::MetadataRecord;
-use crate::storage::quorum_log::codec::{CodecError, decode, encode};
+use milena_metadata::MetadataRecord;
+use milena_storage::quorum_log::codec::{CodecError, decode, encode};
 
 /// The place of an entry and the leader that wrote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,13 +11,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::MetadataRecord;
-use crate::metadata::records::{ConfigResource, EndpointRecord, FencingReason};
-use crate::model::{BrokerId, DirectoryId, TopicId, Uuid};
-use crate::security::{
+use milena_metadata::MetadataRecord;
+use milena_metadata::records::{ConfigResource, EndpointRecord, FencingReason};
+use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
-use crate::storage::quorum_log::codec::{CodecError, decode, encode};
+use milena_storage::quorum_log::codec::{CodecError, decode, encode};
+use milena_wire::model::{BrokerId, DirectoryId, TopicId, Uuid};
 
 /// One record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 //! as what they were; a field that changed its type, its place or its meaning shows here.
 
 use super::*;
-use crate::metadata::ResourceKind;
-use crate::security::{AclOperation, AclPattern, Permission, QuotaName, ResourceType};
+use milena_metadata::ResourceKind;
+use milena_security::{AclOperation, AclPattern, Permission, QuotaName, ResourceType};
 
 const TOPIC: Uuid = Uuid([1; 16]);
 const DIRECTORY: Uuid = Uuid([2; 16]);

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use super::messages::{Committed, LeadershipChanged, SnapshotInstalled};
 use super::*;
-use crate::metadata::MetadataRecord;
-use crate::storage::disk::{Disk, FaultyDisk, MemoryDisk, SystemDisk};
-use crate::storage::quorum_log::crashing_disk::CrashingDisk;
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::{Disk, FaultyDisk, MemoryDisk, SystemDisk};
+use milena_storage::quorum_log::crashing_disk::CrashingDisk;
 
 /// What a subscriber heard.
 #[derive(Debug, Clone, PartialEq)]

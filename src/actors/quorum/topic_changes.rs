@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::{ConfigResource, ConfigValues, Delta, Image, ResourceKind};
-use crate::model::shown;
+use milena_metadata::{ConfigResource, ConfigValues, Delta, Image, ResourceKind};
+use milena_wire::model::shown;
 
 /// Topics that one change names for each kind of news; the others are counted.
 const NAMED_MAX: usize = 10;
@@ -106,8 +106,8 @@ fn changes(before: &ConfigValues, after: &ConfigValues) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::MetadataRecord;
-    use crate::model::{BrokerId, TopicId, Uuid};
+    use milena_metadata::MetadataRecord;
+    use milena_wire::model::{BrokerId, TopicId, Uuid};
 
     fn id(number: u16) -> TopicId {
         let [high, low] = number.to_be_bytes();

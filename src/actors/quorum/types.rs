@@ -8,8 +8,8 @@ use openraft::type_config::alias;
 
 use super::runtime::Runtime;
 use super::state_machine::StateMachine;
-use crate::metadata::MetadataRecord;
-use crate::model::BrokerId;
+use milena_metadata::MetadataRecord;
+use milena_wire::model::BrokerId;
 
 /// What one entry of the metadata log holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

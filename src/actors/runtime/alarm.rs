@@ -15,7 +15,7 @@ use std::task::{Context, Poll, Waker};
 use tokio::task::JoinHandle;
 
 use super::clock::Clock;
-use crate::model::Moment;
+use milena_wire::model::Moment;
 
 /// See the module. Clones share the timer.
 #[derive(Clone)]
@@ -142,7 +142,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::model::Timestamp;
+    use milena_wire::model::Timestamp;
 
     #[actix::test]
     async fn who_waits_is_woken_at_its_deadline_whoever_else_waits() {

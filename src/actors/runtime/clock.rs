@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::model::{Moment, Timestamp};
+use milena_wire::model::{Moment, Timestamp};
 
 /// Moments follow tokio's clock, so that a paused test pauses them too.
 /// Wall time is the system's, or in tests a fixed epoch that follows the moments.

@@ -6,7 +6,7 @@
 use actix::prelude::*;
 
 use super::panic_watch::PanicWatch;
-use crate::net::{ConnectionContext, ConnectionSlot, LocalBoxFuture, Service, Transport, serve};
+use milena_net::{ConnectionContext, ConnectionSlot, LocalBoxFuture, Service, Transport, serve};
 
 /// A connection that was accepted.
 pub enum Opening {

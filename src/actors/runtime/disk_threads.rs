@@ -13,7 +13,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::storage::disk::Disk;
+use milena_storage::disk::Disk;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -225,7 +225,7 @@ impl DiskThreads {
     /// No threads: jobs gather until whoever holds the queue does them. For tests that look at what
     /// happens meanwhile.
     #[cfg(test)]
-    pub(in crate::actors) fn by_hand() -> (DiskThreads, JobsByHand) {
+    pub(crate) fn by_hand() -> (DiskThreads, JobsByHand) {
         let (jobs, queue) = unbounded();
         let threads = DiskThreads {
             jobs: Jobs::Threads(jobs),
@@ -302,12 +302,12 @@ fn do_job(job: Job) {
 
 /// See [`DiskThreads::by_hand`].
 #[cfg(test)]
-pub(in crate::actors) struct JobsByHand(Receiver<Option<Job>>);
+pub(crate) struct JobsByHand(Receiver<Option<Job>>);
 
 #[cfg(test)]
 impl JobsByHand {
     /// Does everything that is queued; how much that was.
-    pub(in crate::actors) fn work_off(&self) -> usize {
+    pub(crate) fn work_off(&self) -> usize {
         self.0.try_iter().flatten().map(do_job).count()
     }
 }

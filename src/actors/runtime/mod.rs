@@ -7,5 +7,5 @@ pub mod disk_threads;
 pub mod gather;
 pub mod panic_watch;
 pub mod placement;
-pub(crate) mod probe;
+pub mod probe;
 pub mod unfinished;

@@ -4,19 +4,19 @@
 //! They also [`report`] the facts from which the simulation checks that committed records survive.
 //! Outside this crate's tests the calls compile to nothing. Invariant: a probe can delay a step, but never changes the broker's state.
 
-use crate::model::{Offset, TopicId, TopicPartition};
+use milena_wire::model::{Offset, TopicId, TopicPartition};
 
 macro_rules! points {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// A transition that a node has just reached.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Point {
+        pub enum Point {
             $($(#[$doc])* $name,)*
         }
 
-        #[cfg(test)]
+        #[cfg(any(test, feature = "test-support"))]
         impl Point {
-            pub(crate) const ALL: &[Point] = &[$(Point::$name,)*];
+            pub const ALL: &[Point] = &[$(Point::$name,)*];
         }
     };
 }
@@ -67,9 +67,8 @@ points! {
 }
 
 /// What a node reports to the simulation.
-#[cfg_attr(not(test), expect(dead_code, reason = "only tests observe"))]
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Event<'a> {
+pub enum Event<'a> {
     Reached(Point),
     /// The high watermark of a replica advanced to this offset.
     Committed(Replica<'a>, Offset),
@@ -80,38 +79,38 @@ pub(crate) enum Event<'a> {
 }
 
 /// The id of a topic, and the name of one of its partitions.
-pub(crate) type Replica<'a> = (TopicId, &'a TopicPartition);
+pub type Replica<'a> = (TopicId, &'a TopicPartition);
 
 /// Reports that this node reached `point`.
 #[inline]
-pub(crate) fn reach(point: Point) {
+pub fn reach(point: Point) {
     reach_if(point, || true);
 }
 
 /// Reports `point` if `condition` holds. The condition is evaluated only while a simulation observes the node.
 #[inline]
-pub(crate) fn reach_if(point: Point, condition: impl FnOnce() -> bool) {
+pub fn reach_if(point: Point, condition: impl FnOnce() -> bool) {
     if is_observed() && condition() {
         report(Event::Reached(point));
     }
 }
 
 /// Lets the simulation delay the step that follows `point`, which widens a window that is usually milliseconds long.
-#[cfg(not(test))]
-pub(crate) async fn stall(_: Point) {}
+#[cfg(not(any(test, feature = "test-support")))]
+pub async fn stall(_: Point) {}
 
-#[cfg(not(test))]
+#[cfg(not(any(test, feature = "test-support")))]
 fn is_observed() -> bool {
     false
 }
 
-#[cfg(not(test))]
-pub(crate) fn report(_: Event<'_>) {}
+#[cfg(not(any(test, feature = "test-support")))]
+pub fn report(_: Event<'_>) {}
 
-#[cfg(test)]
-pub(crate) use observed::{is_observed, observe, report, set_stalls, stall};
+#[cfg(any(test, feature = "test-support"))]
+pub use observed::{is_observed, observe, report, set_stalls, stall};
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 mod observed {
     use std::cell::RefCell;
     use std::time::Duration;
@@ -127,26 +126,26 @@ mod observed {
     }
 
     /// Calls `observer` for every event on this thread, which runs all nodes of a simulation.
-    pub(crate) fn observe(observer: impl Fn(Event<'_>) + 'static) {
+    pub fn observe(observer: impl Fn(Event<'_>) + 'static) {
         OBSERVER.set(Some(Box::new(observer)));
     }
 
     /// Lets `stalls` decide how long each call of [`stall`] on this thread takes.
-    pub(crate) fn set_stalls(stalls: impl Fn(Point) -> Option<Duration> + 'static) {
+    pub fn set_stalls(stalls: impl Fn(Point) -> Option<Duration> + 'static) {
         STALLS.set(Some(Box::new(stalls)));
     }
 
-    pub(crate) async fn stall(point: Point) {
+    pub async fn stall(point: Point) {
         if let Some(delay) = STALLS.with_borrow(|stalls| stalls.as_ref()?(point)) {
             tokio::time::sleep(delay).await;
         }
     }
 
-    pub(crate) fn is_observed() -> bool {
+    pub fn is_observed() -> bool {
         OBSERVER.with_borrow(Option::is_some)
     }
 
-    pub(crate) fn report(event: Event<'_>) {
+    pub fn report(event: Event<'_>) {
         OBSERVER.with_borrow(|observer| observer.iter().for_each(|observer| observer(event)));
     }
 }

@@ -35,7 +35,7 @@ impl Finished {
 
     /// Whether it is finished already.
     #[cfg(test)]
-    pub(in crate::actors) fn is_over(&mut self) -> bool {
+    pub(crate) fn is_over(&mut self) -> bool {
         self.0.try_recv() != Err(oneshot::error::TryRecvError::Empty)
     }
 }

@@ -5,15 +5,15 @@
 
 use std::collections::VecDeque;
 
-use crate::actors::coordinator::shards::Led;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::messages::{Append, AppendReply};
-use crate::actors::runtime::gather::gather;
-use crate::coordination::group::offsets::RECORD_OVERHEAD;
-use crate::model::{Moment, Offset, Timestamp};
-use crate::protocol::EncodedRecord;
-use crate::record::{BatchBuilder, Codec, Scratch, ValidBatch};
-use crate::replication::Acks;
+use crate::coordinator::shards::Led;
+use crate::partition::host::PartitionRouter;
+use crate::partition::messages::{Append, AppendReply};
+use crate::runtime::gather::gather;
+use milena_coordination::group::offsets::RECORD_OVERHEAD;
+use milena_replication::Acks;
+use milena_wire::model::{Moment, Offset, Timestamp};
+use milena_wire::protocol::EncodedRecord;
+use milena_wire::record::{BatchBuilder, Codec, Scratch, ValidBatch};
 
 /// A step, and how many records it has.
 type Counted<Step> = (Step, i64);

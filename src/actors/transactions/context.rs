@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::markers::{MarkerParts, Markers};
-use crate::actors::coordinator::places::Places;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::settings::SettingsSource;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::panic_watch::OnPanic;
-use crate::metadata::Image;
-use crate::model::{BrokerId, TRANSACTION_STATE, Uuid};
+use crate::coordinator::places::Places;
+use crate::partition::host::PartitionRouter;
+use crate::partition::settings::SettingsSource;
+use crate::runtime::clock::Clock;
+use crate::runtime::panic_watch::OnPanic;
+use milena_metadata::Image;
+use milena_wire::model::{BrokerId, TRANSACTION_STATE, Uuid};
 
 /// How the coordinator writes and reads `__transaction_state`, and what it may take.
 #[derive(Clone)]

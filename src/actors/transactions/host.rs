@@ -9,11 +9,11 @@ use super::context::{TransactionContext, TransactionSettings};
 use super::markers::MarkerParts;
 use super::router::TransactionRouter;
 use super::shard::TransactionShardActor;
-use crate::actors::coordinator::shards::{LOOK_INTERVAL, Shards, Started};
-use crate::actors::partition::host::Share;
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::metadata::Image;
-use crate::model::TRANSACTION_STATE;
+use crate::coordinator::shards::{LOOK_INTERVAL, Shards, Started};
+use crate::partition::host::Share;
+use crate::quorum::metadata::MetadataChanged;
+use milena_metadata::Image;
+use milena_wire::model::TRANSACTION_STATE;
 
 /// See the module.
 pub struct TransactionHost {

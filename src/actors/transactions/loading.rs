@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::actors::coordinator::reading::{LoadError, Replay, read};
-use crate::actors::partition::messages::View;
-use crate::coordination::transaction::Transaction;
-use crate::model::{Offset, TRANSACTION_STATE};
-use crate::protocol::transaction_state::decode;
-use crate::record::{BatchHeader, Scratch, records};
+use crate::coordinator::reading::{LoadError, Replay, read};
+use crate::partition::messages::View;
+use milena_coordination::transaction::Transaction;
+use milena_wire::model::{Offset, TRANSACTION_STATE};
+use milena_wire::protocol::transaction_state::decode;
+use milena_wire::record::{BatchHeader, Scratch, records};
 
 use super::context::TransactionSettings;
 

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 use super::markers::{MarkerParts, Partition};
-use crate::actors::partition::messages::Marker;
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ErrorCode, ProducerId};
-use crate::net::connector::{Connector, ConnectorOptions, PeerCheck};
-use crate::protocol::messages::write_txn_markers_request::{
+use crate::partition::messages::Marker;
+use milena_metadata::Image;
+use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, ProducerId};
+use milena_wire::protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use crate::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use milena_wire::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 /// How many transactions one request tells of, and about how many partitions.
 const MARKERS_MAX: usize = 1_000;

@@ -17,19 +17,19 @@ use actix::prelude::*;
 
 use super::marker_requests::{Leader, LeaderAddress};
 use super::messages::MarkersWritten;
-use crate::actors::partition::host::PartitionRouter;
-use crate::actors::partition::messages::{AppendReply, Marker, WriteError, WriteMarker};
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::gather::gather;
-use crate::actors::runtime::probe::{self, Point};
-use crate::coordination::transaction::{Ending, MissingMarker};
-use crate::metadata::Image;
-use crate::model::{BrokerId, ClusterId, LeaderEpoch, shown};
-use crate::net::Network;
-use crate::net::connector::Random;
-use crate::storage::AppendError;
-use crate::storage::producer_state::SequenceError;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use crate::partition::host::PartitionRouter;
+use crate::partition::messages::{AppendReply, Marker, WriteError, WriteMarker};
+use crate::runtime::clock::Clock;
+use crate::runtime::gather::gather;
+use crate::runtime::probe::{self, Point};
+use milena_coordination::transaction::{Ending, MissingMarker};
+use milena_metadata::Image;
+use milena_net::Network;
+use milena_net::connector::Random;
+use milena_storage::AppendError;
+use milena_storage::producer_state::SequenceError;
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::{BrokerId, ClusterId, LeaderEpoch, shown};
 
 /// The pause before markers are written again that were not; each time twice as long.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -218,7 +218,7 @@ impl Markers {
     async fn write_here(
         &self,
         marker: Marker,
-        partitions: Vec<((crate::model::TopicId, i32), Partition)>,
+        partitions: Vec<((milena_wire::model::TopicId, i32), Partition)>,
     ) -> Vec<Partition> {
         let (slots, answers) = gather(partitions.len());
         let deadline = self.0.parts.clock.now() + self.0.parts.timeout;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 
-use crate::actors::runtime::gather::Slot;
-use crate::coordination::transaction::Filter;
-use crate::coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
-use crate::model::{Moment, ProducerId};
+use crate::runtime::gather::Slot;
+use milena_coordination::transaction::Filter;
+use milena_coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
+use milena_wire::model::{Moment, ProducerId};
 
 /// Ask a transactional id something. A slot that is dropped tells the asker that this broker does not
 /// coordinate the id.

@@ -19,17 +19,17 @@ use super::context::TransactionContext;
 use super::loading::{Loaded, load};
 use super::markers::Job;
 use super::messages::{AskTransaction, ListTransactions, MarkersWritten};
-use crate::actors::coordinator::reading::{LoadError, view};
-use crate::actors::coordinator::shards::{Beginning, Led, Resign, after};
-use crate::actors::partition::messages::{AppendReply, HighWatermarkMoved, WriteError};
-use crate::actors::runtime::gather::Slot;
-use crate::actors::runtime::panic_watch::PanicWatch;
-use crate::actors::runtime::unfinished::{Finished, Unfinished};
-use crate::coordination::transaction::Transaction;
-use crate::coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
-use crate::model::{Moment, Offset, TRANSACTION_STATE, Timestamp, shown};
-use crate::protocol::transaction_state::{Record, TransactionState, encode};
-use crate::record::Codec;
+use crate::coordinator::reading::{LoadError, view};
+use crate::coordinator::shards::{Beginning, Led, Resign, after};
+use crate::partition::messages::{AppendReply, HighWatermarkMoved, WriteError};
+use crate::runtime::gather::Slot;
+use crate::runtime::panic_watch::PanicWatch;
+use crate::runtime::unfinished::{Finished, Unfinished};
+use milena_coordination::transaction::Transaction;
+use milena_coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
+use milena_wire::model::{Moment, Offset, TRANSACTION_STATE, Timestamp, shown};
+use milena_wire::protocol::transaction_state::{Record, TransactionState, encode};
+use milena_wire::record::Codec;
 
 mod hosted;
 

@@ -16,13 +16,13 @@ use arc_swap::ArcSwap;
 
 use self::coordinators::Coordinators;
 use super::router::TransactionRouter;
-use crate::actors::partition::verifying::Verify;
-use crate::actors::runtime::clock::Clock;
-use crate::coordination::transaction::messages::{AddPartitions, ClientVersion, TransactionError};
-use crate::metadata::Image;
-use crate::model::{BrokerId, ClusterId, ProducerEpoch, ProducerId};
-use crate::net::Network;
-use crate::net::connector::Random;
+use crate::partition::verifying::Verify;
+use crate::runtime::clock::Clock;
+use milena_coordination::transaction::messages::{AddPartitions, ClientVersion, TransactionError};
+use milena_metadata::Image;
+use milena_net::Network;
+use milena_net::connector::Random;
+use milena_wire::model::{BrokerId, ClusterId, ProducerEpoch, ProducerId};
 
 /// What the verifier is made of.
 pub struct VerifierParts {

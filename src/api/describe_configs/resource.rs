@@ -7,12 +7,12 @@ use super::super::config_resource::{ResourceType, own_broker_id};
 use super::super::errors::ApiError;
 use super::super::gateway::Gateway;
 use super::super::request_context::{Operation, RequestContext, Resource, authorize};
-use crate::metadata::listener_keys::LISTENER_PREFIX;
-use crate::metadata::{
+use milena_metadata::listener_keys::LISTENER_PREFIX;
+use milena_metadata::{
     ConfigLayers, ConfigSource, ConfigSynonym, ConfigValues, Image, ResourceKind,
 };
-use crate::model::config_key::{ConfigKey, ConfigTable, ConfigType, UpdateMode};
-use crate::model::{ErrorCode, validate_topic_name};
+use milena_wire::model::config_key::{ConfigKey, ConfigTable, ConfigType, UpdateMode};
+use milena_wire::model::{ErrorCode, validate_topic_name};
 
 /// `ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG` on the wire.
 const SOURCE_LOGGER: i8 = 6;

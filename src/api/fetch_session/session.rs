@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::actors::partition::replica_watch::ReplicaWatch;
-use crate::model::{ErrorCode, LeaderEpoch, Moment, Offset, TopicId};
-use crate::protocol::TopicKey;
+use milena_actors::partition::replica_watch::ReplicaWatch;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Moment, Offset, TopicId};
+use milena_wire::protocol::TopicKey;
 
 /// A partition as the request names it: its topic by name before Fetch v13, by id since.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

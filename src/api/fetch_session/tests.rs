@@ -1,8 +1,8 @@
 //! What a client of fetch sessions sees, step by step.
 
 use super::*;
-use crate::model::{LeaderEpoch, Offset};
-use crate::protocol::TopicKey;
+use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::protocol::TopicKey;
 
 fn key(topic: &str, partition: i32) -> PartitionKey {
     PartitionKey {
@@ -109,7 +109,7 @@ fn names(context: &FetchContext) -> Vec<String> {
 #[test]
 fn a_follower_reads_again_only_what_nobody_watches_for_it() {
     let mut fixture = Fixture::new(10);
-    let key = |partition| PartitionKey::of_id(crate::model::TopicId::ZERO, partition);
+    let key = |partition| PartitionKey::of_id(milena_wire::model::TopicId::ZERO, partition);
     let ask_of = |id, epoch, partitions: &[i32]| SessionRequest {
         uses_topic_ids: true,
         from_follower: true,

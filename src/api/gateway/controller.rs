@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use crate::actors::quorum::controller::{AskController as Ask, ControllerUnavailable};
-use crate::metadata::controller::{Reply, Request};
-use crate::net::LocalBoxFuture;
+use milena_actors::quorum::controller::{AskController as Ask, ControllerUnavailable};
+use milena_metadata::controller::{Reply, Request};
+use milena_net::LocalBoxFuture;
 
 /// Asks the controller to change something.
 pub trait AskController {

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use crate::actors::groups::messages::{AskGroup, ListGroups};
-use crate::actors::groups::router::{GroupRouter, partition_of};
-use crate::actors::partition::leader_lease::LeaderLease;
-use crate::actors::runtime::gather::{Gathered, gather};
-use crate::coordination::messages as group;
-use crate::coordination::messages::{GroupError, Reply, Request, Summary};
-use crate::metadata::Image;
-use crate::model::{CONSUMER_OFFSETS, Uuid};
-use crate::net::LocalBoxFuture;
+use milena_actors::groups::messages::{AskGroup, ListGroups};
+use milena_actors::groups::router::{GroupRouter, partition_of};
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_actors::runtime::gather::{Gathered, gather};
+use milena_coordination::messages as group;
+use milena_coordination::messages::{GroupError, Reply, Request, Summary};
+use milena_metadata::Image;
+use milena_net::LocalBoxFuture;
+use milena_wire::model::{CONSUMER_OFFSETS, Uuid};
 
 /// How long a question that a group answers at once may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

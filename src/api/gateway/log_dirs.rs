@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::moving::{MoveReplicas, Mover, NotMoved, RequestedDirectory};
-use crate::net::LocalBoxFuture;
+use milena_actors::log_dir::LogDir;
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_actors::moving::{MoveReplicas, Mover, NotMoved, RequestedDirectory};
+use milena_net::LocalBoxFuture;
 
 /// A replica in a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use log::Level;
 
-use crate::telemetry::kafka_loggers::{KAFKA_LOGGERS, module_of};
-use crate::telemetry::log_levels::LogLevels;
+use milena_telemetry::kafka_loggers::{KAFKA_LOGGERS, module_of};
+use milena_telemetry::log_levels::LogLevels;
 
 /// The loggers whose levels BROKER_LOGGER resources show and change. The root is called `root`.
 pub trait Loggers {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use crate::actors::quorum::{ChangeMember, MemberError, QuorumDescription, QuorumStatus};
-use crate::net::LocalBoxFuture;
+use milena_actors::quorum::{ChangeMember, MemberError, QuorumDescription, QuorumStatus};
+use milena_net::LocalBoxFuture;
 
 /// How long DescribeQuorum waits.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use crate::actors::coordinator::router::partition_of;
-use crate::actors::partition::leader_lease::LeaderLease;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::gather::gather;
-use crate::actors::transactions::messages::{AskTransaction, ListTransactions};
-use crate::actors::transactions::router::TransactionRouter;
-use crate::coordination::transaction::Filter;
-use crate::coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
-use crate::metadata::Image;
-use crate::model::{ProducerId, TRANSACTION_STATE};
-use crate::net::LocalBoxFuture;
+use milena_actors::coordinator::router::partition_of;
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::gather::gather;
+use milena_actors::transactions::messages::{AskTransaction, ListTransactions};
+use milena_actors::transactions::router::TransactionRouter;
+use milena_coordination::transaction::Filter;
+use milena_coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
+use milena_metadata::Image;
+use milena_net::LocalBoxFuture;
+use milena_wire::model::{ProducerId, TRANSACTION_STATE};
 
 /// How long an answer may take beyond what the question waits for.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

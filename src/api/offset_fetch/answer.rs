@@ -1,13 +1,13 @@
 //! What was found of groups' offsets, in the words of each version of OffsetFetch.
 
-use crate::coordination::messages::FetchedOffset;
-use crate::message;
-use crate::model::{ErrorCode, LeaderEpoch, Offset};
-use crate::protocol::messages::offset_fetch_response::{
+use milena_coordination::messages::FetchedOffset;
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
+use milena_wire::protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use crate::protocol::messages::{OffsetFetchResponse, StrBytes, Uuid};
+use milena_wire::protocol::messages::{OffsetFetchResponse, StrBytes, Uuid};
 
 /// The first version that asks for many groups.
 pub(super) const FIRST_WITH_GROUPS: i16 = 8;

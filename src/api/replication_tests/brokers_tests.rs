@@ -14,44 +14,44 @@ use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, LocalSet};
 
-use crate::actors::fetcher::{FetcherParts, ReplicaFetchers};
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::log_dir::device::{DeviceParts, LogDirLimits};
-use crate::actors::log_dir::opening::{ConfiguredDirectories, take_directories};
-use crate::actors::log_dir::startup::LastRun;
-use crate::actors::partition::host::{PartitionHost, PartitionRouter, Share};
-use crate::actors::partition::isr_changes::ask_controller;
-use crate::actors::partition::opening::Opening;
-use crate::actors::partition::settings::{BrokerRules, SettingsSource};
-use crate::actors::partition::throttles::Throttles;
-use crate::actors::quorum::controller::{AskController, ControllerUnavailable};
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::disk_threads::ThreadSource;
-use crate::actors::runtime::placement::Placement;
-use crate::actors::runtime::unfinished::unfinished;
-use crate::api::data_path::{DataLimits, DataPath};
-use crate::api::dispatch::Dispatcher;
-use crate::api::fetch_session::FetchSessions;
-use crate::api::gateway::{BrokerFacts, Gateway};
-use crate::api::request_context::Connection;
-use crate::api::testing_tests::Fixture;
-use crate::metadata::controller::{BrokerRegistration, Reply, Request};
-use crate::metadata::{ConfigTables, Delta, Endpoint, Image, TopicSettings};
-use crate::model::{BrokerId, Timestamp, Uuid};
-use crate::net::listener::ListenOptions;
-use crate::net::{
+use crate::data_path::{DataLimits, DataPath};
+use crate::dispatch::Dispatcher;
+use crate::fetch_session::FetchSessions;
+use crate::gateway::{BrokerFacts, Gateway};
+use crate::request_context::Connection;
+use crate::testing_tests::Fixture;
+use milena::simulation::Simulation;
+use milena::simulation::network::SimulatedHost;
+use milena_actors::fetcher::{FetcherParts, ReplicaFetchers};
+use milena_actors::log_dir::LogDir;
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_actors::log_dir::device::{DeviceParts, LogDirLimits};
+use milena_actors::log_dir::opening::{ConfiguredDirectories, take_directories};
+use milena_actors::log_dir::startup::LastRun;
+use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};
+use milena_actors::partition::isr_changes::ask_controller;
+use milena_actors::partition::opening::Opening;
+use milena_actors::partition::settings::{BrokerRules, SettingsSource};
+use milena_actors::partition::throttles::Throttles;
+use milena_actors::quorum::controller::{AskController, ControllerUnavailable};
+use milena_actors::quorum::metadata::MetadataChanged;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::disk_threads::ThreadSource;
+use milena_actors::runtime::placement::Placement;
+use milena_actors::runtime::unfinished::unfinished;
+use milena_metadata::controller::{BrokerRegistration, Reply, Request};
+use milena_metadata::{ConfigTables, Delta, Endpoint, Image, TopicSettings};
+use milena_net::listener::ListenOptions;
+use milena_net::{
     ConnectionContext, ConnectionLimits, ConnectionQuota, Credits, Network, QuotaLimits, Shutdown,
     WaitingBytes, serve,
 };
-use crate::replication::fetcher::FetchLimits;
-use crate::simulation::Simulation;
-use crate::simulation::network::SimulatedHost;
-use crate::storage::OpenFiles;
-use crate::storage::disk::Disk;
-use crate::storage::disk::seeded::{Random, SeededDisk};
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_replication::fetcher::FetchLimits;
+use milena_storage::OpenFiles;
+use milena_storage::disk::Disk;
+use milena_storage::disk::seeded::{Random, SeededDisk};
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::{BrokerId, Timestamp, Uuid};
 
 pub(super) const PORT: u16 = 9092;
 /// `replica.lag.time.max.ms`.
@@ -409,7 +409,7 @@ impl Life {
             metrics: Arc::default(),
         };
         let (shutdown, gateway) = (context.shutdown.clone(), Rc::new(gateway));
-        let serve = move |accepted: crate::net::listener::Accepted| {
+        let serve = move |accepted: milena_net::listener::Accepted| {
             let connection = Connection::anonymous("PLAINTEXT", "a broker");
             let service = Dispatcher::new(Rc::clone(&gateway), connection);
             let transport = accepted.stream.into_transport().unwrap();
@@ -429,7 +429,7 @@ fn warnings() -> Arc<RateLimitedWarnings> {
 
 fn settings(broker: BrokerId) -> SettingsSource {
     let tables = ConfigTables {
-        topic: Arc::new(crate::config::keys::topic_table()),
+        topic: Arc::new(milena_wire::keys::topic_table()),
         ..ConfigTables::default()
     };
     Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, broker, topic))

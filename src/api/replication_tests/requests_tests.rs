@@ -2,13 +2,15 @@
 
 use super::brokers_tests::PORT;
 use super::*;
-use crate::message;
-use crate::model::ErrorCode;
-use crate::net::connector::{Connector, ConnectorOptions};
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
+use milena_net::connector::{Connector, ConnectorOptions};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use milena_wire::protocol::messages::fetch_response::PartitionData;
+use milena_wire::protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsTopic,
+};
+use milena_wire::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
 
 struct Ask<'a> {
     leader_epoch: i32,

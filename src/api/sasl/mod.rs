@@ -17,17 +17,17 @@ use bytes::Bytes;
 pub use self::session::{Authenticator, Entered};
 use self::session::{Session, Taken};
 pub use self::token_keys::TokenKeys;
-pub(crate) use self::users::ControllerUsers;
+pub use self::users::ControllerUsers;
 pub use self::users::{ClusterUsers, NoUsers};
 use super::gateway::Gateway;
 use super::request_context::RequestContext;
-use crate::message;
-use crate::model::ErrorCode;
-use crate::net::{LocalBoxFuture, Reply, Service};
-use crate::protocol::messages::{
+use milena_net::{LocalBoxFuture, Reply, Service};
+use milena_telemetry::request_metrics::RequestTimes;
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use crate::telemetry::request_metrics::RequestTimes;
 
 /// A service for clients who have said who they are.
 pub struct Authenticated<S> {

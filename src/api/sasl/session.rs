@@ -8,17 +8,17 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::actors::runtime::clock::Clock;
-use crate::api::{dispatch, table};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::net::Reply;
-use crate::protocol::messages::{
+use crate::{dispatch, table};
+use milena_actors::runtime::clock::Clock;
+use milena_net::Reply;
+use milena_security::sasl::{Exchange, Login, Mechanism, Refused, Rules, Step, Users};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::{
     Answer, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use crate::protocol::{RequestHead, Response, api_key, encode_response, parse_request};
-use crate::security::sasl::{Exchange, Login, Mechanism, Refused, Rules, Step, Users};
+use milena_wire::protocol::{RequestHead, Response, api_key, encode_response, parse_request};
 
 /// The shortest time between two logins on one connection, as in Kafka.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);

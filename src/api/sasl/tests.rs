@@ -5,15 +5,15 @@ use std::cell::RefCell;
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::dispatch::Dispatcher;
-use crate::api::request_context::Connection;
-use crate::api::testing_tests::Fixture;
-use crate::protocol::messages::{
+use crate::dispatch::Dispatcher;
+use crate::request_context::Connection;
+use crate::testing_tests::Fixture;
+use milena_security::ScramMechanism;
+use milena_security::sasl::{ClientExchange, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
+use milena_wire::protocol::messages::{
     Answer, ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, Request,
 };
-use crate::protocol::{decode_response, encode_request};
-use crate::security::ScramMechanism;
-use crate::security::sasl::{ClientExchange, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
+use milena_wire::protocol::{decode_response, encode_request};
 
 type Entrances = Rc<RefCell<Vec<String>>>;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 
-use crate::security::sasl::{BearerRules, Denied, Jwks, Login};
+use milena_security::sasl::{BearerRules, Denied, Jwks, Login};
 
 /// Kept up to date by whoever fetches them; shared by all connections.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl TokenKeys {
     }
 
     /// Whether tokens can be validated: the keys have been fetched, or none are needed.
-    pub(crate) fn is_ready(&self) -> bool {
+    pub fn is_ready(&self) -> bool {
         self.rules.is_unsecured || **self.keys.load() != Jwks::default()
     }
 

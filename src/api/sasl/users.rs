@@ -5,10 +5,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 use super::TokenKeys;
-use crate::actors::runtime::clock::Clock;
-use crate::metadata::Image;
-use crate::security::sasl::{Account, Denied, ITERATIONS_MIN, Login, Users, made_up};
-use crate::security::{DelegationToken, ScramCredential, ScramMechanism, TokenSecret};
+use milena_actors::runtime::clock::Clock;
+use milena_metadata::Image;
+use milena_security::sasl::{Account, Denied, ITERATIONS_MIN, Login, Users, made_up};
+use milena_security::{DelegationToken, ScramCredential, ScramMechanism, TokenSecret};
 
 /// Users that are looked at for one whom nobody knows, so that he costs no more than others.
 const LOOKED_AT_MAX: usize = 100;
@@ -90,9 +90,9 @@ fn owner(token: &DelegationToken, now: i64) -> Option<Login> {
 }
 
 /// The users of a controller listener: the bearers of valid tokens, and no SCRAM users.
-pub(crate) struct ControllerUsers {
-    pub(crate) bearers: Option<Arc<TokenKeys>>,
-    pub(crate) clock: Clock,
+pub struct ControllerUsers {
+    pub bearers: Option<Arc<TokenKeys>>,
+    pub clock: Clock,
 }
 
 impl Users for ControllerUsers {

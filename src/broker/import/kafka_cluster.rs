@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::kafka_users::KafkaUsers;
-use crate::metadata::config_check::check_value;
-use crate::metadata::{ConfigResource, ConfigTables, MetadataRecord, ResourceKind};
-use crate::model::{BrokerId, TopicId, TopicPartition, UNASSIGNED_DIRECTORY};
-use crate::protocol::kafka_metadata::KafkaRecord;
+use milena_metadata::config_check::check_value;
+use milena_metadata::{ConfigResource, ConfigTables, MetadataRecord, ResourceKind};
+use milena_wire::model::{BrokerId, TopicId, TopicPartition, UNASSIGNED_DIRECTORY};
+use milena_wire::protocol::kafka_metadata::KafkaRecord;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -221,7 +221,7 @@ fn judge(
 mod tests {
     use super::*;
     use crate::config::ServerConfig;
-    use crate::model::Uuid;
+    use milena_wire::model::Uuid;
 
     const NODE: BrokerId = BrokerId(1);
 

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::MetadataRecord;
-use crate::model::{Uuid, shown};
-use crate::protocol::kafka_metadata::{KafkaAcl, KafkaRecord};
-use crate::security::{
+use milena_metadata::MetadataRecord;
+use milena_security::{
     Acl, AclOperation, AclPattern, Permission, QuotaEntity, QuotaName, QuotaValue, ResourceType,
     ScramCredential, ScramMechanism,
 };
+use milena_wire::model::{Uuid, shown};
+use milena_wire::protocol::kafka_metadata::{KafkaAcl, KafkaRecord};
 
 type Entity = Vec<(String, Option<String>)>;
 

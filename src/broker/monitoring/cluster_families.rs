@@ -2,10 +2,10 @@
 //! sees it.
 
 use super::Watched;
-use crate::actors::quorum::QuorumDescription;
-use crate::metadata::{Image, PartitionImage};
-use crate::model::BrokerId;
-use crate::telemetry::exposition::{Exposition, Kind, labels};
+use milena_actors::quorum::QuorumDescription;
+use milena_metadata::{Image, PartitionImage};
+use milena_telemetry::exposition::{Exposition, Kind, labels};
+use milena_wire::model::BrokerId;
 
 /// What the controller sees.
 #[derive(Default)]

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ClusterId, Offset, TopicPartition};
-use crate::net::Network;
-use crate::net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_metadata::Image;
+use milena_net::Network;
+use milena_net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ClusterId, Offset, TopicPartition};
+use milena_wire::protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsTopic,
+};
+use milena_wire::protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 /// How long a leader may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,7 +4,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use super::Watched;
-use crate::metadata::Image;
+use milena_metadata::Image;
 
 /// Describes an expired leader lease.
 pub(super) const NO_CONTROLLER: &str =

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::Stage;
-use crate::telemetry::exposition::{Exposition, Kind, labels};
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::request_metrics::TimeFigures;
-use crate::telemetry::topic_metrics::{TopicCount, TopicFigures};
+use milena_telemetry::exposition::{Exposition, Kind, labels};
+use milena_telemetry::metrics::Metrics;
+use milena_telemetry::request_metrics::TimeFigures;
+use milena_telemetry::topic_metrics::{TopicCount, TopicFigures};
 
 /// The quantiles that JMX has of a histogram.
 const QUANTILES: [(f64, &str); 6] = [

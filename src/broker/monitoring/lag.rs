@@ -13,13 +13,13 @@ use arc_swap::ArcSwap;
 
 use super::Watched;
 use super::end_offsets::{EndOffsets, Ends, Peers};
-use crate::actors::groups::commits::{GroupCommits, ReadCommits};
-use crate::actors::groups::router::GroupRouter;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::gather::gather;
-use crate::coordination::lag::{LagWindow, Verdict};
-use crate::model::{Offset, TopicPartition};
-use crate::telemetry::exposition::{Exposition, Kind, labels};
+use milena_actors::groups::commits::{GroupCommits, ReadCommits};
+use milena_actors::groups::router::GroupRouter;
+use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::gather::gather;
+use milena_coordination::lag::{LagWindow, Verdict};
+use milena_telemetry::exposition::{Exposition, Kind, labels};
+use milena_wire::model::{Offset, TopicPartition};
 
 /// How long groups may take to say what they have committed.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -30,17 +30,17 @@ use self::site::BrokerSite;
 use super::Environment;
 use super::disk_watchdog::StalledDirectories;
 use super::world::World;
-use crate::actors::groups::router::GroupRouter;
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::partition::leader_lease::LeaderLease;
-use crate::actors::quorum::QuorumStatus;
-use crate::api::sasl::TokenKeys;
 use crate::config::{Address, ServerConfig};
-use crate::metadata::{ConfigTables, Image};
-use crate::model::{BrokerId, ClusterId, Uuid};
-use crate::net::http;
-use crate::net::listener::{ListenOptions, Listener};
-use crate::net::{Network, Shutdown};
+use milena_actors::groups::router::GroupRouter;
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_actors::quorum::QuorumStatus;
+use milena_api::sasl::TokenKeys;
+use milena_metadata::{ConfigTables, Image};
+use milena_net::http;
+use milena_net::listener::{ListenOptions, Listener};
+use milena_net::{Network, Shutdown};
+use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
 /// How long until a port that could not be opened is tried again.
 const TRY_AGAIN: Duration = Duration::from_secs(10);

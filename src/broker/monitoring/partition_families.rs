@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::Watched;
 use super::cluster_families::is_led_by_preferred;
-use crate::actors::log_dir::open_logs::OpenLog;
-use crate::metadata::{ConfigLayers, EffectiveConfig, Image, PartitionImage, TopicImage};
-use crate::model::TopicPartition;
-use crate::telemetry::exposition::{Exposition, Kind, labels};
+use milena_actors::log_dir::open_logs::OpenLog;
+use milena_metadata::{ConfigLayers, EffectiveConfig, Image, PartitionImage, TopicImage};
+use milena_telemetry::exposition::{Exposition, Kind, labels};
+use milena_wire::model::TopicPartition;
 
 /// One partition.
 struct Row {

@@ -10,11 +10,11 @@ use std::time::Duration;
 use super::lag::LagReport;
 use super::partition_families::Partitions;
 use super::{Stage, Watched, cluster_families, kafka_families};
-use crate::actors::quorum::QuorumDescription;
-use crate::telemetry::exposition::{Exposition, Format, Kind, labels};
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::process_metrics;
-use crate::telemetry::request_metrics::RecentTimes;
+use milena_actors::quorum::QuorumDescription;
+use milena_telemetry::exposition::{Exposition, Format, Kind, labels};
+use milena_telemetry::metrics::Metrics;
+use milena_telemetry::process_metrics;
+use milena_telemetry::request_metrics::RecentTimes;
 
 /// What is looked at.
 pub(super) struct Scrape {

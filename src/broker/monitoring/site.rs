@@ -10,13 +10,13 @@ use super::health::NO_CONTROLLER;
 use super::lag::LagReport;
 use super::scrape::Scrape;
 use super::{Health, Watched};
-use crate::actors::quorum::{QuorumDescription, QuorumStatus};
-use crate::actors::runtime::clock::Clock;
-use crate::net::LocalBoxFuture;
-use crate::net::http::{Asked, Body, Page, Site};
-use crate::telemetry::exposition::Format;
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::request_metrics::RecentTimes;
+use milena_actors::quorum::{QuorumDescription, QuorumStatus};
+use milena_actors::runtime::clock::Clock;
+use milena_net::LocalBoxFuture;
+use milena_net::http::{Asked, Body, Page, Site};
+use milena_telemetry::exposition::Format;
+use milena_telemetry::metrics::Metrics;
+use milena_telemetry::request_metrics::RecentTimes;
 
 const INDEX: &str = "\
 /metrics         what Prometheus reads

@@ -16,16 +16,16 @@ use super::node::{Answering, Contact, Log, QuorumNode};
 use super::node_messages::{self, Introduction, Question, Sender};
 use super::rejections::WRONG_NODE;
 use super::visitors::{Fetch, InUse, write_question};
-use crate::actors::quorum::controller::{AskForBroker, ControllerUnavailable};
-use crate::actors::quorum::{
+use milena_actors::quorum::controller::{AskForBroker, ControllerUnavailable};
+use milena_actors::quorum::{
     AnswerPeer, ChangeMember, MemberError, PeerAnswer, PeerUnreachable, Peers, QuorumDescription,
 };
-use crate::api::controller_listener::{AnswerNodes, Refused};
-use crate::api::gateway::AskQuorum;
-use crate::metadata::controller::Request;
-use crate::model::{BrokerId, ClusterId, ErrorCode};
-use crate::net::LocalBoxFuture;
-use crate::storage::quorum_log::codec::{decode, encode};
+use milena_api::controller_listener::{AnswerNodes, Refused};
+use milena_api::gateway::AskQuorum;
+use milena_metadata::controller::Request;
+use milena_net::LocalBoxFuture;
+use milena_storage::quorum_log::codec::{decode, encode};
+use milena_wire::model::{BrokerId, ClusterId, ErrorCode};
 
 fn unavailable(reason: impl ToString) -> Refused {
     Refused {

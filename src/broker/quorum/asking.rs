@@ -15,18 +15,18 @@ use super::controller_messages::{Message, Outcome};
 use super::node::{Contact, Log, QuorumNode};
 use super::node_messages::{self, Introduction, Question, Sender};
 use super::rejections;
-use crate::actors::quorum::controller::ControllerUnavailable;
-use crate::actors::quorum::{ChangeMember, MemberError, PEER_MESSAGE_BYTES_MAX, QuorumDescription};
-use crate::api::controller_listener;
 use crate::config::Address;
-use crate::metadata::controller::Request;
-use crate::model::BrokerId;
-use crate::net::Network;
-use crate::net::connector::{
+use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_actors::quorum::{ChangeMember, MemberError, PEER_MESSAGE_BYTES_MAX, QuorumDescription};
+use milena_api::controller_listener;
+use milena_metadata::controller::Request;
+use milena_net::Network;
+use milena_net::connector::{
     CallError, Connector, ConnectorOptions, EncodedRequest, PeerCheck, Random,
 };
-use crate::protocol::ProtocolError;
-use crate::storage::quorum_log::codec::{decode, encode};
+use milena_storage::quorum_log::codec::{decode, encode};
+use milena_wire::model::BrokerId;
+use milena_wire::protocol::ProtocolError;
 
 /// A message between voters with more bytes has a connection of its own, on which it holds up no vote.
 const SMALL_BYTES_MAX: usize = 64 << 10;

@@ -12,8 +12,8 @@ use super::forming::{Missing, look_for_voters};
 use super::node::QuorumNode;
 use super::node_messages::Question;
 use super::visitors::{FETCHERS, Fetch, read_question};
-use crate::actors::quorum::{AnswerPeer, ChangeMember, MemberError};
-use crate::net::Shutdown;
+use milena_actors::quorum::{AnswerPeer, ChangeMember, MemberError};
+use milena_net::Shutdown;
 
 /// How often the leader is told.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -11,11 +11,11 @@ use actix::prelude::*;
 use tokio::time::{Instant, timeout};
 
 use super::node::QuorumNode;
-use crate::actors::quorum::controller::{AskController, ControllerActor, ControllerUnavailable};
-use crate::actors::quorum::metadata::{AwaitPublished, MetadataActor};
-use crate::actors::quorum::{AwaitAnotherLeader, QuorumDescription, QuorumStatus};
-use crate::metadata::controller::{Reply, Request};
-use crate::model::BrokerId;
+use milena_actors::quorum::controller::{AskController, ControllerActor, ControllerUnavailable};
+use milena_actors::quorum::metadata::{AwaitPublished, MetadataActor};
+use milena_actors::quorum::{AwaitAnotherLeader, QuorumDescription, QuorumStatus};
+use milena_metadata::controller::{Reply, Request};
+use milena_wire::model::BrokerId;
 
 /// How long a request waits for somebody to lead: longer than an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);

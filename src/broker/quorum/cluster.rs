@@ -14,23 +14,23 @@ use super::answering::SharedNode;
 use super::asking::NoAnswer;
 use super::node::QuorumNode;
 use super::{LEADER_BACKOFF, attending, forming};
-use crate::actors::log_dir::opening::{ConfiguredDirectories, find_cluster};
-use crate::actors::runtime::connection::ConnectionActor;
-use crate::actors::runtime::panic_watch::{OnPanic, PanicWatch};
-use crate::api::authorization::Authorization;
-use crate::api::controller_listener::ControllerDispatcher;
-use crate::api::request_context::Connection;
-use crate::api::sasl::{Authenticated, Authenticator, ControllerUsers};
 use crate::broker::jwks;
 use crate::broker::tls::Tls;
 use crate::broker::{Environment, StartError, World, connection_acceptor, listeners};
 use crate::config::{Listener as ListenerConfig, QuorumNodes, ServerConfig};
-use crate::metadata::EffectiveConfig;
-use crate::model::{BrokerId, ClusterId, Uuid};
-use crate::net::listener::{Accepted, Listener};
-use crate::net::tls::TlsAcceptor;
-use crate::net::{ConnectionContext, Shutdown};
-use crate::storage::quorum_log::QuorumLog;
+use milena_actors::log_dir::opening::{ConfiguredDirectories, find_cluster};
+use milena_actors::runtime::connection::ConnectionActor;
+use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
+use milena_api::authorization::Authorization;
+use milena_api::controller_listener::ControllerDispatcher;
+use milena_api::request_context::Connection;
+use milena_api::sasl::{Authenticated, Authenticator, ControllerUsers};
+use milena_metadata::EffectiveConfig;
+use milena_net::listener::{Accepted, Listener};
+use milena_net::tls::TlsAcceptor;
+use milena_net::{ConnectionContext, Shutdown};
+use milena_storage::quorum_log::QuorumLog;
+use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
 /// See the module.
 pub(in crate::broker) struct Cluster {

@@ -4,8 +4,8 @@
 //! as the next version, and only to nodes that know it; a new question is a new kind. Invariant: bytes
 //! that are no message are an error that names them, and allocate nothing beyond their own length.
 
-use crate::metadata::controller::{ControllerUnavailable, Reply, Request};
-use crate::storage::quorum_log::codec::{CodecError, decode, encode};
+use milena_metadata::controller::{ControllerUnavailable, Reply, Request};
+use milena_storage::quorum_log::codec::{CodecError, decode, encode};
 
 /// The version of every message there is.
 const VERSION: u8 = 1;
@@ -142,9 +142,9 @@ impl Message for Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::Refusal;
-    use crate::metadata::controller::{BrokerRegistration, NewTopic};
-    use crate::model::{BrokerId, Uuid};
+    use milena_metadata::Refusal;
+    use milena_metadata::controller::{BrokerRegistration, NewTopic};
+    use milena_wire::model::{BrokerId, Uuid};
 
     #[test]
     fn requests_and_replies_come_back_as_they_were() {

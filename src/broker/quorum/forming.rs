@@ -16,7 +16,7 @@ use super::asking::NoAnswer;
 use super::node::{Contact, QuorumNode};
 use super::node_messages::Introduction;
 use crate::config::Address;
-use crate::model::{BrokerId, ClusterId, Uuid};
+use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
 /// How long until those who have not answered are asked once more.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::asking::majority_silence;
 use super::channel::ControllerChannel;
-use crate::actors::partition::leader_lease::LeaderLease;
-use crate::actors::quorum::controller::ControllerUnavailable;
 use crate::broker::{Fatal, ending};
 use crate::config::ServerConfig;
-use crate::metadata::controller::{Heartbeat, Reply, Request};
-use crate::metadata::{EffectiveConfig, Image, Refusal};
-use crate::model::BrokerId;
-use crate::net::LocalBoxFuture;
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_actors::quorum::controller::ControllerUnavailable;
+use milena_metadata::controller::{Heartbeat, Reply, Request};
+use milena_metadata::{EffectiveConfig, Image, Refusal};
+use milena_net::LocalBoxFuture;
+use milena_wire::model::BrokerId;
 
 /// The shortest time from one heartbeat to the next, whatever the configuration says.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);

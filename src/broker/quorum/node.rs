@@ -14,13 +14,13 @@ use actix::Addr;
 use super::asking::Connectors;
 use super::rejections::Rejections;
 use super::visitors::Visitors;
-use crate::actors::quorum::controller::ControllerActor;
-use crate::actors::quorum::{QuorumActor, QuorumDescription, QuorumStatus};
 use crate::broker::disk_watchdog::StalledDirectories;
 use crate::config::{Address, QuorumNodes};
-use crate::model::{BrokerId, ClusterId, Uuid};
-use crate::net::Network;
-use crate::net::connector::Random;
+use milena_actors::quorum::controller::ControllerActor;
+use milena_actors::quorum::{QuorumActor, QuorumDescription, QuorumStatus};
+use milena_net::Network;
+use milena_net::connector::Random;
+use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
 /// Who answers here for what.
 #[derive(Clone)]

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use crate::model::{BrokerId, ClusterId, Uuid};
-use crate::storage::quorum_log::codec::{CodecError, decode, encode};
+use milena_storage::quorum_log::codec::{CodecError, decode, encode};
+use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
 /// What is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::asking::{NoAnswer, Purpose};
-use crate::api::controller_listener::{Refused, read_answer};
 use crate::config::Address;
-use crate::model::ErrorCode;
+use milena_api::controller_listener::{Refused, read_answer};
+use milena_wire::model::ErrorCode;
 
 /// Marks the rejection of a request that was meant for another node. It shares its error code with a fatal rejection,
 /// so these words are part of the protocol between releases and must not change.

@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::model::{BrokerId, Uuid};
+use milena_wire::model::{BrokerId, Uuid};
 
 /// How many fetchers a node has, so that a sign of life does not wait for a disk.
 pub(super) const FETCHERS: u8 = 2;

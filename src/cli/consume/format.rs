@@ -4,9 +4,9 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use crate::client::internal_records::{Decoded, Fields, InternalTopic};
-use crate::model::{LeaderEpoch, shown};
-use crate::record::ConsumerRecord;
+use milena_client::internal_records::{Decoded, Fields, InternalTopic};
+use milena_wire::model::{LeaderEpoch, shown};
+use milena_wire::record::ConsumerRecord;
 
 /// Letters of a key or a value that a terminal gets.
 const LETTERS_MAX: usize = 1 << 16;

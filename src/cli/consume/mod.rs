@@ -16,8 +16,8 @@ use self::format::Formatter;
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
 use super::stops::Stops;
-use crate::client::Consumer;
-use crate::model::{Offset, TopicPartition};
+use milena_client::Consumer;
+use milena_wire::model::{Offset, TopicPartition};
 
 /// How long a poll waits where nobody says otherwise; then there is another.
 const POLL: Duration = Duration::from_secs(60);

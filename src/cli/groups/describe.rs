@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use super::{GroupsArguments, chosen, shown_number};
 use crate::cli::session::{Done, Failure, Session};
 use crate::cli::table::{NOTHING, Table};
-use crate::client::{
+use milena_client::{
     ConsumerGroupDescription, IsolationLevel, MemberDescription, OffsetAndMetadata, OffsetSpec,
 };
-use crate::model::{LeaderEpoch, TopicPartition};
+use milena_wire::model::{LeaderEpoch, TopicPartition};
 
 /// A partition of which a group has something.
 struct Row<'a> {

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::table::{NOTHING, Table};
-use crate::client::{GroupFilter, GroupListing};
-use crate::model::TopicPartition;
-use crate::model::topic_pattern::TopicPattern;
+use milena_client::{GroupFilter, GroupListing};
+use milena_wire::model::TopicPartition;
+use milena_wire::model::topic_pattern::TopicPattern;
 
 /// What is to be done with which groups. Without an action they are listed, or the one that is named is
 /// described.

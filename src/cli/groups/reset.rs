@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::{GroupsArguments, chosen, offsets_csv, partitions};
 use crate::cli::session::{Done, Failure, Session, read_file};
 use crate::cli::table::Table;
-use crate::client::{IsolationLevel, OffsetAndMetadata, OffsetSpec};
-use crate::model::{ErrorCode, Offset, Timestamp, TopicPartition};
+use milena_client::{IsolationLevel, OffsetAndMetadata, OffsetSpec};
+use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
 /// Where a group goes on.
 #[derive(Debug, Args)]

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::{megabytes, real};
 use crate::cli::session::{self, Done, Failure, Session, SessionArguments};
 use crate::cli::terminal::Progress;
-use crate::client::{Consumer, ConsumerRebalanceListener};
-use crate::model::TopicPartition;
+use milena_client::{Consumer, ConsumerRebalanceListener};
+use milena_wire::model::TopicPartition;
 
 /// What is read.
 #[derive(Debug, Args)]

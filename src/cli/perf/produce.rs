@@ -15,7 +15,7 @@ use super::tally::Tally;
 use crate::cli::session::{self, Done, Failure, Session, SessionArguments, properties_of};
 use crate::cli::stops::Stops;
 use crate::cli::terminal::Progress;
-use crate::client::{ClientError, Producer, ProducerRecord};
+use milena_client::{ClientError, Producer, ProducerRecord};
 
 /// How long a transaction is open where nobody says otherwise.
 const TRANSACTION_MS: u64 = 3_000;

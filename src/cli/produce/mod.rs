@@ -15,8 +15,8 @@ use clap::Args;
 use self::lines::LineReader;
 use super::session::{self, Done, Failure, Session, SessionArguments, properties_of};
 use super::stops::Stops;
-use crate::client::{ClientError, Producer};
-use crate::record::ProducerRecord;
+use milena_client::{ClientError, Producer};
+use milena_wire::record::ProducerRecord;
 
 /// Where lines go, and how they are read.
 #[derive(Debug, Args)]

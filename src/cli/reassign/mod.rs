@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 
 use self::plan::{Directories, Plan, Replicas, spread, to_json};
 use super::session::{self, Done, Failure, Session, SessionArguments, read_json};
-use crate::client::{LogDirDescription, PartitionReassignment, TopicPartitionInfo};
-use crate::model::{BrokerId, ErrorCode, TopicPartition};
+use milena_client::{LogDirDescription, PartitionReassignment, TopicPartitionInfo};
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 
 /// How often it is looked whether a replica is there that is to lie in a certain directory.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);

@@ -6,8 +6,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::cli::partition_files::{self, Entry};
-use crate::client::TopicPartitionInfo;
-use crate::model::{BrokerId, TopicPartition};
+use milena_client::TopicPartitionInfo;
+use milena_wire::model::{BrokerId, TopicPartition};
 
 /// Any directory will do.
 const ANY: &str = "any";

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Replicas;
 use crate::cli::session::{Done, Session};
-use crate::client::{AlterConfigOp, ConfigResource, ConfigResourceType};
-use crate::model::{BrokerId, TopicPartition};
+use milena_client::{AlterConfigOp, ConfigResource, ConfigResourceType};
+use milena_wire::model::{BrokerId, TopicPartition};
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";

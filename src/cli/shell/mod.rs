@@ -123,7 +123,7 @@ fn listing(node: &Node, path: &[String]) -> String {
 /// A file's text: what is a text in itself goes without quotes.
 fn text(value: &Value) -> String {
     match value {
-        Value::String(text) => crate::model::shown(text).to_string(),
+        Value::String(text) => milena_wire::model::shown(text).to_string(),
         value => value.to_string(),
     }
 }

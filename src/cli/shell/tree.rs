@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::cli::session::{Failure, Session};
-use crate::client::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, GroupFilter};
-use crate::model::BrokerId;
+use milena_client::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, GroupFilter};
+use milena_wire::model::BrokerId;
 
 /// What lies at a path.
 #[derive(Debug, Clone)]

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::tell;
 use crate::cli::session::{self, Done, Failure, SessionArguments};
 use crate::cli::stops::Stops;
-use crate::client::{Consumer, ConsumerRebalanceListener, OffsetAndMetadata};
-use crate::model::{Offset, TopicPartition};
-use crate::record::ConsumerRecord;
+use milena_client::{Consumer, ConsumerRebalanceListener, OffsetAndMetadata};
+use milena_wire::model::{Offset, TopicPartition};
+use milena_wire::record::ConsumerRecord;
 
 /// How long a poll waits; then there is another.
 const POLL: Duration = Duration::from_secs(60);

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep_until};
 use super::tell;
 use crate::cli::session::{self, Done, Failure, Session, SessionArguments};
 use crate::cli::stops::Stops;
-use crate::client::Producer;
-use crate::model::Timestamp;
-use crate::record::ProducerRecord;
+use milena_client::Producer;
+use milena_wire::model::Timestamp;
+use milena_wire::record::ProducerRecord;
 
 /// What is sent, and how fast.
 #[derive(Debug, Args)]

@@ -2,15 +2,15 @@
 
 use super::Admin;
 use super::asking::Call;
-use crate::client::ClientError;
-use crate::message;
-use crate::protocol::messages::create_acls_request::AclCreation;
-use crate::protocol::messages::delete_acls_request::DeleteAclsFilter;
-use crate::protocol::messages::{
+use crate::ClientError;
+use milena_security::{Acl, AclFilter, AclOperation, AclPattern, Permission, ResourceType};
+use milena_wire::message;
+use milena_wire::protocol::messages::create_acls_request::AclCreation;
+use milena_wire::protocol::messages::delete_acls_request::DeleteAclsFilter;
+use milena_wire::protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, StrBytes,
 };
-use crate::security::{Acl, AclFilter, AclOperation, AclPattern, Permission, ResourceType};
 
 /// "Anything", for what a filter does not name.
 const ANY: i8 = 1;

@@ -11,13 +11,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Each;
-use crate::client::ClientError;
-use crate::client::cluster::{Cluster, Coordinated, Purpose, Topics, ask_within, failure};
-use crate::client::error::is_retriable;
-use crate::model::{BrokerId, ErrorCode, TopicPartition};
-use crate::net::connector::{CallError, Connector};
-use crate::protocol::messages::{Request, RequestResponsePair};
-use crate::protocol::{api_key, supported_versions};
+use crate::ClientError;
+use crate::cluster::{Cluster, Coordinated, Purpose, Topics, ask_within, failure};
+use crate::error::is_retriable;
+use milena_net::connector::{CallError, Connector};
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
+use milena_wire::protocol::messages::{Request, RequestResponsePair};
+use milena_wire::protocol::{api_key, supported_versions};
 
 /// How many things are asked about at a time.
 const AT_ONCE: usize = 64;
@@ -325,7 +325,7 @@ impl Call {
         }
         for (at, result) in &told {
             if result.is_err() {
-                let forget = |view: &mut crate::client::cluster::ClusterView| {
+                let forget = |view: &mut crate::cluster::ClusterView| {
                     view.forget_leader(&at.topic, at.partition);
                 };
                 self.cluster.change_view(forget);

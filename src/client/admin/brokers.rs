@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::asking::{Call, Intent};
 use super::{Admin, Each};
-use crate::client::{ClientError, cluster};
-use crate::message;
-use crate::model::BrokerId;
-use crate::protocol::messages::{
+use crate::{ClientError, cluster};
+use milena_wire::message;
+use milena_wire::model::BrokerId;
+use milena_wire::protocol::messages::{
     ApiVersionsRequest, DescribeClusterRequest, UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
-use crate::protocol::{api_name, supported_versions};
+use milena_wire::protocol::{api_name, supported_versions};
 
 /// A broker, and where it listens.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,15 +5,15 @@ use std::fmt;
 
 use super::asking::{Call, Intent};
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::message;
-use crate::model::BrokerId;
-use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
-use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use crate::protocol::messages::incremental_alter_configs_request::{
+use crate::ClientError;
+use milena_wire::message;
+use milena_wire::model::BrokerId;
+use milena_wire::protocol::messages::describe_configs_request::DescribeConfigsResource;
+use milena_wire::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use milena_wire::protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
 };
 
@@ -228,7 +228,7 @@ impl Admin {
                     })
                 };
                 let first =
-                    |answer: &crate::protocol::messages::IncrementalAlterConfigsResponse| {
+                    |answer: &milena_wire::protocol::messages::IncrementalAlterConfigsResponse| {
                         answer.responses.first().map(|one| one.error_code)
                     };
                 let answer = match broker {

@@ -7,18 +7,18 @@ use bytes::Bytes;
 
 use super::Admin;
 use super::asking::Call;
-use crate::client::ClientError;
-use crate::message;
-use crate::model::Timestamp;
-use crate::protocol::messages::create_delegation_token_request::CreatableRenewers;
-use crate::protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
-use crate::protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
-use crate::protocol::messages::{
+use crate::ClientError;
+use milena_security::Principal;
+use milena_security::sasl::{decode_base64, encode_base64};
+use milena_wire::message;
+use milena_wire::model::Timestamp;
+use milena_wire::protocol::messages::create_delegation_token_request::CreatableRenewers;
+use milena_wire::protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
+use milena_wire::protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
+use milena_wire::protocol::messages::{
     CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
     RenewDelegationTokenRequest,
 };
-use crate::security::Principal;
-use crate::security::sasl::{decode_base64, encode_base64};
 
 /// A token. Its id and its HMAC are user name and password for SCRAM, with `tokenauth="true"`.
 #[derive(Clone, PartialEq, Eq)]

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::Admin;
 use super::asking::Call;
-use crate::client::ClientError;
-use crate::client::cluster::Coordinated;
-use crate::model::{
+use crate::ClientError;
+use crate::cluster::Coordinated;
+use milena_net::connector::{CallError, EncodedRequest};
+use milena_wire::model::{
     BrokerId, CONSUMER_OFFSETS, ErrorCode, Explained, Explanation, TRANSACTION_STATE,
 };
-use crate::net::connector::{CallError, EncodedRequest};
-use crate::protocol::{api_key, explanation};
+use milena_wire::protocol::{api_key, explanation};
 
 /// Who asks why something hangs is not to wait for long.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,8 @@ impl Admin {
     ///
     /// # Errors
     /// When there is no such thing, when its broker is not reached, and when that is no Milena.
-    pub(crate) async fn explain(&self, explained: Explained) -> Result<Explanation, ClientError> {
+    #[doc(hidden)]
+    pub async fn explain(&self, explained: Explained) -> Result<Explanation, ClientError> {
         self.call(async move |call: Call| {
             let call = call.within(TIMEOUT);
             let coordinated = match &explained {

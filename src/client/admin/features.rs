@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use super::asking::Call;
 use super::brokers::api_versions;
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::message;
-use crate::protocol::messages::update_features_request::FeatureUpdateKey;
-use crate::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use crate::ClientError;
+use milena_wire::message;
+use milena_wire::protocol::messages::update_features_request::FeatureUpdateKey;
+use milena_wire::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 /// The features of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::asking::{Call, Intent};
 use super::brokers::Node;
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::client::cluster::Coordinated;
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, TopicPartition};
-use crate::protocol::consumer_protocol::MemberAssignment;
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::{
+use crate::ClientError;
+use crate::cluster::Coordinated;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
+use milena_wire::protocol::consumer_protocol::MemberAssignment;
+use milena_wire::protocol::messages::leave_group_request::MemberIdentity;
+use milena_wire::protocol::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, LeaveGroupRequest,
     ListGroupsRequest, consumer_group_describe_response, describe_groups_response,
 };

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::asking::{Call, Intent, by_topic};
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, TopicPartition};
-use crate::protocol::messages::alter_replica_log_dirs_request::{
+use crate::ClientError;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
+use milena_wire::protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
-use crate::protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use crate::protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
+use milena_wire::protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use milena_wire::protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 
 /// A log directory of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]

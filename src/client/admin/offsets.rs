@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::asking::{Call, Intent, by_topic};
 use super::{Admin, Each};
-use crate::client::cluster::Coordinated;
-use crate::client::{ClientError, OffsetAndMetadata};
-use crate::message;
-use crate::model::{LeaderEpoch, Offset, TopicPartition};
-use crate::protocol::messages::offset_commit_request::{
+use crate::cluster::Coordinated;
+use crate::{ClientError, OffsetAndMetadata};
+use milena_wire::message;
+use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
+use milena_wire::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::offset_delete_request::{
+use milena_wire::protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use crate::protocol::messages::{OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest};
+use milena_wire::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use milena_wire::protocol::messages::{
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+};
 
 impl Admin {
     /// Everything that groups have committed.
@@ -86,8 +88,9 @@ impl Admin {
                 })
             };
             let key = (Coordinated::Group, &*group_id);
-            let error =
-                |answer: &crate::protocol::messages::OffsetDeleteResponse| Some(answer.error_code);
+            let error = |answer: &milena_wire::protocol::messages::OffsetDeleteResponse| {
+                Some(answer.error_code)
+            };
             let answer = call.ask_coordinator(key, Intent::Change, build, error);
             let (_, answer) = answer.await?;
             ClientError::of_change(answer.error_code, None)?;

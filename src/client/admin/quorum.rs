@@ -2,13 +2,13 @@
 
 use super::Admin;
 use super::asking::Call;
-use crate::client::ClientError;
-use crate::message;
-use crate::model::{BrokerId, DirectoryId};
-use crate::protocol::messages::add_raft_voter_request::Listener;
-use crate::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use crate::protocol::messages::describe_quorum_response::ReplicaState;
-use crate::protocol::messages::{
+use crate::ClientError;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, DirectoryId};
+use milena_wire::protocol::messages::add_raft_voter_request::Listener;
+use milena_wire::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use milena_wire::protocol::messages::describe_quorum_response::ReplicaState;
+use milena_wire::protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, DescribeQuorumRequest, RemoveRaftVoterRequest,
     RemoveRaftVoterResponse, describe_quorum_response, model_uuid, wire_uuid,
 };

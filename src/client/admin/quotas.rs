@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use super::Admin;
 use super::asking::Call;
-use crate::client::ClientError;
-use crate::message;
-use crate::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use crate::protocol::messages::describe_client_quotas_request::ComponentData;
-use crate::protocol::messages::{
+use crate::ClientError;
+use milena_security::{QuotaEntity, QuotaName};
+use milena_wire::message;
+use milena_wire::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use milena_wire::protocol::messages::describe_client_quotas_request::ComponentData;
+use milena_wire::protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest, StrBytes,
 };
-use crate::security::{QuotaEntity, QuotaName};
 
 const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::asking::{Call, by_topic};
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::message;
-use crate::model::{BrokerId, TopicPartition};
-use crate::protocol::messages::alter_partition_reassignments_request::{
+use crate::ClientError;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, TopicPartition};
+use milena_wire::protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::protocol::messages::elect_leaders_request::TopicPartitions;
-use crate::protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::elect_leaders_request::TopicPartitions;
+use milena_wire::protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
+use milena_wire::protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest,
     ElectLeadersResponse, ListPartitionReassignmentsRequest,
 };
@@ -117,7 +117,7 @@ impl Admin {
     }
 
     /// Elects leaders anew, of these partitions or of all that need it. One that leads already is told as
-    /// [`ElectionNotNeeded`](crate::model::ErrorCode::ElectionNotNeeded).
+    /// [`ElectionNotNeeded`](milena_wire::model::ErrorCode::ElectionNotNeeded).
     ///
     /// # Errors
     /// When no broker is reached, or the cluster refuses all; of a partition, when nobody can lead it.

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use super::asking::{ByTopic, Intent};
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::message;
-use crate::model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
-use crate::protocol::messages::delete_records_request::{
+use crate::ClientError;
+use milena_wire::message;
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
+use milena_wire::protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsTopic,
+};
+use milena_wire::protocol::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 

@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 
 use super::asking::Call;
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::client::cluster::{TopicView, Topics};
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
-use crate::protocol::messages::create_partitions_request::{
+use crate::ClientError;
+use crate::cluster::{TopicView, Topics};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
+use milena_wire::protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
-use crate::protocol::messages::create_topics_request::{
+use milena_wire::protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use crate::protocol::messages::delete_topics_request::DeleteTopicState;
-use crate::protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use crate::protocol::messages::describe_topic_partitions_response::{
+use milena_wire::protocol::messages::delete_topics_request::DeleteTopicState;
+use milena_wire::protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use milena_wire::protocol::messages::describe_topic_partitions_response::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
     DescribeTopicPartitionsRequest, model_uuid,
 };
@@ -198,7 +198,7 @@ impl Admin {
                     validate_only: validate_only,
                 })
             };
-            let first = |answer: &crate::protocol::messages::CreateTopicsResponse| {
+            let first = |answer: &milena_wire::protocol::messages::CreateTopicsResponse| {
                 answer.topics.first().map(|topic| topic.error_code)
             };
             let answer = call.change(build, first).await?;
@@ -233,7 +233,7 @@ impl Admin {
                     timeout_ms: timeout_ms,
                 }),
             };
-            let first = |answer: &crate::protocol::messages::DeleteTopicsResponse| {
+            let first = |answer: &milena_wire::protocol::messages::DeleteTopicsResponse| {
                 answer.responses.first().map(|topic| topic.error_code)
             };
             let answer = call.change(build, first).await?;
@@ -265,7 +265,7 @@ impl Admin {
                     validate_only: validate_only,
                 })
             };
-            let first = |answer: &crate::protocol::messages::CreatePartitionsResponse| {
+            let first = |answer: &milena_wire::protocol::messages::CreatePartitionsResponse| {
                 answer.results.first().map(|topic| topic.error_code)
             };
             let answer = call.change(build, first).await?;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use super::asking::{ByTopic, Call, Intent, by_topic};
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::client::cluster::Coordinated;
-use crate::message;
-use crate::model::{BrokerId, Offset, TopicPartition};
-use crate::protocol::messages::describe_producers_request::TopicRequest;
-use crate::protocol::messages::write_txn_markers_request::{
+use crate::ClientError;
+use crate::cluster::Coordinated;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, Offset, TopicPartition};
+use milena_wire::protocol::messages::describe_producers_request::TopicRequest;
+use milena_wire::protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
     InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest, WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,

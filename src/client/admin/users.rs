@@ -5,18 +5,18 @@ use std::num::NonZeroU32;
 
 use super::asking::Call;
 use super::{Admin, Each};
-use crate::client::ClientError;
-use crate::message;
-use crate::protocol::messages::alter_user_scram_credentials_request::{
+use crate::ClientError;
+use milena_security::ScramMechanism;
+use milena_security::sasl::new_salt;
+use milena_wire::message;
+use milena_wire::protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use crate::protocol::messages::describe_user_scram_credentials_request::UserName;
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::describe_user_scram_credentials_request::UserName;
+use milena_wire::protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     DescribeUserScramCredentialsRequest,
 };
-use crate::security::ScramMechanism;
-use crate::security::sasl::new_salt;
 
 /// By which mechanism a user can log in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

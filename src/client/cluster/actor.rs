@@ -9,9 +9,9 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::Cluster;
-use crate::client::settings::CommonSettings;
-use crate::client::{ClientError, Place};
-use crate::net::LocalBoxFuture;
+use crate::settings::CommonSettings;
+use crate::{ClientError, Place};
+use milena_net::LocalBoxFuture;
 
 /// See the module.
 struct ClusterActor(Cluster);

@@ -9,11 +9,13 @@ use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use super::{Cluster, Topics};
-use crate::client::ClientError;
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicPartition};
-use crate::protocol::messages::ListOffsetsRequest;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::ClientError;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicPartition};
+use milena_wire::protocol::messages::ListOffsetsRequest;
+use milena_wire::protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsTopic,
+};
 
 /// Which offset of a partition is meant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -21,17 +21,17 @@ pub(crate) use self::list_offsets::{FoundOffsets, OffsetSpec, list_offsets};
 pub(crate) use self::view::{ClusterView, Node, TopicView};
 use super::settings::CommonSettings;
 use super::{ClientError, Place};
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, LeaderEpoch};
-use crate::net::LoggingIn;
-use crate::net::connector::{
+use milena_net::LoggingIn;
+use milena_net::connector::{
     CallError, Connector, ConnectorOptions, EncodedAnswer, EncodedRequest,
 };
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::{
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch};
+use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
+use milena_wire::protocol::messages::{
     FindCoordinatorRequest, MetadataRequest, Request, RequestResponsePair,
 };
-use crate::protocol::{decode_answer, encode_body, supported_versions};
+use milena_wire::protocol::{decode_answer, encode_body, supported_versions};
 
 /// From this version on FindCoordinator asks for several at once.
 const COORDINATOR_KEYS_FROM: i16 = 4;

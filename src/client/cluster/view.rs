@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
-use crate::protocol::messages::metadata_response::{
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, TopicId};
+use milena_wire::protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::protocol::messages::{MetadataResponse, model_uuid};
+use milena_wire::protocol::messages::{MetadataResponse, model_uuid};
 
 /// See the module.
 #[derive(Debug, Default, Clone)]
@@ -197,8 +197,8 @@ fn code(code: i16) -> ErrorCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message;
-    use crate::protocol::messages::metadata_response::MetadataResponseBroker;
+    use milena_wire::message;
+    use milena_wire::protocol::messages::metadata_response::MetadataResponseBroker;
 
     /// A cluster of brokers 1 and 2 with one topic of one partition.
     fn answer(topic: &str, leader: i32, epoch: i32) -> MetadataResponse {

@@ -14,18 +14,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::settings::{GroupProtocol, GroupSettings};
-use crate::client::cluster::{Cluster, Coordinated, Purpose, ask_within};
-use crate::client::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::offset_commit_request::{
+use crate::cluster::{Cluster, Coordinated, Purpose, ask_within};
+use crate::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use milena_wire::protocol::messages::leave_group_request::MemberIdentity;
+use milena_wire::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::offset_fetch_request::{
+use milena_wire::protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     ConsumerGroupHeartbeatRequest, LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest,
     RequestResponsePair,
 };

@@ -13,9 +13,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::listener::{AnyListener, Change};
 use super::progress::{Position, Progress};
-use crate::client::ClientError;
-use crate::model::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
-use crate::record::{ConsumerRecord, ConsumerRecords, RecordFault};
+use crate::ClientError;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use milena_wire::record::{ConsumerRecord, ConsumerRecords, RecordFault};
 
 /// So many records have a place in the list that a poll begins.
 const RECORDS_EXPECTED: usize = 512;

@@ -1,6 +1,6 @@
 use super::*;
-use crate::model::{ProducerEpoch, ProducerId, Timestamp};
-use crate::record::{BatchBuilder, EndTransactionMarker};
+use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
+use milena_wire::record::{BatchBuilder, EndTransactionMarker};
 
 const PRODUCER: ProducerId = ProducerId(7);
 

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use super::Consumer;
-use crate::model::TopicPartition;
+use milena_wire::model::TopicPartition;
 
 /// Told when partitions of a subscription come and go (Kafka's interface of that name).
 ///

@@ -38,8 +38,8 @@ use self::pulse::Pulse;
 use self::settings::ConsumerSettings;
 use super::cluster::Cluster;
 use super::{Client, ClientError, ConsumerGroupMetadata, Place};
-use crate::model::TopicPartition;
-use crate::record::ConsumerRecord;
+use milena_wire::model::TopicPartition;
+use milena_wire::record::ConsumerRecord;
 
 /// Kafka's `Consumer`: reads the records of partitions that it is assigned, or gets from its group.
 ///

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use super::Consumer;
 use super::partitions::Start;
 use super::progress::Position;
-use crate::client::cluster::{FoundOffsets, OffsetSpec, list_offsets};
-use crate::client::{ClientError, OffsetAndMetadata};
-use crate::model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
+use crate::cluster::{FoundOffsets, OffsetSpec, list_offsets};
+use crate::{ClientError, OffsetAndMetadata};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 /// The first record of a partition from a time on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,12 +14,12 @@ use tokio::time::Instant;
 use super::progress::{Position, Progress};
 use super::session::{FetchFrom, PartitionKey};
 use super::settings::ResetPolicy;
-use crate::client::ClientError;
-use crate::client::cluster::{ClusterView, OffsetSpec};
-use crate::model::{BrokerId, ErrorCode, Offset, Timestamp, TopicPartition};
-use crate::protocol::CurrentLeader;
-use crate::protocol::fetch::{AbortedTransaction, EpochEndOffset, FetchedPartition};
-use crate::record::batches;
+use crate::ClientError;
+use crate::cluster::{ClusterView, OffsetSpec};
+use milena_wire::model::{BrokerId, ErrorCode, Offset, Timestamp, TopicPartition};
+use milena_wire::protocol::CurrentLeader;
+use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset, FetchedPartition};
+use milena_wire::record::batches;
 
 /// So many pieces of a partition are fetched before the program takes them, the one it is at included.
 const AHEAD_MAX: usize = 3;
@@ -597,7 +597,7 @@ impl Partitions {
                 let error = self.begin_again(partition, &why);
                 error.map_or(Outcome::Nothing, Outcome::Tell)
             }
-            code if crate::client::error::is_retriable(code) => {
+            code if crate::error::is_retriable(code) => {
                 assigned.not_before = not_before;
                 Outcome::Moved(partition.clone(), answer.current_leader)
             }

@@ -1,13 +1,13 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::message;
-use crate::model::{LeaderEpoch, TopicId, Uuid};
-use crate::protocol::messages::metadata_response::{
+use milena_wire::message;
+use milena_wire::model::{LeaderEpoch, TopicId, Uuid};
+use milena_wire::protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::protocol::messages::{MetadataResponse, wire_uuid};
-use crate::record::BatchBuilder;
+use milena_wire::protocol::messages::{MetadataResponse, wire_uuid};
+use milena_wire::record::BatchBuilder;
 
 const TOPIC: TopicId = Uuid([7; 16]);
 

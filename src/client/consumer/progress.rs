@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::model::{LeaderEpoch, Offset, TopicPartition};
+use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 
 /// A place between two records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{LeaderEpoch, Offset, TopicId};
+use milena_wire::model::{LeaderEpoch, Offset, TopicId};
 
 /// A partition on the wire.
 pub(super) type PartitionKey = (TopicId, i32);
@@ -86,7 +86,7 @@ impl FetchSession {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Uuid;
+    use milena_wire::model::Uuid;
 
     const A: PartitionKey = (Uuid([1; 16]), 0);
     const B: PartitionKey = (Uuid([1; 16]), 1);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::client::ClientError;
-use crate::client::settings::Settings;
+use crate::ClientError;
+use crate::settings::Settings;
 
 /// What a consumer is told.
 #[derive(Debug, Clone)]

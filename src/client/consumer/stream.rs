@@ -6,8 +6,8 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 
 use super::Consumer;
-use crate::client::ClientError;
-use crate::record::ConsumerRecord;
+use crate::ClientError;
+use milena_wire::record::ConsumerRecord;
 
 type Filling = Pin<Box<dyn Future<Output = Result<Vec<ConsumerRecord>, ClientError>> + Send>>;
 

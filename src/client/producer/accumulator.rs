@@ -19,8 +19,8 @@ use super::parked::{OwnedRecord, Parked, ParkedDelivery, Told};
 use super::partitioner::{Partitioning, of_key};
 use super::settings::ProducerSettings;
 use super::topic::{Partition, Topic};
-use crate::client::ClientError;
-use crate::record::BatchBuilder;
+use crate::ClientError;
+use milena_wire::record::BatchBuilder;
 
 /// What the actor has to know of.
 pub(super) enum News {

@@ -20,16 +20,16 @@ use super::queue::{Identity, Rules};
 use super::sender::{BatchKey, Limits, Outgoing, Sender};
 use super::topic::{Partition, Topic};
 use super::transactions::{Protocol, Transactions};
-use crate::client::ClientError;
-use crate::client::cluster::Cluster;
-use crate::message;
-use crate::model::{ProducerEpoch, ProducerId};
-use crate::net::LocalBoxFuture;
-use crate::net::connector::{CallError, EncodedAnswer, EncodedRequest};
-use crate::protocol::api_key;
-use crate::protocol::messages::InitProducerIdRequest;
-use crate::protocol::produce::OutboundProduce;
-use crate::record::Codec;
+use crate::ClientError;
+use crate::cluster::Cluster;
+use milena_net::LocalBoxFuture;
+use milena_net::connector::{CallError, EncodedAnswer, EncodedRequest};
+use milena_wire::message;
+use milena_wire::model::{ProducerEpoch, ProducerId};
+use milena_wire::protocol::api_key;
+use milena_wire::protocol::messages::InitProducerIdRequest;
+use milena_wire::protocol::produce::OutboundProduce;
+use milena_wire::record::Codec;
 
 /// The versions of Produce in which batches of this format can be sent; zstd came later (KIP-110).
 const PRODUCE_VERSIONS: (i16, i16) = (3, 13);
@@ -376,7 +376,7 @@ impl ProducerActor {
 
     fn answered(
         &mut self,
-        broker: crate::model::BrokerId,
+        broker: milena_wire::model::BrokerId,
         keys: Vec<BatchKey>,
         answer: Result<EncodedAnswer, CallError>,
     ) {

@@ -7,15 +7,15 @@ use bytes::Bytes;
 use super::delivery::Written;
 use super::sender::BatchKey;
 use super::verdict::Answer;
-use crate::client::cluster::{ClusterView, Node};
-use crate::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
-use crate::net::connector::{CallError, EncodedAnswer};
-use crate::protocol::decode_body;
-use crate::protocol::messages::produce_response::{
+use crate::cluster::{ClusterView, Node};
+use milena_net::connector::{CallError, EncodedAnswer};
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
+use milena_wire::protocol::decode_body;
+use milena_wire::protocol::messages::produce_response::{
     NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
-use crate::protocol::messages::{ProduceResponse, model_uuid};
-use crate::protocol::produce::OutboundTopic;
+use milena_wire::protocol::messages::{ProduceResponse, model_uuid};
+use milena_wire::protocol::produce::OutboundTopic;
 
 /// The batches of a request by topic, and whether each topic has an id.
 pub(super) fn by_topic(

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::delivery::{Outcome, RecordMetadata, Ticket, Written};
-use crate::client::ClientError;
-use crate::model::Timestamp;
-use crate::record::{BatchBuilder, ClosedBatch};
+use crate::ClientError;
+use milena_wire::model::Timestamp;
+use milena_wire::record::{BatchBuilder, ClosedBatch};
 
 /// Called with the outcome of a record, on the producer's thread.
 pub(super) type Callback = Box<dyn FnOnce(Result<RecordMetadata, ClientError>) + Send>;
@@ -42,7 +42,7 @@ impl Fields<'_> {
         let headers =
             headers.map(|(key, value)| key.len() + length(*value) + HEADER_NUMBERS_BYTES_MAX);
         let fields = length(self.key) + length(self.value);
-        crate::record::HEADER_SIZE + NUMBERS_BYTES_MAX + fields + headers.sum::<usize>()
+        milena_wire::record::HEADER_SIZE + NUMBERS_BYTES_MAX + fields + headers.sum::<usize>()
     }
 }
 
@@ -130,7 +130,8 @@ impl OpenBatch {
 
     /// No more records.
     pub(super) fn close(self) -> Batch {
-        let wrong = |error: crate::record::BuildError| ClientError::Invalid(error.to_string());
+        let wrong =
+            |error: milena_wire::record::BuildError| ClientError::Invalid(error.to_string());
         Batch {
             number: self.number,
             records: self.builder.close().map_err(wrong),

@@ -11,8 +11,8 @@ use std::task::{Context, Poll, Waker};
 
 use super::lock;
 use super::parked::ParkedDelivery;
-use crate::client::ClientError;
-use crate::model::{Offset, Timestamp};
+use crate::ClientError;
+use milena_wire::model::{Offset, Timestamp};
 
 /// What is known of a record that is stored (Kafka's `RecordMetadata`).
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use actix::prelude::*;
 use tokio::time::Instant;
 
 use super::actor::ProducerActor;
-use crate::client::ClientError;
-use crate::client::cluster::{TopicView, Topics};
-use crate::model::ErrorCode;
+use crate::ClientError;
+use crate::cluster::{TopicView, Topics};
+use milena_wire::model::ErrorCode;
 
 /// See the module.
 pub(super) struct Metadata {

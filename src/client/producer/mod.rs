@@ -38,8 +38,8 @@ use self::settings::ProducerSettings;
 use self::transactions::Transactions;
 use super::cluster::Cluster;
 use super::{Client, ClientError, Place};
-use crate::model::Timestamp;
-use crate::record::ProducerRecord;
+use milena_wire::model::Timestamp;
+use milena_wire::record::ProducerRecord;
 
 /// Kafka's producer. Clones are the same; they may be used on any thread and any runtime.
 ///
@@ -176,7 +176,8 @@ fn request_bytes_max(settings: &ProducerSettings) -> usize {
 
 impl Producer {
     /// Returns `max.request.size`.
-    pub(crate) fn max_request_size(&self) -> usize {
+    #[doc(hidden)]
+    pub fn max_request_size(&self) -> usize {
         self.0.accumulator.settings.max_request_size
     }
 

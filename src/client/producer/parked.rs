@@ -13,8 +13,8 @@ use super::batch::{Callback, Fields, call};
 use super::delivery::Ticket;
 use super::lock;
 use super::topic::Topic;
-use crate::client::ClientError;
-use crate::model::Timestamp;
+use crate::ClientError;
+use milena_wire::model::Timestamp;
 
 /// A copy of a record.
 pub(super) struct OwnedRecord {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::settings::ProducerSettings;
 
-/// A partitioner of one's own, for [`Client::producer_with`](crate::client::Client::producer_with).
+/// A partitioner of one's own, for [`Client::producer_with`](crate::Client::producer_with).
 ///
 /// ```
 /// use milena::client::Partitioner;

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use super::batch::{Batch, Reports};
 use super::delivery::Written;
 use super::verdict::{Answer, Verdict, judge};
-use crate::client::ClientError;
-use crate::model::{ProducerEpoch, ProducerId};
-use crate::record::{next_sequence, produced_again};
+use crate::ClientError;
+use milena_wire::model::{ProducerEpoch, ProducerId};
+use milena_wire::record::{next_sequence, produced_again};
 
 /// As many batches of a producer a broker remembers for each partition.
 const REMEMBERED_BATCHES: usize = 5;
@@ -137,7 +137,7 @@ impl Queue {
             .and_then(|batch| batch.records.as_ref().ok());
         match repeated {
             Some(first) => first.sending.bytes.len(),
-            None => fresh.map_or(0, crate::record::ClosedBatch::size),
+            None => fresh.map_or(0, milena_wire::record::ClosedBatch::size),
         }
     }
 

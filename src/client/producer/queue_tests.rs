@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::client::producer::batch::{Fields, OpenBatch};
-use crate::client::producer::delivery::Outcome;
-use crate::model::{ErrorCode, Offset, Timestamp};
-use crate::record::{BatchBuilder, BatchHeader, verify_crc};
+use crate::producer::batch::{Fields, OpenBatch};
+use crate::producer::delivery::Outcome;
+use milena_wire::model::{ErrorCode, Offset, Timestamp};
+use milena_wire::record::{BatchBuilder, BatchHeader, verify_crc};
 
 const PRODUCER: Identity = Identity {
     id: ProducerId(9),

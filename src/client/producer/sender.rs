@@ -18,8 +18,8 @@ use super::queue::{Finished, Identity, Queue, Rules};
 use super::topic::Partition;
 use super::transactions::Protocol;
 use super::verdict::Answer;
-use crate::client::ClientError;
-use crate::model::BrokerId;
+use crate::ClientError;
+use milena_wire::model::BrokerId;
 
 /// What a request says besides its batches, for each of them at the most.
 const PARTITION_BYTES: usize = 300;

@@ -1,13 +1,13 @@
 //! Batches on their way to brokers, a step at a time: records really come in, brokers are the test.
 
 use super::*;
-use crate::client::producer::accumulator::Accumulator;
-use crate::client::producer::batch::Fields;
-use crate::client::producer::delivery::Written;
-use crate::client::producer::partitioner::Partitioning;
-use crate::client::producer::settings::ProducerSettings;
-use crate::client::settings::Settings;
-use crate::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use crate::producer::accumulator::Accumulator;
+use crate::producer::batch::Fields;
+use crate::producer::delivery::Written;
+use crate::producer::partitioner::Partitioning;
+use crate::producer::settings::ProducerSettings;
+use crate::settings::Settings;
+use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 const PRODUCER: Identity = Identity {
     id: ProducerId(9),

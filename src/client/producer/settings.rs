@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::ClientError;
-use crate::client::settings::{CommonSettings, Settings};
-use crate::record::Codec;
+use crate::ClientError;
+use crate::settings::{CommonSettings, Settings};
+use milena_wire::record::Codec;
 
 /// As many requests may be in flight with idempotence: so many batches a broker remembers.
 const IDEMPOTENT_IN_FLIGHT_MAX: u64 = 5;

@@ -13,7 +13,7 @@ use super::batch::{Batch, OpenBatch};
 use super::delivery::Failures;
 use super::lock;
 use super::parked::{Parked, forget_withdrawn};
-use crate::client::ClientError;
+use crate::ClientError;
 
 /// A partition with the batch that takes records now.
 pub(super) struct Partition {

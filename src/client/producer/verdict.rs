@@ -5,9 +5,9 @@
 
 use super::delivery::Written;
 use super::queue::Rules;
-use crate::client::ClientError;
-use crate::client::error::is_retriable;
-use crate::model::{ErrorCode, Offset, Timestamp};
+use crate::ClientError;
+use crate::error::is_retriable;
+use milena_wire::model::{ErrorCode, Offset, Timestamp};
 
 /// What became of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]

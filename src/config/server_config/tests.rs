@@ -7,8 +7,8 @@ use expect_test::{Expect, expect};
 use super::*;
 use crate::config::variables::variables;
 use crate::config::{Address, Listener, SecurityProtocol};
-use crate::metadata::config_check::check_value;
-use crate::security::Principal;
+use milena_metadata::config_check::check_value;
+use milena_security::Principal;
 
 /// What a KRaft quick-start file of Kafka 4.4 holds, in our own layout.
 const KAFKA_QUICK_START: &str = "\

@@ -8,8 +8,8 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::coordination::messages::{Client, GroupError};
-use crate::model::{Lasting, beginning, shown};
+use crate::messages::{Client, GroupError};
+use milena_wire::model::{Lasting, beginning, shown};
 
 /// The longest name that is kept as it is.
 const NAME_BYTES_MAX: usize = 200;

@@ -4,9 +4,9 @@
 
 use super::Group;
 use super::decisions::{Asked, Decision, Late, Who, why_refused};
-use crate::coordination::messages::{GroupError, Reply};
-use crate::coordination::{Now, Step};
-use crate::model::{Explanation, RECENT_MAX, RecentCount, Timestamp};
+use crate::messages::{GroupError, Reply};
+use crate::{Now, Step};
+use milena_wire::model::{Explanation, RECENT_MAX, RecentCount, Timestamp};
 
 /// How long there is advice against something that went wrong.
 const ADVICE_MS: i64 = 60 * 60 * 1_000;

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use crate::coordination::messages::{
+use crate::messages::{
     ConsumerHeartbeat, GroupError, Identity, Join, JoinRefused, Leaving, Reply, Sync,
 };
-use crate::coordination::topics::Topics;
-use crate::coordination::{Now, Step, Ticket};
-use crate::model::CONSUMER_OFFSETS;
+use crate::topics::Topics;
+use crate::{Now, Step, Ticket};
+use milena_wire::model::CONSUMER_OFFSETS;
 
 use super::Group;
 

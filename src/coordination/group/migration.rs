@@ -11,11 +11,11 @@ use super::Group;
 use super::classic::ClassicGroup;
 use super::consumer::{CannotUpgrade, ConsumerGroup, Downgrade};
 use super::decisions::Decision;
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{ConsumerHeartbeat, GroupError, Reply};
-use crate::coordination::topics::Topics;
-use crate::coordination::{Now, Step, Ticket};
-use crate::protocol::consumer_offsets::Record;
+use crate::config::GroupConfig;
+use crate::messages::{ConsumerHeartbeat, GroupError, Reply};
+use crate::topics::Topics;
+use crate::{Now, Step, Ticket};
+use milena_wire::protocol::consumer_offsets::Record;
 
 /// A change that is planned and not yet stored.
 #[derive(Debug, Default)]

@@ -19,8 +19,8 @@ mod tests;
 
 use std::sync::Arc;
 
-use crate::model::{Moment, Offset, ProducerId, Recent, Timestamp};
-use crate::protocol::consumer_offsets::Record;
+use milena_wire::model::{Moment, Offset, ProducerId, Recent, Timestamp};
+use milena_wire::protocol::consumer_offsets::Record;
 
 use classic::ClassicGroup;
 use consumer::ConsumerGroup;

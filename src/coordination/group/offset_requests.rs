@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::coordination::messages::{
-    CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Reply,
-};
-use crate::coordination::{Now, Step, Ticket};
-use crate::model::Timestamp;
+use crate::messages::{CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Reply};
+use crate::{Now, Step, Ticket};
+use milena_wire::model::Timestamp;
 
 use super::Group;
 use super::decisions::Asked;

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::coordination::messages::{GroupError, Reply};
-use crate::coordination::topics::Topics;
-use crate::coordination::{Now, Step, Ticket};
-use crate::model::Moment;
-use crate::protocol::consumer_offsets::Record;
+use crate::messages::{GroupError, Reply};
+use crate::topics::Topics;
+use crate::{Now, Step, Ticket};
+use milena_wire::model::Moment;
+use milena_wire::protocol::consumer_offsets::Record;
 
 use super::Group;
 use super::offsets::BatchSpace;

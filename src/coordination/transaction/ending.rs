@@ -6,8 +6,8 @@
 
 use super::messages::{ClientVersion, End, Reply, TransactionError};
 use super::{Decision, LAST_EPOCH, is_ending, is_kept, next_epoch, objection, successor};
-use crate::model::{ProducerEpoch, ProducerId, Timestamp};
-use crate::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
+use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
+use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
 /// The markers that tell partitions of the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

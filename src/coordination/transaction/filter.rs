@@ -7,8 +7,8 @@ use regex::{Regex, RegexBuilder};
 
 use super::Transaction;
 use super::messages::Summary;
-use crate::model::{ProducerId, Timestamp};
-use crate::protocol::transaction_state::TransactionState;
+use milena_wire::model::{ProducerId, Timestamp};
+use milena_wire::protocol::transaction_state::TransactionState;
 
 /// How large a pattern may become when it is compiled, and what matching may keep, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
@@ -42,7 +42,7 @@ impl Filter {
             return Err(regex::Error::Syntax(reason));
         }
         // Without the translation, `\w`, `\d` and `(?i)` need Unicode tables that are not compiled in.
-        let translated = crate::model::java_regex::translate(text);
+        let translated = milena_wire::model::java_regex::translate(text);
         let whole = format!("^(?:{})$", translated.as_deref().unwrap_or(text));
         let mut builder = RegexBuilder::new(&whole);
         builder.size_limit(PATTERN_BYTES_MAX);

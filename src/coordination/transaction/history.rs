@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use super::messages::{NO_TIMEOUT, Reply, Request, TransactionError};
 use super::{Decision, Producer, Transaction, is_kept, successor};
-use crate::model::{
+use milena_wire::model::{
     BrokerId, Explanation, Lasting, ProducerEpoch, ProducerId, RECENT_MAX, Recent, RecentCount,
     Timestamp,
 };
-use crate::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
+use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
 /// How many partitions a sentence names.
 const NAMED_MAX: usize = 5;

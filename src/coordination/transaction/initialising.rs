@@ -2,8 +2,8 @@
 
 use super::messages::{InitProducerId, Reply, TransactionError};
 use super::{Decision, LAST_EPOCH, Producer, ending, next_epoch, successor};
-use crate::model::{ProducerEpoch, ProducerId, Timestamp};
-use crate::protocol::transaction_state::{
+use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
+use milena_wire::protocol::transaction_state::{
     ClientVersion, Partitions, TransactionState, TransactionValue,
 };
 

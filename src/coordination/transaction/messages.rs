@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::model::{Explanation, ProducerEpoch, ProducerId, Timestamp};
-pub use crate::protocol::transaction_state::ClientVersion;
-use crate::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
+use milena_wire::model::{Explanation, ProducerEpoch, ProducerId, Timestamp};
+pub use milena_wire::protocol::transaction_state::ClientVersion;
+use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
 /// A question.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -22,8 +22,8 @@ pub use self::filter::Filter;
 use self::history::History;
 pub use self::history::MissingMarker;
 use self::messages::{Description, Reply, Request, TransactionError};
-use crate::model::{ProducerEpoch, ProducerId, Timestamp};
-use crate::protocol::transaction_state::{TransactionState, TransactionValue};
+use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
+use milena_wire::protocol::transaction_state::{TransactionState, TransactionValue};
 
 /// The last epoch that a producer may have. The one above it ends what it may have left open, and then
 /// a new producer id is due.

@@ -2,8 +2,8 @@
 
 use super::messages::{AddPartitions, Reply, TransactionError};
 use super::{Decision, is_ending, is_kept, objection, successor};
-use crate::model::Timestamp;
-use crate::protocol::transaction_state::{TransactionState, TransactionValue};
+use milena_wire::model::Timestamp;
+use milena_wire::protocol::transaction_state::{TransactionState, TransactionValue};
 
 pub(super) fn decide(
     known: &TransactionValue,

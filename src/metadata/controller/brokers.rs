@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::Planner;
 use super::features::records_level;
 use super::requests::{BrokerRegistration, Heartbeat};
-use crate::metadata::image::BrokerImage;
-use crate::metadata::records::{FencingReason, MetadataRecord};
-use crate::metadata::refusal::Refusal;
-use crate::model::BrokerId;
+use crate::image::BrokerImage;
+use crate::records::{FencingReason, MetadataRecord};
+use crate::refusal::Refusal;
+use milena_wire::model::BrokerId;
 
 impl Planner<'_, '_> {
     /// Registers a broker that starts; answers with its broker epoch. The same run asking again

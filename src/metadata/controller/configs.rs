@@ -9,19 +9,19 @@ use std::collections::BTreeSet;
 use super::Planner;
 use super::requests::{ConfigOperation, Operation};
 use super::topics::invalid_name;
-use crate::metadata::config_check::{
+use crate::config_check::{
     CORDONED_LOG_DIRS, VALUE_BYTES_MAX, VALUES_PER_RESOURCE_MAX, check_amount, check_broker,
     check_cordoned, check_group, check_known, check_topic, check_value,
 };
-use crate::metadata::config_layers::ConfigLayers;
-use crate::metadata::dynamic_limits;
-use crate::metadata::effective_config::entries;
-use crate::metadata::image::ConfigValues;
-use crate::metadata::min_isr::{self, MIN_ISR};
-use crate::metadata::records::{ConfigResource, MetadataRecord, ResourceKind};
-use crate::metadata::refusal::Refusal;
-use crate::model::config_key::{ConfigKey, ConfigType, UpdateMode};
-use crate::model::{BrokerId, ProviderReference, shown, validate_topic_name};
+use crate::config_layers::ConfigLayers;
+use crate::dynamic_limits;
+use crate::effective_config::entries;
+use crate::image::ConfigValues;
+use crate::min_isr::{self, MIN_ISR};
+use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
+use crate::refusal::Refusal;
+use milena_wire::model::config_key::{ConfigKey, ConfigType, UpdateMode};
+use milena_wire::model::{BrokerId, ProviderReference, shown, validate_topic_name};
 
 impl Planner<'_, '_> {
     pub(super) fn alter_configs(

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::Planner;
-use crate::metadata::image::PartitionImage;
-use crate::metadata::records::MetadataRecord;
-use crate::metadata::refusal::Refusal;
-use crate::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicId};
+use crate::image::PartitionImage;
+use crate::records::MetadataRecord;
+use crate::refusal::Refusal;
+use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicId};
 
 /// Partitions by the directory in which a broker has put them.
 pub type Assignments = Vec<(DirectoryId, Vec<(TopicId, Vec<i32>)>)>;

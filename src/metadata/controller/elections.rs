@@ -5,11 +5,11 @@
 
 use super::Planner;
 use super::partition_changes::{Draft, ElectionRules, Loss};
-use crate::metadata::config_layers::ConfigLayers;
-use crate::metadata::effective_config::EffectiveConfig;
-use crate::metadata::image::{Image, PartitionImage, TopicImage};
-use crate::metadata::records::{ConfigResource, ResourceKind};
-use crate::model::BrokerId;
+use crate::config_layers::ConfigLayers;
+use crate::effective_config::EffectiveConfig;
+use crate::image::{Image, PartitionImage, TopicImage};
+use crate::records::{ConfigResource, ResourceKind};
+use milena_wire::model::BrokerId;
 
 impl Planner<'_, '_> {
     /// Takes a broker out of every place it leads or is in sync. One that stopped `uncleanly` may have lost

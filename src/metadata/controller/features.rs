@@ -9,9 +9,9 @@
 
 use super::Planner;
 use super::requests::{FeatureUpdate, UpgradeType};
-use crate::metadata::image::Image;
-use crate::metadata::records::MetadataRecord;
-use crate::metadata::refusal::Refusal;
+use crate::image::Image;
+use crate::records::MetadataRecord;
+use crate::refusal::Refusal;
 
 /// The feature's name.
 pub const METADATA_VERSION: &str = "metadata.version";

@@ -47,7 +47,7 @@ use names::CollidingNames;
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
 use super::records::{FencingReason, MetadataRecord};
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 /// How many partitions one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
@@ -300,5 +300,7 @@ impl Planner<'_, '_> {
     }
 }
 
+#[cfg(any(test, feature = "test-support"))]
+pub mod test_support;
 #[cfg(test)]
 pub(crate) mod tests;

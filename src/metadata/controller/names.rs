@@ -6,9 +6,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::metadata::image::Image;
-use crate::metadata::records::MetadataRecord;
-use crate::model::{collision_key, has_collision_characters};
+use crate::image::Image;
+use crate::records::MetadataRecord;
+use milena_wire::model::{collision_key, has_collision_characters};
 
 /// Names by what they look like with `.` and `_` made one.
 #[derive(Debug, Default)]

@@ -8,10 +8,10 @@
 
 use super::elections::can_lead;
 use super::partitions::directory_on;
-use crate::metadata::image::{Image, PartitionImage};
-use crate::metadata::records::MetadataRecord;
-use crate::metadata::special_replicas::SpecialReplicas;
-use crate::model::{BrokerId, DirectoryId, TopicId};
+use crate::image::{Image, PartitionImage};
+use crate::records::MetadataRecord;
+use crate::special_replicas::SpecialReplicas;
+use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
 /// What the settings of a topic say about its leaders.
 #[derive(Debug, Clone, Copy)]

@@ -4,10 +4,10 @@ use super::elections::{can_lead, is_alive};
 use super::partition_changes::{Draft, ElectionRules};
 use super::requests::{IsrChange, NewPartitions, PartitionState};
 use super::{PARTITIONS_PER_REQUEST_MAX, Planner, placement};
-use crate::metadata::image::{Image, PartitionImage, TopicImage};
-use crate::metadata::records::MetadataRecord;
-use crate::metadata::refusal::Refusal;
-use crate::model::{BrokerId, DirectoryId, TopicId};
+use crate::image::{Image, PartitionImage, TopicImage};
+use crate::records::MetadataRecord;
+use crate::refusal::Refusal;
+use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
 /// Where the replicas of a new partition are, the preferred leader first.
 pub(super) type Replicas = Vec<BrokerId>;

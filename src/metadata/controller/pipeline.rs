@@ -10,9 +10,9 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{Controller, Plan, Random, Reply, Request, UncleanElection};
-use crate::metadata::image::Image;
-use crate::metadata::records::MetadataRecord;
-use crate::model::BrokerId;
+use crate::image::Image;
+use crate::records::MetadataRecord;
+use milena_wire::model::BrokerId;
 
 /// How many records make a proposal full. A single plan may be larger: it is never split.
 const PROPOSAL_RECORDS_MAX: usize = 20_000;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::metadata::controller::tests::{Cluster, topic};
+use crate::controller::tests::{Cluster, topic};
 
 fn create(name: &str) -> Request {
     Request::CreateTopics {

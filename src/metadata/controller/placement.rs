@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use super::Random;
-use crate::metadata::image::{BrokerImage, Image};
-use crate::model::BrokerId;
+use crate::image::{BrokerImage, Image};
+use milena_wire::model::BrokerId;
 
 /// Places `partitions` partitions of `replicas` replicas each on the brokers of the image.
 /// The error is the sentence to refuse with.

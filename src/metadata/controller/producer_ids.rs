@@ -2,9 +2,9 @@
 
 use super::Planner;
 use super::requests::ProducerIdBlock;
-use crate::metadata::records::MetadataRecord;
-use crate::metadata::refusal::Refusal;
-use crate::model::BrokerId;
+use crate::records::MetadataRecord;
+use crate::refusal::Refusal;
+use milena_wire::model::BrokerId;
 
 impl Planner<'_, '_> {
     pub(super) fn allocate_producer_ids(

@@ -8,8 +8,8 @@ use super::Planner;
 use super::partition_changes::Draft;
 use super::partitions::unknown;
 use super::requests::Reassignment;
-use crate::metadata::refusal::Refusal;
-use crate::model::BrokerId;
+use crate::refusal::Refusal;
+use milena_wire::model::BrokerId;
 
 impl Planner<'_, '_> {
     /// Plans each reassignment by itself. `allow_factor_change` is whether a partition may get more or

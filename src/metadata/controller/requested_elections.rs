@@ -9,9 +9,9 @@ use super::elections::can_lead;
 use super::partition_changes::Draft;
 use super::partitions::unknown;
 use super::requests::{Election, Elections};
-use crate::metadata::image::{Image, PartitionImage};
-use crate::metadata::refusal::Refusal;
-use crate::model::BrokerId;
+use crate::image::{Image, PartitionImage};
+use crate::refusal::Refusal;
+use milena_wire::model::BrokerId;
 
 /// How many leaders change in one round when nobody asked for it (Kafka's `MAX_ELECTIONS_PER_IMBALANCE`).
 pub(super) const ELECTIONS_PER_ROUND_MAX: usize = 1000;

@@ -10,13 +10,13 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::directories::Assignments;
-use crate::metadata::config_layers::ConfigSource;
-use crate::metadata::records::{ConfigResource, EndpointRecord, MetadataRecord};
-use crate::metadata::refusal::Refusal;
-use crate::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, Uuid};
-use crate::security::{
+use crate::config_layers::ConfigSource;
+use crate::records::{ConfigResource, EndpointRecord, MetadataRecord};
+use crate::refusal::Refusal;
+use milena_security::{
     Acl, AclFilter, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
+use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, Uuid};
 
 /// One question to the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]

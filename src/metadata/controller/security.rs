@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashSet};
 use super::Planner;
 use super::features::{RECORDS_VERSION, records_level};
 use super::requests::{QuotaChange, ScramChange};
-use crate::metadata::records::MetadataRecord;
-use crate::metadata::refusal::Refusal;
-use crate::metadata::security_image::SecurityImage;
-use crate::security::{Acl, AclFilter, DelegationToken};
+use crate::records::MetadataRecord;
+use crate::refusal::Refusal;
+use crate::security_image::SecurityImage;
+use milena_security::{Acl, AclFilter, DelegationToken};
 
 /// The level of [`RECORDS_VERSION`] at which every node reads what is written here.
 const LEVEL: i16 = 2;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::requests::Heartbeat;
-use crate::model::{BrokerId, Moment};
+use milena_wire::model::{BrokerId, Moment};
 
 /// How long a broker may take to be heard again when there is reason to believe that it has died.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(300);

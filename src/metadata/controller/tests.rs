@@ -12,11 +12,11 @@ mod reassignments_tests;
 mod security_tests;
 mod topics_tests;
 
+pub(super) use super::test_support::{controller, register, topic};
 use super::*;
-use crate::config::keys::{broker_table, client_metrics_table, group_table, topic_table};
-use crate::metadata::refusal::Refusal;
-use crate::metadata::{ConfigResource, ResourceKind};
-use crate::model::Uuid;
+use crate::refusal::Refusal;
+use crate::{ConfigResource, ResourceKind};
+use milena_wire::model::Uuid;
 
 /// A controller, the log its plans make, and a source of numbers instead of randomness.
 pub(crate) struct Cluster {
@@ -25,29 +25,11 @@ pub(crate) struct Cluster {
     counter: u64,
 }
 
-pub(super) fn tables() -> ConfigTables {
-    ConfigTables {
-        topic: topic_table().into(),
-        broker: broker_table().into(),
-        group: group_table().into(),
-        client_metrics: client_metrics_table().into(),
-        ..ConfigTables::default()
-    }
-}
-
 impl Cluster {
     /// A cluster of brokers 1 to `brokers`, each alive.
     pub(crate) fn of(brokers: i32) -> Cluster {
-        let controller = Controller::new(ControllerConfig {
-            tables: tables(),
-            node: BrokerId(1),
-            num_partitions: 1,
-            default_replication_factor: 1,
-            log_dirs: vec!["/a".to_owned(), "/b".to_owned()],
-            is_alone: true,
-        });
         let mut cluster = Cluster {
-            controller,
+            controller: controller(),
             log: Vec::new(),
             counter: 0,
         };
@@ -106,31 +88,8 @@ impl Cluster {
     }
 }
 
-pub(crate) fn topic(name: &str, partitions: i32, replication_factor: i16) -> NewTopic {
-    NewTopic {
-        name: name.to_owned(),
-        partitions,
-        replication_factor,
-        ..NewTopic::default()
-    }
-}
-
 pub(super) fn ids(numbers: &[i32]) -> Vec<BrokerId> {
     numbers.iter().copied().map(BrokerId).collect()
-}
-
-pub(crate) fn register(broker: i32, run: u8, unclean: bool) -> Request {
-    let broker_byte = u8::try_from(broker).expect("few brokers");
-    Request::RegisterBroker(BrokerRegistration {
-        broker: BrokerId(broker),
-        incarnation: Uuid([run; 16]),
-        endpoints: Vec::new(),
-        rack: None,
-        directories: vec![Uuid([broker_byte; 16])],
-        unclean,
-        last_epoch: None,
-        fenced: false,
-    })
 }
 
 pub(super) fn resource(kind: ResourceKind, name: &str) -> ConfigResource {

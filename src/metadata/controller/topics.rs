@@ -6,11 +6,11 @@ use super::PARTITIONS_PER_REQUEST_MAX;
 use super::Planner;
 use super::partitions::{Replicas, too_many_partitions};
 use super::requests::{CreatedTopic, CreatedTopicConfig, DeletedTopic, NewTopic, TopicRef};
-use crate::metadata::config_check::{check_amount, check_topic};
-use crate::metadata::image::ConfigValues;
-use crate::metadata::records::{ConfigResource, MetadataRecord, ResourceKind};
-use crate::metadata::refusal::Refusal;
-use crate::model::{BrokerId, InvalidTopicName, Uuid, validate_topic_name};
+use crate::config_check::{check_amount, check_topic};
+use crate::image::ConfigValues;
+use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
+use crate::refusal::Refusal;
+use milena_wire::model::{BrokerId, InvalidTopicName, Uuid, validate_topic_name};
 
 /// The name of Kafka's own metadata topic, which nobody may create.
 const CLUSTER_METADATA: &str = "__cluster_metadata";

@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::elections::can_lead;
-use crate::metadata::image::Image;
-use crate::metadata::records::MetadataRecord;
-use crate::model::{BrokerId, TopicPartition};
+use crate::image::Image;
+use crate::records::MetadataRecord;
+use milena_wire::model::{BrokerId, TopicPartition};
 
 /// The election of a leader that was neither in the ISR nor an eligible leader replica.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// Why a connection ended.
 #[derive(Debug)]

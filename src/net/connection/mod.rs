@@ -36,8 +36,8 @@ use super::transport::Transport;
 use super::turn::Turn;
 use super::waiting_bytes::{Held, WaitingBytes};
 use super::writer::Writer;
-use crate::telemetry::connection_metrics::ConnectionMetrics;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_telemetry::connection_metrics::ConnectionMetrics;
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// Requests begun before the answers that are due are written.
 const BEGINNINGS_MAX: usize = 64;

@@ -10,7 +10,7 @@ use super::super::credits::Charge;
 use super::super::limits::ConnectionLimits;
 use super::super::writer::Writer;
 use super::super::{LocalBoxFuture, Reply};
-use crate::telemetry::request_metrics::RequestTimes;
+use milena_telemetry::request_metrics::RequestTimes;
 
 /// Requests in flight. Either all of them may be pipelined, or there is one.
 #[derive(Default)]
@@ -197,7 +197,7 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
-    use crate::telemetry::request_metrics::RequestMetrics;
+    use milena_telemetry::request_metrics::RequestMetrics;
 
     #[tokio::test(start_paused = true)]
     async fn a_request_that_takes_long_is_told_once_unless_it_waits_for_news() {

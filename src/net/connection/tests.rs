@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 
 use super::*;
-use crate::net::{LocalBoxFuture, Reply};
-use crate::protocol::{FileRange, RangeSource, Response, Segment};
+use crate::{LocalBoxFuture, Reply};
+use milena_wire::protocol::{FileRange, RangeSource, Response, Segment};
 
 /// A frame of the tests is one letter and a text: `p` may be pipelined, all others not.
 /// `w` waits until the test answers it by its text, `c` closes, `s` is silent, `f` answers `big`.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::versions::Versions;
 use super::{CallError, EncodedAnswer, EncodedRequest};
-use crate::protocol::{ProtocolError, encode_request_head, split_response};
+use milena_wire::protocol::{ProtocolError, encode_request_head, split_response};
 
 /// Where a caller is told.
 pub(super) type Told = oneshot::Sender<Result<EncodedAnswer, CallError>>;

@@ -8,9 +8,9 @@
 //!
 //! ```no_run
 //! # use std::sync::Arc;
-//! # use milena::net::SystemNetwork;
-//! # use milena::net::connector::{CallError, Connector, ConnectorOptions};
-//! # use milena::protocol::messages::MetadataRequest;
+//! # use milena_net::SystemNetwork;
+//! # use milena_net::connector::{CallError, Connector, ConnectorOptions};
+//! # use milena_wire::protocol::messages::MetadataRequest;
 //! # async fn ask() -> Result<(), CallError> {
 //! let (network, options) = (Arc::new(SystemNetwork), ConnectorOptions::default());
 //! let random = Arc::new(|| [7; 16]);
@@ -45,8 +45,8 @@ use self::calls::Call;
 pub use self::peer_check::PeerCheck;
 use self::task::{Peer, Task};
 use super::network::Network;
-use crate::protocol::messages::{Request, RequestResponsePair};
-use crate::protocol::{ProtocolError, decode_body, encode_body, supported_versions};
+use milena_wire::protocol::messages::{Request, RequestResponsePair};
+use milena_wire::protocol::{ProtocolError, decode_body, encode_body, supported_versions};
 
 /// What a request counts for at least among the bytes that may wait, so that their number has a limit,
 /// too.

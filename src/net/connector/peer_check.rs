@@ -3,7 +3,7 @@
 //! A stale name can resolve to another node of the cluster, or to a node of another cluster. The connector closes such
 //! a connection and, after its backoff, resolves the name again.
 
-use crate::model::{BrokerId, ClusterId};
+use milena_wire::model::{BrokerId, ClusterId};
 
 /// How a [`Connector`](super::Connector) recognizes a connection to the wrong node.
 #[derive(Debug, Clone)]

@@ -13,8 +13,8 @@ use super::calls::{Call, Calls};
 use super::versions::{self, ConnectError, Versions};
 use super::wire::Wire;
 use super::{ConnectorOptions, PeerCheck, Random};
-use crate::net::network::Network;
-use crate::net::transport::Transport;
+use crate::network::Network;
+use crate::transport::Transport;
 
 /// Whom to connect to, and how.
 pub(super) struct Peer {

@@ -12,11 +12,11 @@ use super::super::listener::{ListenOptions, Listener};
 use super::super::network::{Connecting, SystemNetwork};
 use super::super::transport::Transport;
 use super::*;
-use crate::message;
-use crate::protocol::messages::{
+use milena_wire::message;
+use milena_wire::protocol::messages::{
     Answer, ApiVersionsResponse, MetadataRequest, MetadataResponse, api_versions_response,
 };
-use crate::protocol::{RequestHead, api_key, encode_response, parse_request};
+use milena_wire::protocol::{RequestHead, api_key, encode_response, parse_request};
 
 /// Every connection is a pipe to the test.
 struct Pipes {

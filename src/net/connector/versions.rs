@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use super::super::question;
 use super::super::transport::Transport;
-use crate::message;
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes};
-use crate::protocol::{
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes};
+use milena_wire::protocol::{
     api_key, decode_body, encode_request, explanation, split_response, supported_versions,
 };
 
@@ -119,7 +119,7 @@ async fn exchange(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::messages::api_versions_response::SupportedFeatureKey;
+    use milena_wire::protocol::messages::api_versions_response::SupportedFeatureKey;
 
     #[test]
     fn only_a_milena_that_has_it_is_asked_why_something_is_so() {

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 use super::calls::Calls;
 use super::versions::Versions;
 use super::{ConnectorOptions, PeerCheck};
-use crate::net::credits::Credits;
-use crate::net::frame::{Cut, FrameReader};
-use crate::net::transport::Transport;
-use crate::net::turn::{TURN, Turn};
-use crate::net::writer::Writer;
-use crate::protocol::Segment;
+use crate::credits::Credits;
+use crate::frame::{Cut, FrameReader};
+use crate::transport::Transport;
+use crate::turn::{TURN, Turn};
+use crate::writer::Writer;
+use milena_wire::protocol::Segment;
 
 /// What counts as progress within the time a peer may stall, in bytes, or the end of a frame.
 const PROGRESS_BYTES: usize = 16 * 1024;

@@ -20,11 +20,11 @@ use super::stores::{CertificateChange, LastRead, own_key, trusted};
 use super::stream::{Below, TlsStream};
 use super::verifying::ClientVerifier;
 use super::{provider, versions};
-use crate::net::connection::ConnectionContext;
-use crate::net::transport::Transport;
-use crate::security::Principal;
-use crate::security::certificate::Certificate;
-use crate::security::principal_mapping::PrincipalMapping;
+use crate::connection::ConnectionContext;
+use crate::transport::Transport;
+use milena_security::Principal;
+use milena_security::certificate::Certificate;
+use milena_security::principal_mapping::PrincipalMapping;
 
 /// See the module. Shared by all connections of a listener.
 pub struct TlsAcceptor {
@@ -95,7 +95,7 @@ impl Current {
         principal.ok_or_else(|| {
             format!(
                 "ssl.principal.mapping.rules has no rule for {}",
-                crate::model::shown(&name)
+                milena_wire::model::shown(&name)
             )
         })
     }

@@ -22,10 +22,10 @@ use super::stream::{Below, TlsStream};
 use super::trust::TrustStore;
 use super::verifying::ServerVerifier;
 use super::{provider, versions};
-use crate::net::error::NetError;
-use crate::net::listener::{ListenOptions, Listener};
-use crate::net::network::{Connecting, Network};
-use crate::net::transport::Transport;
+use crate::error::NetError;
+use crate::listener::{ListenOptions, Listener};
+use crate::network::{Connecting, Network};
+use crate::transport::Transport;
 
 /// See the module.
 pub struct TlsNetwork {
@@ -103,7 +103,7 @@ impl TlsNetwork {
     }
 
     /// Checks that [`TlsNetwork::renew`] would accept these settings.
-    pub(crate) fn check(settings: TlsSettings) -> Result<(), TlsError> {
+    pub fn check(settings: TlsSettings) -> Result<(), TlsError> {
         Current::load(settings).map(drop)
     }
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompatible};
 
-use crate::model::shown;
-use crate::security::certificate::Certificate;
-use crate::security::public_key::PublicKey;
+use milena_security::certificate::Certificate;
+use milena_security::public_key::PublicKey;
+use milena_wire::model::shown;
 
 /// The remedy for a key that cannot be used.
 pub(super) const SUPPORTED_KEYS: &str = "create a new key and certificate with RSA (2048, 3072 or 4096 bits), EC P-256, EC P-384 or Ed25519";

@@ -9,8 +9,8 @@ use rustls::CipherSuite;
 use rustls::crypto::ring::ALL_CIPHER_SUITES;
 
 use super::TlsError;
-use crate::security::principal_mapping::PrincipalMapping;
-use crate::security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
+use milena_security::principal_mapping::PrincipalMapping;
+use milena_security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
 
 /// Whether clients show a certificate, `ssl.client.auth`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

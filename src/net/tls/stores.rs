@@ -15,10 +15,10 @@ use super::TlsError;
 use super::rejection::{SUPPORTED_KEYS, unsupported_key};
 use super::settings::{CRL, KEYSTORE, Source, TRUSTSTORE, TlsSettings};
 use super::trust::TrustStore;
-use crate::security::certificate::Certificate;
-use crate::security::keystore::{KeyEntry, Keystore, Passwords, PrivateKey};
-use crate::security::public_key::{KeyType, PublicKey};
-use crate::security::revocation::RevokedCertificates;
+use milena_security::certificate::Certificate;
+use milena_security::keystore::{KeyEntry, Keystore, Passwords, PrivateKey};
+use milena_security::public_key::{KeyType, PublicKey};
+use milena_security::revocation::RevokedCertificates;
 
 const KEY_MISMATCH: &str = "its first certificate does not belong to its private key";
 /// More is no keystore.

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::net::transport::{Stream, Transport};
+use crate::transport::{Stream, Transport};
 
 /// How much is read at once from a busy connection.
 const AHEAD_BYTES: usize = 64 * 1024;

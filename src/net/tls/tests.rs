@@ -9,13 +9,13 @@ use rcgen::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::*;
-use crate::net::listener::{ListenOptions, Listener};
-use crate::net::{
+use crate::listener::{ListenOptions, Listener};
+use crate::{
     Connecting, ConnectionContext, ConnectionLimits, Credits, NetError, Network, Shutdown,
     Transport, WaitingBytes,
 };
-use crate::security::Principal;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_security::Principal;
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 pub(super) const HOST: &str = "broker.example.org";
 

@@ -12,8 +12,8 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use super::rejection::{self, reject};
 use super::version1::Version1Leaf;
-use crate::security::certificate::Certificate;
-use crate::security::revocation::RevokedCertificates;
+use milena_security::certificate::Certificate;
+use milena_security::revocation::RevokedCertificates;
 
 /// The certificates of a truststore and the revocation lists that restrict them.
 #[derive(Debug, Default)]

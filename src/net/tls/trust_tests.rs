@@ -13,10 +13,10 @@ use webpki::KeyUsage;
 use super::tests::{Authority, HOST, Identity, OnePipe, settings};
 use super::trust::{PeerChain, TrustStore};
 use super::*;
-use crate::net::{Network, Transport};
-use crate::security::keystore::{Keystore, Passwords};
+use crate::{Network, Transport};
+use milena_security::keystore::{Keystore, Passwords};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
 const CRL: &str = "milena.ssl.crl.location";
 
 macro_rules! fixture {

@@ -15,7 +15,7 @@ use webpki::KeyUsage;
 use super::rejection::{reject, subject};
 use super::trust::{PeerChain, TrustStore};
 use super::version1::parseable;
-use crate::security::certificate::Certificate;
+use milena_security::certificate::Certificate;
 
 /// Verifies client certificates.
 #[derive(Debug)]

@@ -9,8 +9,8 @@ use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
 };
 
-use crate::security::certificate::Certificate;
-use crate::security::der::{encode, tag};
+use milena_security::certificate::Certificate;
+use milena_security::der::{encode, tag};
 
 /// The field `[0] { INTEGER 2 }`.
 const VERSION_3: &[u8] = &[0xa0, 3, 2, 1, 2];

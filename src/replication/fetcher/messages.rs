@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::{ErrorCode, LeaderEpoch, Offset, TopicId};
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, TopicId};
 
 /// The limits of fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,7 +126,7 @@ pub enum Step {
         log_start: Offset,
     },
     /// Cut it back to where it may be the same as the leader's; see
-    /// [`truncation_offset`](crate::replication::truncation_offset).
+    /// [`truncation_offset`](crate::truncation_offset).
     Truncate((LeaderEpoch, Offset)),
     /// It ends outside the leader's log: ask the leader for its bounds, and go on within them.
     Realign,

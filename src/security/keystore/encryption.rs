@@ -10,7 +10,7 @@ use aes::cipher::{BlockDecrypt, KeyInit};
 use ring::{digest, hmac, pbkdf2};
 
 use super::KeystoreError;
-use crate::security::der::{Der, Element, tag};
+use crate::der::{Der, Element, tag};
 
 /// Some seconds of work; tools write 2,048 to 600,000.
 const ITERATIONS_MAX: u32 = if cfg!(fuzzing) { 16 } else { 10_000_000 };

@@ -5,7 +5,7 @@
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::{KeyEntry, Keystore, KeystoreError, Passwords, PrivateKey};
-use crate::security::der::{Der, tag};
+use crate::der::{Der, tag};
 
 const HASH_BYTES: usize = 20;
 /// The second version names the kind of each certificate.

@@ -66,10 +66,7 @@ pub(super) fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Keystore, K
 }
 
 /// Returns the decoded content of every block with this label.
-pub(in crate::security) fn blocks(
-    bytes: &[u8],
-    wanted: &str,
-) -> Result<Vec<Vec<u8>>, KeystoreError> {
+pub(crate) fn blocks(bytes: &[u8], wanted: &str) -> Result<Vec<Vec<u8>>, KeystoreError> {
     let text = without_comments(bytes);
     let mut text = text.as_str();
     let mut blocks = Vec::new();

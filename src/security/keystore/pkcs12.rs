@@ -6,8 +6,8 @@
 
 use super::encryption::{NO_PASSWORD, decrypt, decrypt_key, is_intact};
 use super::{KeyEntry, Keystore, KeystoreError, Passwords, PrivateKey, chain_of};
-use crate::security::ber;
-use crate::security::der::{Der, Element, NoDer, tag};
+use crate::ber;
+use crate::der::{Der, Element, NoDer, tag};
 
 /// Packages, but for the last number: 1 is open, 6 is encrypted.
 const PACKAGE: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7];

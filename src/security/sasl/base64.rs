@@ -9,7 +9,8 @@ pub fn encode(bytes: &[u8]) -> String {
 }
 
 /// Decodes the output of [`encode`].
-pub(crate) fn decode(text: &[u8]) -> Option<Vec<u8>> {
+#[doc(hidden)]
+pub fn decode(text: &[u8]) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }
 

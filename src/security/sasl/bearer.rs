@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::base64::decode_url;
 use super::jwks::{Jwks, Unverified};
 use super::{Login, Refused};
-use crate::security::Principal;
+use crate::Principal;
 
 /// What is told of a token that does not count (RFC 7628, section 3.2.2).
 pub(super) const INVALID_TOKEN: &[u8] = br#"{"status":"invalid_token"}"#;

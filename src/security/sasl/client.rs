@@ -37,7 +37,8 @@ impl ClientLogin {
     }
 
     /// As [`ClientLogin::of`], but also for OAUTHBEARER, which has settings outside the JAAS configuration.
-    pub(crate) fn configure(
+    #[doc(hidden)]
+    pub fn configure(
         mechanism: Mechanism,
         jaas: &Jaas,
         setting: impl Fn(&str) -> Option<String>,
@@ -56,7 +57,8 @@ impl ClientLogin {
     }
 
     /// The OAuth client credentials, if the mechanism is OAUTHBEARER.
-    pub(crate) fn credentials(&self) -> Option<&ClientCredentials> {
+    #[doc(hidden)]
+    pub fn credentials(&self) -> Option<&ClientCredentials> {
         self.credentials.as_ref()
     }
 
@@ -133,7 +135,8 @@ impl ClientExchange {
     }
 
     /// Begins an OAUTHBEARER exchange and returns the first message.
-    pub(crate) fn begin_with_token(
+    #[doc(hidden)]
+    pub fn begin_with_token(
         credentials: &ClientCredentials,
         token: &str,
     ) -> (ClientExchange, Vec<u8>) {
@@ -168,7 +171,7 @@ impl ClientExchange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::ScramMechanism;
+    use crate::ScramMechanism;
 
     #[test]
     fn a_login_is_read_from_its_configuration_and_never_shown() {

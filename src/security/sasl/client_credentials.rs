@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::{Jaas, base64, bearer};
-use crate::model::shown;
+use milena_wire::model::shown;
 
 const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
@@ -31,7 +31,8 @@ const LIFETIME_SECONDS_MAX: f64 = 365.0 * 86_400.0;
 
 /// Settings or a token response that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum OAuthError {
+#[doc(hidden)]
+pub enum OAuthError {
     #[error("OAUTHBEARER needs {TOKEN_ENDPOINT}, the http:// or https:// URL that issues tokens")]
     Endpoint,
     #[error("OAUTHBEARER needs {key}, or the option {option} in sasl.jaas.config")]
@@ -53,15 +54,20 @@ pub(crate) enum OAuthError {
 
 /// Where and as which client a token is requested.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct ClientCredentials {
-    pub(crate) url: String,
+#[doc(hidden)]
+pub struct ClientCredentials {
+    #[doc(hidden)]
+    pub url: String,
     pub(crate) client_id: String,
     /// The value of the `Authorization` header.
-    pub(crate) authorization: String,
+    #[doc(hidden)]
+    pub authorization: String,
     /// The request body.
-    pub(crate) form: String,
+    #[doc(hidden)]
+    pub form: String,
     /// The JAAS options, whose `ssl.*` entries configure the connection to the issuer.
-    pub(crate) jaas: Jaas,
+    #[doc(hidden)]
+    pub jaas: Jaas,
     /// SASL extensions (KIP-342), which are sent to the broker with the token.
     extensions: BTreeMap<String, String>,
 }
@@ -74,7 +80,8 @@ impl fmt::Debug for ClientCredentials {
 
 impl ClientCredentials {
     /// Reads the settings. As in Kafka, a setting takes precedence over the JAAS option for the same value.
-    pub(crate) fn read(
+    #[doc(hidden)]
+    pub fn read(
         jaas: &Jaas,
         setting: impl Fn(&str) -> Option<String>,
     ) -> Result<ClientCredentials, OAuthError> {
@@ -163,15 +170,19 @@ fn form_encode(text: &str, verbatim: &str) -> String {
 }
 
 /// A token from the issuer.
-pub(crate) struct AccessToken {
-    pub(crate) value: String,
+#[doc(hidden)]
+pub struct AccessToken {
+    #[doc(hidden)]
+    pub value: String,
     /// Zero if the issuer does not state it.
-    pub(crate) lifetime: Duration,
+    #[doc(hidden)]
+    pub lifetime: Duration,
 }
 
 impl AccessToken {
     /// Parses a successful token response.
-    pub(crate) fn parse(response: &[u8]) -> Result<AccessToken, OAuthError> {
+    #[doc(hidden)]
+    pub fn parse(response: &[u8]) -> Result<AccessToken, OAuthError> {
         let response: Value = serde_json::from_slice(response).map_err(|_| OAuthError::Response)?;
         let value = ["access_token", "id_token"]
             .iter()
@@ -201,7 +212,8 @@ impl AccessToken {
 }
 
 /// Returns the error code of a failed token response, such as `invalid_client`.
-pub(crate) fn token_error_code(response: &[u8]) -> Option<String> {
+#[doc(hidden)]
+pub fn token_error_code(response: &[u8]) -> Option<String> {
     let response: Value = serde_json::from_slice(response).ok()?;
     Some(shown(response.get("error")?.as_str()?).to_string())
 }

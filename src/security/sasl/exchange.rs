@@ -3,7 +3,7 @@
 use super::bearer::{self, Denied};
 use super::scram::{ClientFirst, ScramServer, new_nonce};
 use super::{Account, Login, Mechanism, PlainUsers, Refused};
-use crate::security::{Principal, ScramMechanism};
+use crate::{Principal, ScramMechanism};
 
 /// How one listener lets people in.
 #[derive(Debug, Clone, Default)]
@@ -157,8 +157,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::security::ScramCredential;
-    use crate::security::sasl::{ClientExchange, ClientLogin, Jaas, made_up, new_salt};
+    use crate::ScramCredential;
+    use crate::sasl::{ClientExchange, ClientLogin, Jaas, made_up, new_salt};
 
     struct Alice;
 

@@ -67,7 +67,8 @@ impl Jaas {
     }
 
     /// Returns a value for `sasl.jaas.config` that parses to this module. It contains the passwords.
-    pub(crate) fn to_config_value(&self) -> String {
+    #[doc(hidden)]
+    pub fn to_config_value(&self) -> String {
         let options = self.options.iter();
         let options = options.map(|(name, value)| format!(" {}={}", quote(name), quote(value)));
         let options: String = options.collect();

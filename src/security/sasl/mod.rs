@@ -23,11 +23,13 @@ use std::fmt;
 use super::principal::Principal;
 use super::scram_credential::{ScramCredential, ScramMechanism};
 
-pub(crate) use base64::decode as decode_base64;
+#[doc(hidden)]
+pub use base64::decode as decode_base64;
 pub use base64::encode as encode_base64;
 pub use bearer::{BearerRules, Denied};
 pub use client::{ClientExchange, ClientLogin};
-pub(crate) use client_credentials::{AccessToken, ClientCredentials, token_error_code};
+#[doc(hidden)]
+pub use client_credentials::{AccessToken, ClientCredentials, token_error_code};
 pub use exchange::{Exchange, Rules, Step, Users};
 pub use jaas::{InvalidJaas, InvalidJaasFile, Jaas, JaasFile};
 pub use jwks::Jwks;
@@ -72,7 +74,8 @@ impl Mechanism {
     }
 
     /// Returns the class name of its JAAS login module, without the package.
-    pub(crate) const fn login_module(self) -> &'static str {
+    #[doc(hidden)]
+    pub const fn login_module(self) -> &'static str {
         match self {
             Mechanism::Plain => "PlainLoginModule",
             Mechanism::Scram(_) => "ScramLoginModule",

@@ -10,7 +10,7 @@ use ring::digest::{SHA256, digest};
 use ring::hmac;
 
 use super::{Refused, base64};
-use crate::security::{ScramCredential, ScramMechanism};
+use crate::{ScramCredential, ScramMechanism};
 
 /// How often a password is hashed, at least and at most, when it is set (`ScramMechanism`).
 pub const ITERATIONS_MIN: i32 = 4096;

@@ -2,7 +2,7 @@
 
 use super::scram::{ClientFirst, ScramClient, ScramServer};
 use super::*;
-use crate::security::{ScramCredential, ScramMechanism};
+use crate::{ScramCredential, ScramMechanism};
 
 /// RFC 7677, section 3.
 const FIRST: &str = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";

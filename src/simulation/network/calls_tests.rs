@@ -9,18 +9,18 @@ use tokio::task::{JoinHandle, LocalSet};
 
 use super::tests::{listen, millis};
 use super::*;
-use crate::message;
-use crate::net::connector::{CallError, Connector, ConnectorOptions};
-use crate::net::{
+use milena_net::connector::{CallError, Connector, ConnectorOptions};
+use milena_net::{
     ConnectionContext, ConnectionLimits, Credits, LocalBoxFuture, Reply, Service, Shutdown,
     WaitingBytes, serve,
 };
-use crate::protocol::messages::{
+use milena_storage::disk::seeded::Random;
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::message;
+use milena_wire::protocol::messages::{
     ApiVersionsResponse, HeartbeatRequest, HeartbeatResponse, api_versions_response,
 };
-use crate::protocol::{api_key, decode_body, encode_response, parse_request};
-use crate::storage::disk::seeded::Random;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_wire::protocol::{api_key, decode_body, encode_response, parse_request};
 
 const CALLS: i32 = 150;
 const TIMEOUT: Duration = Duration::from_secs(2);

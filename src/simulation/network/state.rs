@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 use super::courier::Deliveries;
 use super::flow::{Content, End, Flow, Progress};
-use crate::net::Stream;
-use crate::storage::disk::seeded::Random;
+use milena_net::Stream;
+use milena_storage::disk::seeded::Random;
 
 /// The first port that is given to who asks for none.
 const FREE_PORTS: u16 = 49_152;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep};
 use super::SimulatedNetwork;
 use super::flow::{End, Progress};
 use super::state::FlowId;
-use crate::net::Stream;
+use milena_net::Stream;
 
 /// See the module. Reads and writes as a socket does; dropping it closes the connection.
 pub struct SimulatedStream {

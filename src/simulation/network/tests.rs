@@ -4,9 +4,9 @@ use std::future::Future;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::net::{ConnectionQuota, QuotaLimits, Shutdown, Stream};
-use crate::telemetry::connection_metrics::ConnectionMetrics;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use milena_net::{ConnectionQuota, QuotaLimits, Shutdown, Stream};
+use milena_telemetry::connection_metrics::ConnectionMetrics;
+use milena_telemetry::warnings::RateLimitedWarnings;
 
 const PORT: u16 = 9092;
 
@@ -28,7 +28,7 @@ pub(super) fn listen(host: &SimulatedHost) -> mpsc::UnboundedReceiver<Transport>
     let warnings = Arc::new(RateLimitedWarnings::new("milena::net", RETRY));
     let (sender, accepted) = mpsc::unbounded_channel();
     tokio::spawn(async move {
-        let hand_over = |accepted: crate::net::listener::Accepted| {
+        let hand_over = |accepted: milena_net::listener::Accepted| {
             let transport = accepted.stream.into_transport().expect("no socket");
             let _ = sender.send(transport);
         };

@@ -10,11 +10,11 @@ use super::cluster::{config_with, start_three};
 use super::placement::{admin, connect, create};
 use super::plan::{host, is_broker};
 use super::*;
-use crate::actors::runtime::probe::{self, Event, Point};
 use crate::broker::BrokerHandle;
-use crate::metadata::PartitionImage;
-use crate::model::BrokerId;
 use crate::simulation::node::AT_WORK;
+use milena_actors::runtime::probe::{self, Event, Point};
+use milena_metadata::PartitionImage;
+use milena_wire::model::BrokerId;
 
 /// Longer than a broker session, and than any election.
 const SESSION: Duration = Duration::from_secs(12);

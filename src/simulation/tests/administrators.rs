@@ -6,26 +6,26 @@ use super::client::Client;
 use super::machines::Machines;
 use super::plan::{choose, host};
 use super::trial::Trial;
-use crate::message;
-use crate::net::connector::CallError;
-use crate::protocol::messages::add_raft_voter_request::Listener;
-use crate::protocol::messages::alter_partition_reassignments_request::{
+use crate::simulation::Simulation;
+use milena_net::connector::CallError;
+use milena_wire::message;
+use milena_wire::protocol::messages::add_raft_voter_request::Listener;
+use milena_wire::protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::protocol::messages::alter_replica_log_dirs_request::{
+use milena_wire::protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
-use crate::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use crate::protocol::messages::elect_leaders_request::TopicPartitions;
-use crate::protocol::messages::incremental_alter_configs_request::{
+use milena_wire::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use milena_wire::protocol::messages::elect_leaders_request::TopicPartitions;
+use milena_wire::protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     AddRaftVoterRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
     DescribeQuorumRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
     RemoveRaftVoterRequest,
 };
-use crate::simulation::Simulation;
 
 const TOPICS: [&str; 8] = [
     "kept",

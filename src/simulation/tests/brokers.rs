@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::protocol::messages::RequestResponsePair;
+use milena_wire::protocol::messages::RequestResponsePair;
 
-use crate::message;
-use crate::model::TopicId;
-use crate::net::connector::{CallError, Connector, ConnectorOptions};
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::{FindCoordinatorRequest, MetadataRequest, model_uuid};
 use crate::simulation::Simulation;
+use milena_net::connector::{CallError, Connector, ConnectorOptions};
+use milena_wire::message;
+use milena_wire::model::TopicId;
+use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
+use milena_wire::protocol::messages::{FindCoordinatorRequest, MetadataRequest, model_uuid};
 
 /// How long a broker may take to say who leads.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);

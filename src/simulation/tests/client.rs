@@ -5,26 +5,26 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::brokers::{Brokers, Led};
-use crate::message;
-use crate::model::{ProducerEpoch, ProducerId, Timestamp, Uuid};
-use crate::net::connector::CallError;
-use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::offset_commit_request::{
+use crate::simulation::Simulation;
+use milena_net::connector::CallError;
+use milena_wire::message;
+use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp, Uuid};
+use milena_wire::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use milena_wire::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use milena_wire::protocol::messages::fetch_response::PartitionData;
+use milena_wire::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::offset_fetch_request::{
+use milena_wire::protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena_wire::protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FetchRequest,
     FindCoordinatorRequest, InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest,
     ProduceRequest, RequestResponsePair, wire_uuid,
 };
-use crate::record::{BatchBuilder, Scratch, batches, records, verify_crc};
-use crate::simulation::Simulation;
+use milena_wire::record::{BatchBuilder, Scratch, batches, records, verify_crc};
 
 /// A record as the trial writes it: its key, if it has one, and a number.
 pub(super) type Written = (Option<u64>, u64);

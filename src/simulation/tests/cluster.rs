@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::api::controller_listener::{NODE_REQUEST, read_answer};
 use crate::broker::{BrokerHandle, CreateTopicError, StartError};
-use crate::message;
-use crate::model::ErrorCode;
-use crate::net::connector::{CallError, Connector, ConnectorOptions, EncodedRequest};
-use crate::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use crate::protocol::messages::{
+use crate::simulation::Node;
+use milena_api::controller_listener::{NODE_REQUEST, read_answer};
+use milena_net::connector::{CallError, Connector, ConnectorOptions, EncodedRequest};
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use milena_wire::protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
     describe_quorum_response,
 };
-use crate::simulation::Node;
 
 const VOTERS: &str = "1@broker-1:9093,2@broker-2:9093,3@broker-3:9093";
 

@@ -5,15 +5,15 @@ use super::cluster::{config_with, start_three};
 use super::placement::{admin, create};
 use super::*;
 use crate::broker::BrokerHandle;
-use crate::message;
-use crate::metadata::ResourceKind;
-use crate::model::ErrorCode;
-use crate::protocol::messages::create_topics_request::CreatableTopic;
-use crate::protocol::messages::incremental_alter_configs_request::{
+use milena_metadata::ResourceKind;
+use milena_wire::message;
+use milena_wire::model::ErrorCode;
+use milena_wire::protocol::messages::create_topics_request::CreatableTopic;
+use milena_wire::protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
+use milena_wire::protocol::messages::{
     CreateTopicsRequest, IncrementalAlterConfigsRequest, MetadataRequest,
 };
 

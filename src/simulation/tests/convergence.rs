@@ -16,9 +16,9 @@ use super::machines::Machines;
 use super::plan::{Workload, host, is_broker};
 use super::seeds::assert_no_panic;
 use crate::broker::BrokerHandle;
-use crate::metadata::{Image, PartitionImage};
-use crate::model::{BrokerId, LeaderEpoch, Offset, TopicId};
-use crate::record::{BatchHeader, Scratch, batches, records};
+use milena_metadata::{Image, PartitionImage};
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset, TopicId};
+use milena_wire::record::{BatchHeader, Scratch, batches, records};
 
 /// How long a partition may stay without a leader once all nodes are up and reach each other.
 const LED_WITHIN: Duration = Duration::from_secs(15);

@@ -3,9 +3,9 @@
 use super::client::{Client, Membership, Topic};
 use super::cluster::{config_with, start_three};
 use super::*;
-use crate::message;
-use crate::protocol::messages::OffsetFetchRequest;
-use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use milena_wire::message;
+use milena_wire::protocol::messages::OffsetFetchRequest;
+use milena_wire::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 
 const SETTLE: Duration = Duration::from_secs(5);
 const SETTINGS: &[(&str, &str)] = &[
@@ -60,6 +60,6 @@ fn a_new_coordinator_removes_the_offsets_of_deleted_and_recreated_topics() {
         let topics = response.groups[0].topics.iter();
         let topics: Vec<_> = topics.map(|topic| topic.topic_id).collect();
         let kept = image.topic("kept").unwrap().id;
-        assert_eq!(topics, [crate::protocol::messages::wire_uuid(kept)]);
+        assert_eq!(topics, [milena_wire::protocol::messages::wire_uuid(kept)]);
     });
 }

@@ -4,7 +4,7 @@ use super::administrators::{change_directory, throttle_moves};
 use super::cluster::start_three;
 use super::*;
 use crate::broker::{AppendError, BrokerHandle};
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 const DIRECTORIES: &[(&str, &str)] = &[("log.dirs", "/one,/two"), ("metadata.log.dir", "/meta")];
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::trial::UNCLEAN_TOPIC;
-use crate::actors::runtime::probe::Event;
-use crate::model::{Offset, TopicId};
+use milena_actors::runtime::probe::Event;
+use milena_wire::model::{Offset, TopicId};
 
 type HighWatermarks = BTreeMap<(TopicId, i32), Offset>;
 

@@ -4,11 +4,11 @@ use super::client::Client;
 use super::cluster::config_with;
 use super::placement::{admin, create};
 use super::*;
-use crate::message;
-use crate::model::TopicId;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::{FetchRequest, wire_uuid};
+use milena_wire::message;
+use milena_wire::model::TopicId;
+use milena_wire::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use milena_wire::protocol::messages::fetch_response::PartitionData;
+use milena_wire::protocol::messages::{FetchRequest, wire_uuid};
 
 const SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 

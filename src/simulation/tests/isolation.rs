@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use super::scenario::{BROKERS, Scenario, host, node_config};
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode};
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::{
+use crate::simulation::{Node, Simulation};
+use milena_metadata::Image;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode};
+use milena_wire::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
+use milena_wire::protocol::messages::{
     FetchRequest, FindCoordinatorRequest, HeartbeatRequest, MetadataRequest, MetadataResponse,
     wire_uuid,
 };
-use crate::simulation::{Node, Simulation};
 
 /// The default `broker.session.timeout.ms`, and one second.
 const SESSION_OVER: u64 = 10;

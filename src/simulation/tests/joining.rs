@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::*;
 use crate::broker::BrokerHandle;
-use crate::message;
-use crate::net::connector::{Connector, ConnectorOptions};
-use crate::protocol::messages::add_raft_voter_request::Listener;
-use crate::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use crate::protocol::messages::{
+use milena_net::connector::{Connector, ConnectorOptions};
+use milena_wire::message;
+use milena_wire::protocol::messages::add_raft_voter_request::Listener;
+use milena_wire::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use milena_wire::protocol::messages::{
     AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest,
 };
 
@@ -57,7 +57,7 @@ async fn members(tool: &Connector) -> (Vec<i32>, Vec<i32>) {
     let ids = |replicas: Vec<_>| {
         let ids = replicas.iter();
         ids.map(
-            |one: &crate::protocol::messages::describe_quorum_response::ReplicaState| {
+            |one: &milena_wire::protocol::messages::describe_quorum_response::ReplicaState| {
                 one.replica_id
             },
         )

@@ -3,10 +3,10 @@
 use super::cluster::start_three;
 use super::placement::admin;
 use super::*;
-use crate::message;
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::AlterPartitionReassignmentsRequest;
-use crate::protocol::messages::alter_partition_reassignments_request::{
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::AlterPartitionReassignmentsRequest;
+use milena_wire::protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 

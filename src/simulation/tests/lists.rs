@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use super::client::Client;
 use super::history::Outcome;
 use super::trial::Trial;
-use crate::message;
-use crate::model::Timestamp;
-use crate::net::connector::CallError;
-use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
-use crate::protocol::messages::incremental_alter_configs_request::{
+use milena_net::connector::CallError;
+use milena_wire::message;
+use milena_wire::model::Timestamp;
+use milena_wire::protocol::messages::describe_configs_request::DescribeConfigsResource;
+use milena_wire::protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use crate::protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use milena_wire::protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
 const TOPIC: &str = "latest";
 /// It throttles nobody: its entries name a broker that is not there.

@@ -7,11 +7,11 @@ use super::client::{Client, Topic, read};
 use super::cluster::config_with;
 use super::*;
 use crate::broker::BrokerHandle;
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ErrorCode};
-use crate::protocol::messages::DescribeClusterRequest;
 use crate::simulation::Node;
+use milena_metadata::Image;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::DescribeClusterRequest;
 
 const PARTITIONS: i32 = 6;
 /// How exactly times are measured.

@@ -7,7 +7,7 @@ use super::placement::{admin, create, move_to};
 use super::replicas::logs;
 use super::*;
 use crate::broker::BrokerHandle;
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 const RECORDS: usize = 100;
 /// Longer than from one checkpoint to the next, and than any election.
@@ -82,7 +82,7 @@ impl Cluster {
         self.simulation.pass(WHILE).await;
     }
 
-    fn partition(&self) -> crate::metadata::PartitionImage {
+    fn partition(&self) -> milena_metadata::PartitionImage {
         self.brokers[1].image().topic("letters").unwrap().partitions[0].clone()
     }
 

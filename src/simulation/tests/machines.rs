@@ -16,9 +16,9 @@ use super::faults::LinkFault;
 use super::plan::{Layout, Plan, host, is_broker};
 use super::reach::Reach;
 use crate::broker::BrokerHandle;
-use crate::model::Timestamp;
 use crate::simulation::node::Startup;
 use crate::simulation::{Node, Simulation};
+use milena_wire::model::Timestamp;
 
 /// How long all nodes may take to start when no fault is active.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

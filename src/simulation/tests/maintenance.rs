@@ -6,9 +6,9 @@ use super::administrators::reassign;
 use super::client::Client;
 use super::machines::{Machine, Machines};
 use super::plan::{EXTRA_BROKER, choose};
-use crate::message;
-use crate::model::BrokerId;
-use crate::protocol::messages::UnregisterBrokerRequest;
+use milena_wire::message;
+use milena_wire::model::BrokerId;
+use milena_wire::protocol::messages::UnregisterBrokerRequest;
 
 /// How many seconds a broker may take to hand over its replicas.
 const DRAINED_WITHIN: u32 = 300;

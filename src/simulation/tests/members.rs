@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::client::{Client, Membership, read};
 use super::trial::{PARTITIONS, Trial};
-use crate::net::connector::CallError;
+use milena_net::connector::CallError;
 
 const GROUP: &str = "readers";
 

@@ -51,7 +51,7 @@ use self::seeds::{number, try_seeds};
 use super::*;
 use crate::broker::ProducerRecord;
 use crate::config::ServerConfig;
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 /// That of the binary: a trial spends a tenth of its time on memory.
 #[global_allocator]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::faults::Fault;
 use super::machines::Machines;
 use super::plan::{Layout, Workload, choose};
-use crate::actors::runtime::probe::{self, Point};
+use milena_actors::runtime::probe::{self, Point};
 
 const STEPS_PER_ROUND_MAX: u64 = 6;
 /// The delays between steps: within an election, within a broker's session timeout, and beyond it.

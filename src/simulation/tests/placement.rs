@@ -7,18 +7,18 @@ use std::time::Duration;
 use super::cluster::config_with;
 use super::*;
 use crate::broker::{AppendError, BrokerHandle};
-use crate::message;
-use crate::net::connector::{Connector, ConnectorOptions};
-use crate::protocol::messages::alter_partition_reassignments_request::{
+use crate::simulation::Node;
+use milena_net::connector::{Connector, ConnectorOptions};
+use milena_wire::message;
+use milena_wire::protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::protocol::messages::create_topics_request::{
+use milena_wire::protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     AlterPartitionReassignmentsRequest, CreateTopicsRequest, ListPartitionReassignmentsRequest,
 };
-use crate::simulation::Node;
 
 fn config_of(id: usize) -> ServerConfig {
     let settings = [

@@ -4,9 +4,9 @@
 //! trial. Invariant: no plan combines faults under which Kafka's contract allows the loss of acknowledged records.
 
 use super::faults::Fault;
-use crate::actors::runtime::probe::Point;
 use crate::config::ServerConfig;
 use crate::simulation::Simulation;
+use milena_actors::runtime::probe::Point;
 
 type Setting = (&'static str, &'static str);
 

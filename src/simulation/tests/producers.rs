@@ -3,8 +3,8 @@
 use super::client::Client;
 use super::history::{Deed, Outcome, Part};
 use super::trial::{PARTITIONS, Trial};
-use crate::model::ProducerId;
-use crate::net::connector::CallError;
+use milena_net::connector::CallError;
+use milena_wire::model::ProducerId;
 
 /// Errors that pass: the broker starts, stops or is looked for, too few are in sync, its clock is wrong.
 const PASSING: [i16; 8] = [3, 5, 6, 7, 19, 20, 32, 56];

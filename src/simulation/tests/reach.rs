@@ -11,10 +11,10 @@ use tokio::sync::oneshot;
 
 use super::durability::Durability;
 use super::faults::Fault;
-use crate::actors::runtime::probe::{self, Event, Point};
 use crate::simulation::Simulation;
 use crate::simulation::node::AT_WORK;
-use crate::storage::disk::seeded::Random;
+use milena_actors::runtime::probe::{self, Event, Point};
+use milena_storage::disk::seeded::Random;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct PointCounts {

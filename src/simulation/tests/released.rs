@@ -11,7 +11,7 @@ use super::client::Client;
 use super::cluster::config_with;
 use super::*;
 use crate::broker::BrokerHandle;
-use crate::metadata::Image;
+use milena_metadata::Image;
 
 /// What `tests/fixtures/README.md` says was seen in an archive.
 #[derive(Deserialize)]

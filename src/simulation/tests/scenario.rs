@@ -8,17 +8,17 @@ use tokio::task::spawn_local;
 
 use crate::broker::BrokerHandle;
 use crate::config::ServerConfig;
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ErrorCode};
-use crate::net::connector::{Connector, ConnectorOptions};
-use crate::protocol::messages::create_topics_request::CreatableTopic;
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::{
+use crate::simulation::{Node, Simulation};
+use milena_metadata::Image;
+use milena_net::connector::{Connector, ConnectorOptions};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::create_topics_request::CreatableTopic;
+use milena_wire::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena_wire::protocol::messages::{
     CreateTopicsRequest, DescribeClusterRequest, ProduceRequest, wire_uuid,
 };
-use crate::record::BatchBuilder;
-use crate::simulation::{Node, Simulation};
+use milena_wire::record::BatchBuilder;
 
 pub(super) const BROKERS: [i32; 3] = [1, 2, 3];
 pub(super) const VOTERS: &str = "1@broker-1:9093,2@broker-2:9093,3@broker-3:9093";

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::client::{Client, Topic, read};
 use super::trial::Trial;
-use crate::message;
-use crate::model::Timestamp;
-use crate::protocol::messages::create_topics_request::CreatableTopic;
-use crate::protocol::messages::delete_topics_request::DeleteTopicState;
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::{
+use milena_wire::message;
+use milena_wire::model::Timestamp;
+use milena_wire::protocol::messages::create_topics_request::CreatableTopic;
+use milena_wire::protocol::messages::delete_topics_request::DeleteTopicState;
+use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
+use milena_wire::protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest, model_uuid, wire_uuid,
 };
 

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::history::Value;
-use crate::model::{ProducerEpoch, ProducerId};
-use crate::net::connector::{Connector, ConnectorOptions, EncodedRequest};
-use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::{Request, RequestResponsePair};
-use crate::protocol::{decode_body, encode_body};
-use crate::record::{Scratch, batches, records};
 use crate::simulation::Simulation;
+use milena_net::connector::{Connector, ConnectorOptions, EncodedRequest};
+use milena_wire::model::{ProducerEpoch, ProducerId};
+use milena_wire::protocol::messages::fetch_response::PartitionData;
+use milena_wire::protocol::messages::{Request, RequestResponsePair};
+use milena_wire::protocol::{decode_body, encode_body};
+use milena_wire::record::{Scratch, batches, records};
 
 /// Errors that pass: who leads or coordinates is looked for, or something before is not over yet.
 const PASSING: [i16; 15] = [3, 5, 6, 7, 8, 13, 14, 15, 16, 19, 20, 51, 56, 78, 88];

@@ -13,22 +13,22 @@ use super::cluster::config_with;
 use super::history::{Deed, Offsets, Operation, Outcome, Part, Process, Value, broken_promises};
 use super::transactional_client::{Caller, Identity, committed};
 use crate::broker::BrokerHandle;
-use crate::message;
-use crate::model::{ProducerEpoch, ProducerId};
-use crate::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use crate::protocol::messages::offset_fetch_request::{
+use crate::simulation::{Node, Simulation};
+use milena_wire::message;
+use milena_wire::model::{ProducerEpoch, ProducerId};
+use milena_wire::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use milena_wire::protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::txn_offset_commit_request::{
+use milena_wire::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use milena_wire::protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest,
     InitProducerIdRequest, OffsetFetchRequest, ProduceRequest, TxnOffsetCommitRequest,
 };
-use crate::record::BatchBuilder;
-use crate::simulation::{Node, Simulation};
+use milena_wire::record::BatchBuilder;
 
 const TOPIC: &str = "moves";
 const PARTITIONS: i32 = 3;
@@ -154,7 +154,7 @@ impl Producer {
                 key_type: key_type,
                 coordinator_keys: vec![producer.name.as_str().into()],
             });
-            let code = |told: &crate::protocol::messages::FindCoordinatorResponse| {
+            let code = |told: &milena_wire::protocol::messages::FindCoordinatorResponse| {
                 told.coordinators[0].error_code
             };
             producer.caller.call(4, &find, code).await;
@@ -196,7 +196,7 @@ impl Producer {
             v3_and_below_producer_epoch: self.identity.epoch.0,
             v3_and_below_topics: vec![topic],
         });
-        let code = |told: &crate::protocol::messages::AddPartitionsToTxnResponse| {
+        let code = |told: &milena_wire::protocol::messages::AddPartitionsToTxnResponse| {
             let topic = told.results_by_topic_v3_and_below.first();
             topic.map_or(0, |topic| {
                 let codes = topic.results_by_partition.iter();
@@ -236,7 +236,7 @@ impl Producer {
                 partition_data: vec![data],
             })],
         });
-        let code = |told: &crate::protocol::messages::ProduceResponse| {
+        let code = |told: &milena_wire::protocol::messages::ProduceResponse| {
             told.responses[0].partition_responses[0].error_code
         };
         let version = if self.is_new { 12 } else { 11 };
@@ -289,7 +289,7 @@ impl Producer {
                 partitions: vec![partition],
             })],
         });
-        let code = |told: &crate::protocol::messages::TxnOffsetCommitResponse| {
+        let code = |told: &milena_wire::protocol::messages::TxnOffsetCommitResponse| {
             told.topics[0].partitions[0].error_code
         };
         let version = if self.is_new { 5 } else { 4 };
@@ -458,7 +458,7 @@ async fn judge_offsets(moves: &Moves) {
             groups: vec![group],
             require_stable: true,
         });
-        let code = |told: &crate::protocol::messages::OffsetFetchResponse| {
+        let code = |told: &milena_wire::protocol::messages::OffsetFetchResponse| {
             let group = &told.groups[0];
             let topic = group.topics.first();
             topic.map_or(group.error_code, |topic| topic.partitions[0].error_code)

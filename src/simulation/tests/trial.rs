@@ -21,8 +21,8 @@ use super::topic_churn::churn_topic;
 use super::transactions::Moves;
 use super::trimmed::{Trimmed, trim};
 use crate::broker::BrokerHandle;
-use crate::model::Timestamp;
 use crate::simulation::{EPOCH, Simulation};
+use milena_wire::model::Timestamp;
 
 /// Draws the plan of a trial from its seed.
 pub(super) type DrawPlan = fn(&Simulation) -> Plan;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::client::{Client, read};
 use super::trial::{PARTITIONS, Trial};
-use crate::message;
-use crate::net::connector::CallError;
-use crate::protocol::messages::DeleteRecordsRequest;
-use crate::protocol::messages::delete_records_request::{
+use milena_net::connector::CallError;
+use milena_wire::message;
+use milena_wire::protocol::messages::DeleteRecordsRequest;
+use milena_wire::protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 

@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
-use crate::model::Offset;
-use crate::record::{ControlType, RecordFault, Scratch, plain_records};
-use crate::storage::segment::scan::Located;
+use crate::segment::scan::Located;
+use milena_wire::model::Offset;
+use milena_wire::record::{ControlType, RecordFault, Scratch, plain_records};
 
 use super::offset_map::Put;
 use super::source::{BATCH_BYTES_MAX, Source};

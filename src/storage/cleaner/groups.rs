@@ -1,9 +1,9 @@
 //! Which neighbouring segments become one (Kafka's `Cleaner.groupSegmentsBySize`).
 
-use crate::model::Offset;
-use crate::storage::LogConfig;
-use crate::storage::segment::{SegmentInfo, fits_relative};
-use crate::storage::{offset_index, time_index};
+use crate::LogConfig;
+use crate::segment::{SegmentInfo, fits_relative};
+use crate::{offset_index, time_index};
+use milena_wire::model::Offset;
 
 /// Most segments of one group: while they are swapped nothing is appended, and each costs a few
 /// renames. What is left of longer groups grows together in later rounds.
@@ -60,7 +60,7 @@ impl Sizes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Timestamp;
+    use milena_wire::model::Timestamp;
 
     fn segments(sizes: &[(i64, u64, u32)]) -> Vec<SegmentInfo> {
         let of = |(base, size, entries): &(i64, u64, u32)| SegmentInfo {

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 pub use offset_map::OffsetMap;
 
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 use super::StorageError;
 

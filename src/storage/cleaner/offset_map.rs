@@ -7,7 +7,7 @@
 
 use std::hash::{DefaultHasher, Hasher};
 
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 /// Bytes of one slot: the hash, and the offset plus one; zero is an empty slot.
 const SLOT_BYTES: usize = 24;

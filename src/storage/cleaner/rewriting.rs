@@ -7,14 +7,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::model::{LeaderEpoch, Offset, Timestamp};
-use crate::record::{BuildError, KeptRecords, empty_batch, plain_records, rewrite_batch};
-use crate::storage::LogConfig;
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::scan::Located;
-use crate::storage::transaction_index::AbortedTransaction;
+use crate::LogConfig;
+use crate::StorageError;
+use crate::disk::{Disk, DiskFile};
+use crate::segment::SegmentInfo;
+use crate::segment::scan::Located;
+use crate::transaction_index::AbortedTransaction;
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::record::{BuildError, KeptRecords, empty_batch, plain_records, rewrite_batch};
 
 use super::filling::{Looking, control_type, faulty};
 use super::source::{BATCH_BYTES_MAX, Source};
@@ -310,9 +310,9 @@ impl<'a> Rewriting<'a> {
                 let Buffers { looking, kept, .. } = &mut *self.buffers;
                 // What a batch decompressed to is still there.
                 let plain: &[u8] = match located.header.codec() {
-                    Ok(crate::record::Codec::None) => {
-                        bytes.get(crate::record::HEADER_SIZE..).unwrap_or_default()
-                    }
+                    Ok(milena_wire::record::Codec::None) => bytes
+                        .get(milena_wire::record::HEADER_SIZE..)
+                        .unwrap_or_default(),
                     _ => &looking.plain,
                 };
                 rewrite_batch(&located.header, plain, kept, horizon, &mut target.out)

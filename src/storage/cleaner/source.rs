@@ -6,12 +6,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::model::Offset;
-use crate::record::{BatchHeader, HEADER_SIZE, verify_crc};
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
-use crate::storage::segment::scan::Located;
-use crate::storage::segment::{SegmentInfo, fits_relative};
+use crate::StorageError;
+use crate::disk::DiskFile;
+use crate::segment::scan::Located;
+use crate::segment::{SegmentInfo, fits_relative};
+use milena_wire::model::Offset;
+use milena_wire::record::{BatchHeader, HEADER_SIZE, verify_crc};
 
 use super::{CleaningError, Pace};
 

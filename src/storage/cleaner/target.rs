@@ -8,19 +8,19 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
-use crate::record::BatchHeader;
-use crate::storage::LogConfig;
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, DiskFile, OpenMode};
-use crate::storage::index_file::IndexEntry;
-use crate::storage::offset_index::OffsetEntry;
-use crate::storage::recovery::IndexBuilder;
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::{FileKind, FileName, Stage};
-use crate::storage::segment::scan::Located;
-use crate::storage::time_index::TimeEntry;
-use crate::storage::transaction_index::AbortedTransaction;
+use crate::LogConfig;
+use crate::StorageError;
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::index_file::IndexEntry;
+use crate::offset_index::OffsetEntry;
+use crate::recovery::IndexBuilder;
+use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, FileName, Stage};
+use crate::segment::scan::Located;
+use crate::time_index::TimeEntry;
+use crate::transaction_index::AbortedTransaction;
+use milena_wire::model::{Offset, Timestamp};
+use milena_wire::record::BatchHeader;
 
 use super::{CleaningError, Pace};
 

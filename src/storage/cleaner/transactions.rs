@@ -5,9 +5,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::model::{Offset, ProducerId};
-use crate::record::{BatchHeader, ControlType};
-use crate::storage::transaction_index::AbortedTransaction;
+use crate::transaction_index::AbortedTransaction;
+use milena_wire::model::{Offset, ProducerId};
+use milena_wire::record::{BatchHeader, ControlType};
 
 /// An aborted transaction the walk is inside of.
 #[derive(Debug)]
@@ -110,8 +110,8 @@ impl Transactions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{ProducerEpoch, Timestamp};
-    use crate::record::EndTransactionMarker;
+    use milena_wire::model::{ProducerEpoch, Timestamp};
+    use milena_wire::record::EndTransactionMarker;
 
     fn header(producer: i64, offset: i64) -> BatchHeader {
         let marker = EndTransactionMarker {

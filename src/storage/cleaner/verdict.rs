@@ -4,9 +4,9 @@
 
 use std::collections::HashMap;
 
-use crate::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
-use crate::record::{BatchHeader, RecordView};
-use crate::storage::producer_state::ProducerStates;
+use crate::producer_state::ProducerStates;
+use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use milena_wire::record::{BatchHeader, RecordView};
 
 use super::OffsetMap;
 use super::transactions::Marker;
@@ -56,7 +56,7 @@ pub(crate) struct Rules<'a> {
     pub(crate) round_end: Offset,
     pub(crate) now: Timestamp,
     pub(crate) producers: &'a ActiveProducers,
-    /// See [`Cleaning::keep_for_replicas`](crate::storage::Cleaning::keep_for_replicas).
+    /// See [`Cleaning::keep_for_replicas`](crate::Cleaning::keep_for_replicas).
     pub(crate) keeps_for_replicas: bool,
 }
 

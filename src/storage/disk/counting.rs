@@ -10,20 +10,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 
 use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
-use crate::storage::StorageError;
+use crate::StorageError;
 
 type Counts = BTreeMap<&'static str, u64>;
 
 /// See the module. Clones count together.
 #[derive(Debug, Clone)]
-pub(crate) struct CountingDisk {
+pub struct CountingDisk {
     inner: Arc<dyn Disk>,
     counts: Arc<Mutex<Counts>>,
 }
 
 impl CountingDisk {
     /// Counts what is asked of `inner`.
-    pub(crate) fn new(inner: Arc<dyn Disk>) -> CountingDisk {
+    pub fn new(inner: Arc<dyn Disk>) -> CountingDisk {
         CountingDisk {
             inner,
             counts: Arc::default(),
@@ -31,7 +31,7 @@ impl CountingDisk {
     }
 
     /// The calls by kind since this was asked last.
-    pub(crate) fn take(&self) -> Counts {
+    pub fn take(&self) -> Counts {
         std::mem::take(&mut self.counts.lock().unwrap_or_else(PoisonError::into_inner))
     }
 

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
-use crate::storage::StorageError;
+use crate::StorageError;
 
 /// What a call does to a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

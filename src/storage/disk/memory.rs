@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
-use crate::storage::StorageError;
+use crate::StorageError;
 use content::Content;
 
 /// Bytes of one file: as seen, and as flushed.

@@ -4,17 +4,15 @@
 //! [`FaultyDisk`] makes any of them fail. Every error names the file it is about and is already
 //! sorted into the decisions of a caller ([`StorageError`]).
 
-#[cfg(test)]
-pub(crate) mod counting;
+#[cfg(any(test, feature = "test-support"))]
+#[doc(hidden)]
+pub mod counting;
 mod faulty;
 mod memory;
 mod mounted;
 #[cfg(any(test, feature = "simulation"))]
-#[cfg_attr(
-    not(test),
-    expect(dead_code, reason = "some of it is for tests of storage")
-)]
-pub(crate) mod seeded;
+#[doc(hidden)]
+pub mod seeded;
 mod system;
 
 use std::fmt;
@@ -31,7 +29,7 @@ pub use mounted::MountedDisk;
 pub use system::SystemDisk;
 
 use super::StorageError;
-use crate::model::Timestamp;
+use milena_wire::model::Timestamp;
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

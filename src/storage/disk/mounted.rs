@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
-use crate::storage::StorageError;
+use crate::StorageError;
 
 /// Whether a device hangs, and who waits for it.
 #[derive(Debug, Default)]

@@ -19,8 +19,8 @@ use rustix::fs::{
 use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev};
 
 use super::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
-use crate::model::Timestamp;
-use crate::storage::StorageError;
+use crate::StorageError;
+use milena_wire::model::Timestamp;
 
 /// Between two bytes looked at to tell whether a range is in memory.
 const CACHE_PROBE_STEP: usize = 128 << 10;

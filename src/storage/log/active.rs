@@ -3,14 +3,14 @@
 
 use std::sync::Weak;
 
-use crate::model::{Offset, Timestamp};
-use crate::record::BatchHeader;
-use crate::storage::LogConfig;
-use crate::storage::disk::DiskFile;
-use crate::storage::offset_index;
-use crate::storage::recovery::ActiveFacts;
-use crate::storage::segment::{SegmentInfo, fits_relative};
-use crate::storage::time_index::{self, TimeEntry};
+use crate::LogConfig;
+use crate::disk::DiskFile;
+use crate::offset_index;
+use crate::recovery::ActiveFacts;
+use crate::segment::{SegmentInfo, fits_relative};
+use crate::time_index::{self, TimeEntry};
+use milena_wire::model::{Offset, Timestamp};
+use milena_wire::record::BatchHeader;
 
 /// The segment that is appended to.
 #[derive(Debug)]

@@ -6,14 +6,14 @@
 use std::io::IoSlice;
 use std::sync::{Arc, Weak};
 
-use crate::model::{LeaderEpoch, Offset, Timestamp};
-use crate::record::{BatchHeader, ValidBatch, batches, verify_crc};
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
-use crate::storage::offset_index::OffsetEntry;
-use crate::storage::producer_state::SequenceError;
-use crate::storage::segment::fits_relative;
-use crate::storage::segment::names::FileKind;
+use crate::StorageError;
+use crate::disk::DiskFile;
+use crate::offset_index::OffsetEntry;
+use crate::producer_state::SequenceError;
+use crate::segment::fits_relative;
+use crate::segment::names::FileKind;
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::record::{BatchHeader, ValidBatch, batches, verify_crc};
 
 use super::Log;
 use super::view::RecentBatch;

@@ -5,9 +5,9 @@
 
 use std::io::IoSlice;
 
-use crate::model::{LeaderEpoch, Offset, Timestamp};
-use crate::record::{BatchHeader, batches, verify_crc};
-use crate::storage::StorageError;
+use crate::StorageError;
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::record::{BatchHeader, batches, verify_crc};
 
 use super::Log;
 use super::append::AppendError;

@@ -7,10 +7,10 @@
 
 use std::io::IoSlice;
 
-use crate::model::{LeaderEpoch, Timestamp};
-use crate::record::{BatchHeader, ValidBatch, next_sequence};
-use crate::storage::StorageError;
-use crate::storage::producer_state::{ProducerBatch, Verdict};
+use crate::StorageError;
+use crate::producer_state::{ProducerBatch, Verdict};
+use milena_wire::model::{LeaderEpoch, Timestamp};
+use milena_wire::record::{BatchHeader, ValidBatch, next_sequence};
 
 use super::Log;
 use super::append::{AppendError, Appended, HEAD_SIZE, body_of, head_of};

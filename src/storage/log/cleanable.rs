@@ -4,11 +4,11 @@
 //! Asked by a cleaner's thread for every compacted log, beside the writer. Invariant: what may be
 //! cleaned is whole segments, below the active one, the last stable offset and the least age.
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::FileKind;
-use crate::storage::segment::scan::HeaderScan;
+use crate::StorageError;
+use crate::segment::SegmentInfo;
+use crate::segment::names::FileKind;
+use crate::segment::scan::HeaderScan;
+use milena_wire::model::{Offset, Timestamp};
 
 use super::{LogConfig, LogReader};
 

@@ -9,14 +9,14 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::{DirectoryEntry, Disk};
-use crate::storage::leader_epochs::EpochEntry;
-use crate::storage::offset_index;
-use crate::storage::recovery::{ClosedLog, ClosedSegment, RecoveryInput};
-use crate::storage::segment::names::{FileKind, FileName, Stage};
-use crate::storage::time_index;
+use crate::StorageError;
+use crate::disk::{DirectoryEntry, Disk};
+use crate::leader_epochs::EpochEntry;
+use crate::offset_index;
+use crate::recovery::{ClosedLog, ClosedSegment, RecoveryInput};
+use crate::segment::names::{FileKind, FileName, Stage};
+use crate::time_index;
+use milena_wire::model::{Offset, Timestamp};
 
 use super::{Log, LogConfig};
 

@@ -3,9 +3,9 @@
 //! Invariant: while a range is known no reader is given a byte of it; what lies before and behind is
 //! served.
 
-use crate::model::Offset;
-use crate::storage::recovery::RecoveryReport;
-use crate::storage::scrub::damage::Damage;
+use crate::recovery::RecoveryReport;
+use crate::scrub::damage::Damage;
+use milena_wire::model::Offset;
 
 /// The known ranges of one log, in order.
 #[derive(Debug, Default)]

@@ -7,11 +7,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::{DiskFile, OpenMode};
-use crate::storage::producer_state::snapshot_path;
-use crate::storage::segment::names::FileKind;
+use crate::StorageError;
+use crate::disk::{DiskFile, OpenMode};
+use crate::producer_state::snapshot_path;
+use crate::segment::names::FileKind;
+use milena_wire::model::{Offset, Timestamp};
 
 use super::flush_job::{FlushJob, Flushed, UnderWay};
 use super::{Log, unless_full};

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::model::Offset;
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, DiskFile};
+use crate::StorageError;
+use crate::disk::{Disk, DiskFile};
+use milena_wire::model::Offset;
 
 /// Files to be flushed, in order.
 #[derive(Debug)]

@@ -6,9 +6,9 @@
 
 use std::sync::Weak;
 
-use crate::model::Timestamp;
-use crate::storage::StorageError;
-use crate::storage::segment::names::{FileKind, FileName};
+use crate::StorageError;
+use crate::segment::names::{FileKind, FileName};
+use milena_wire::model::Timestamp;
 
 use super::Log;
 

@@ -3,9 +3,9 @@
 //! Called in the round that also deletes what retention allows, on a disk thread. Nothing is cut
 //! here: what is wrong with the batches themselves is found by whoever reads them.
 
-use crate::model::Offset;
-use crate::storage::StorageError;
-use crate::storage::recovery::{self, Site};
+use crate::StorageError;
+use crate::recovery::{self, Site};
+use milena_wire::model::Offset;
 
 use super::{Log, unless_full};
 

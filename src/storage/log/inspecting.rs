@@ -7,14 +7,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::model::Offset;
-use crate::record::{batches, verify_crc};
-use crate::storage::StorageError;
-use crate::storage::disk::OpenMode;
-use crate::storage::scrub::damage::Damage;
-use crate::storage::scrub::walk::{Extent, Gap, Step, Walk};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::{FileKind, FileName};
+use crate::StorageError;
+use crate::disk::OpenMode;
+use crate::scrub::damage::Damage;
+use crate::scrub::walk::{Extent, Gap, Step, Walk};
+use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, FileName};
+use milena_wire::model::Offset;
+use milena_wire::record::{batches, verify_crc};
 
 use super::shared::{DamageWatch, Suspect};
 use super::{Log, LogReader};

@@ -52,7 +52,7 @@ pub use retention::{DeletedFiles, DeletionReason};
 pub use shared::{DamageWatch, Suspect};
 pub use timestamps::TimestampedOffset;
 
-use crate::model::{LeaderEpoch, Offset, Timestamp, TopicId};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use super::disk::Disk;
 use super::leader_epochs::LEADER_EPOCH_CHECKPOINT;

@@ -12,12 +12,12 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::model::{Offset, Timestamp, TopicId};
-use crate::record::BatchHeader;
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
-use crate::storage::producer_state::write_snapshot;
-use crate::storage::recovery::RecoveryInput;
+use crate::StorageError;
+use crate::disk::Disk;
+use crate::producer_state::write_snapshot;
+use crate::recovery::RecoveryInput;
+use milena_wire::model::{Offset, Timestamp, TopicId};
+use milena_wire::record::BatchHeader;
 
 use super::append::AppendError;
 use super::reader::{LogReader, ReadError};
@@ -157,11 +157,8 @@ impl Log {
 
     /// Begins a copy anew if its original, a follower's log, was cut back meanwhile: other batches may have the
     /// offsets of those that were copied.
-    pub(crate) fn follow_truncation(
-        &mut self,
-        original: &Log,
-        now: Timestamp,
-    ) -> Result<(), CopyError> {
+    #[doc(hidden)]
+    pub fn follow_truncation(&mut self, original: &Log, now: Timestamp) -> Result<(), CopyError> {
         if self.copied_generation != original.generation {
             self.restart_copy(original.reader().copy_start()?, now)?;
             self.copied_generation = original.generation;

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::model::{LeaderEpoch, Offset, Timestamp};
-use crate::record::{BatchHeader, ValidBatch};
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
-use crate::storage::producer_state::batches::{marker_of, note};
-use crate::storage::producer_state::{
+use crate::StorageError;
+use crate::disk::Disk;
+use crate::producer_state::batches::{marker_of, note};
+use crate::producer_state::{
     ProducerBatch, RecentBatch, SequenceError, Verdict, snapshot_path, write_snapshot,
 };
-use crate::storage::segment::names::{FileKind, FileName};
-use crate::storage::transaction_index::{AbortedTransaction, TransactionIndex};
+use crate::segment::names::{FileKind, FileName};
+use crate::transaction_index::{AbortedTransaction, TransactionIndex};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::record::{BatchHeader, ValidBatch};
 
 use super::Log;
 use super::append::{AppendError, Appended};

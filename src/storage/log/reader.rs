@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
-use crate::model::{LeaderEpoch, Offset};
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
-use crate::storage::offset_index::OffsetEntry;
-use crate::storage::read_plan::ReadPlan;
-use crate::storage::scrub::damage::Damage;
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::FileKind;
-use crate::storage::segment::scan::Located;
-use crate::storage::segment::search::{Boundary, SegmentSearch};
+use crate::StorageError;
+use crate::disk::DiskFile;
+use crate::offset_index::OffsetEntry;
+use crate::read_plan::ReadPlan;
+use crate::scrub::damage::Damage;
+use crate::segment::SegmentInfo;
+use crate::segment::names::FileKind;
+use crate::segment::scan::Located;
+use crate::segment::search::{Boundary, SegmentSearch};
+use milena_wire::model::{LeaderEpoch, Offset};
 
 use super::damages::Island;
 use super::shared::Shared;

@@ -7,11 +7,11 @@
 
 use std::io::IoSlice;
 
-use crate::record::{BatchHeader, batches, verify_crc};
-use crate::storage::StorageError;
-use crate::storage::disk::OpenMode;
-use crate::storage::scrub::damage::Damage;
-use crate::storage::segment::names::{FileKind, FileName};
+use crate::StorageError;
+use crate::disk::OpenMode;
+use crate::scrub::damage::Damage;
+use crate::segment::names::{FileKind, FileName};
+use milena_wire::record::{BatchHeader, batches, verify_crc};
 
 use super::{Log, LogReader, Suspect};
 

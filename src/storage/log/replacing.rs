@@ -10,11 +10,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::model::Offset;
-use crate::storage::StorageError;
-use crate::storage::cleaner::target::{Finished, KINDS};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::{FileKind, Stage};
+use crate::StorageError;
+use crate::cleaner::target::{Finished, KINDS};
+use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, Stage};
+use milena_wire::model::Offset;
 
 use super::retention::DeletionReason;
 use super::{DeletedFiles, Log};

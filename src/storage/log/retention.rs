@@ -6,11 +6,11 @@
 
 use std::path::PathBuf;
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::{DELETED_SUFFIX, FileKind, FileName};
+use crate::StorageError;
+use crate::disk::Disk;
+use crate::segment::SegmentInfo;
+use crate::segment::names::{DELETED_SUFFIX, FileKind, FileName};
+use milena_wire::model::{Offset, Timestamp};
 
 use super::{Log, unless_full};
 

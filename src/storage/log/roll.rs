@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::disk::OpenMode;
-use crate::storage::index_file::IndexEntry;
-use crate::storage::offset_index::OffsetEntry;
-use crate::storage::partition_metadata::{PARTITION_METADATA, partition_metadata_to_text};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::{FileKind, FileName};
-use crate::storage::time_index::TimeEntry;
-use crate::storage::{StorageError, segment_times};
+use crate::disk::OpenMode;
+use crate::index_file::IndexEntry;
+use crate::offset_index::OffsetEntry;
+use crate::partition_metadata::{PARTITION_METADATA, partition_metadata_to_text};
+use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, FileName};
+use crate::time_index::TimeEntry;
+use crate::{StorageError, segment_times};
+use milena_wire::model::{Offset, Timestamp};
 
 use super::Log;
 use super::active::Active;

@@ -4,15 +4,15 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use crate::model::Offset;
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::offset_index::OffsetEntry;
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::handles::Handles;
-use crate::storage::segment::names::FileKind;
-use crate::storage::segment::search::SegmentSearch;
-use crate::storage::segment::suspect_indexes::SuspectIndexes;
+use crate::StorageError;
+use crate::disk::{Disk, DiskFile};
+use crate::offset_index::OffsetEntry;
+use crate::segment::SegmentInfo;
+use crate::segment::handles::Handles;
+use crate::segment::names::FileKind;
+use crate::segment::search::SegmentSearch;
+use crate::segment::suspect_indexes::SuspectIndexes;
+use milena_wire::model::Offset;
 
 use super::damages::Island;
 use super::view::View;

@@ -3,20 +3,20 @@
 //!
 //! All of this reads files: callers give it to a disk thread.
 
-use crate::model::{LeaderEpoch, Offset, Timestamp};
-use crate::record::{Scratch, TimestampType, records};
-use crate::storage::StorageError;
-use crate::storage::index_file::IndexEntry;
-use crate::storage::offset_index::OffsetEntry;
-use crate::storage::recovery::later;
-use crate::storage::scrub::damage::Damage;
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::list::Reaching;
-use crate::storage::segment::names::{FileKind, FileName};
-use crate::storage::segment::scan::Located;
-use crate::storage::segment::search::SegmentSearch;
-use crate::storage::time_index::{self, TimeEntry};
-use crate::storage::transaction_index::{AbortedTransaction, TransactionIndex};
+use crate::StorageError;
+use crate::index_file::IndexEntry;
+use crate::offset_index::OffsetEntry;
+use crate::recovery::later;
+use crate::scrub::damage::Damage;
+use crate::segment::SegmentInfo;
+use crate::segment::list::Reaching;
+use crate::segment::names::{FileKind, FileName};
+use crate::segment::scan::Located;
+use crate::segment::search::SegmentSearch;
+use crate::time_index::{self, TimeEntry};
+use crate::transaction_index::{AbortedTransaction, TransactionIndex};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::record::{Scratch, TimestampType, records};
 
 use super::LogReader;
 use super::damages::Island;

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::model::{LeaderEpoch, Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::index_file::IndexEntry;
-use crate::storage::offset_index::{self, OffsetEntry};
-use crate::storage::producer_state::delete_snapshots;
-use crate::storage::recovery::{self, RecoveryInput, Site};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::{FileKind, FileName};
-use crate::storage::time_index::{self, TimeEntry};
+use crate::StorageError;
+use crate::index_file::IndexEntry;
+use crate::offset_index::{self, OffsetEntry};
+use crate::producer_state::delete_snapshots;
+use crate::recovery::{self, RecoveryInput, Site};
+use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, FileName};
+use crate::time_index::{self, TimeEntry};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 
 use super::active::Active;
 use super::damages::Island;
@@ -83,7 +83,8 @@ impl Log {
 
     /// The same for a log that may have no directory yet: without one its checkpoints would not count at the next
     /// start, and it would begin at 0. Its first segment comes with its first batch, which may begin before `offset`.
-    pub(crate) fn restart_at(&mut self, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
+    #[doc(hidden)]
+    pub fn restart_at(&mut self, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
         let made = self.make_directory().and_then(|()| {
             let directory = &self.shared.directory;

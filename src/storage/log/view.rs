@@ -6,11 +6,11 @@
 
 use std::collections::VecDeque;
 
-use crate::model::Offset;
-use crate::storage::leader_epochs::LeaderEpochs;
-use crate::storage::offset_index::OffsetEntry;
-use crate::storage::segment::list::SegmentList;
-use crate::storage::time_index::TimeEntry;
+use crate::leader_epochs::LeaderEpochs;
+use crate::offset_index::OffsetEntry;
+use crate::segment::list::SegmentList;
+use crate::time_index::TimeEntry;
+use milena_wire::model::Offset;
 
 use super::damages::Damages;
 

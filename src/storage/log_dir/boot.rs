@@ -9,14 +9,15 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use super::LENGTH_MAX;
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, OpenMode};
+use crate::StorageError;
+use crate::disk::{Disk, OpenMode};
 
 /// The file's name.
 pub(super) const BOOT_ID_FILE: &str = "milena-boot-id";
 
 /// The epoch of the broker that wrote the file, if the machine runs since.
-pub(crate) fn epoch_of_this_boot(disk: &dyn Disk, directory: &Path) -> Option<i64> {
+#[doc(hidden)]
+pub fn epoch_of_this_boot(disk: &dyn Disk, directory: &Path) -> Option<i64> {
     let written = disk.read_file(&directory.join(BOOT_ID_FILE), LENGTH_MAX);
     let written = String::from_utf8(written.ok()?).ok()?;
     let (boot, epoch) = written.trim_end().split_once('\n')?;
@@ -28,11 +29,8 @@ pub(crate) fn epoch_of_this_boot(disk: &dyn Disk, directory: &Path) -> Option<i6
 ///
 /// # Errors
 /// When it cannot be written; then the next start is taken for one after a loss of power.
-pub(crate) fn note_boot(
-    disk: &dyn Disk,
-    directory: &Path,
-    broker_epoch: i64,
-) -> Result<(), StorageError> {
+#[doc(hidden)]
+pub fn note_boot(disk: &dyn Disk, directory: &Path, broker_epoch: i64) -> Result<(), StorageError> {
     let Some(now) = disk.boot_id() else {
         return Ok(());
     };
@@ -43,7 +41,8 @@ pub(crate) fn note_boot(
 }
 
 /// Removes the file, if it is there.
-pub(crate) fn forget_boot(disk: &dyn Disk, directory: &Path) {
+#[doc(hidden)]
+pub fn forget_boot(disk: &dyn Disk, directory: &Path) {
     // On a disk that takes no changes nothing can be done.
     let _ = disk.remove_file(&directory.join(BOOT_ID_FILE));
 }

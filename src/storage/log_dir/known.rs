@@ -9,23 +9,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::LENGTH_MAX;
-use crate::model::DirectoryId;
-use crate::storage::StorageError;
-use crate::storage::checkpoint::read_text;
-use crate::storage::disk::Disk;
+use crate::StorageError;
+use crate::checkpoint::read_text;
+use crate::disk::Disk;
+use milena_wire::model::DirectoryId;
 
 /// Stands in the place of a path when what a directory had is gone for good. Paths are absolute.
 const GONE: &str = "gone";
 
 /// The file's name. It has a line for each directory: its `directory.id`, a space, its path.
-pub(crate) const KNOWN_DIRECTORIES_FILE: &str = "milena-log-dirs";
+#[doc(hidden)]
+pub const KNOWN_DIRECTORIES_FILE: &str = "milena-log-dirs";
 
 /// Log directories by path, with their identities.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct KnownDirectories {
-    pub(crate) by_path: BTreeMap<PathBuf, DirectoryId>,
+#[doc(hidden)]
+pub struct KnownDirectories {
+    #[doc(hidden)]
+    pub by_path: BTreeMap<PathBuf, DirectoryId>,
     /// Those of which somebody wrote that they are gone for good.
-    pub(crate) gone: BTreeSet<DirectoryId>,
+    #[doc(hidden)]
+    pub gone: BTreeSet<DirectoryId>,
 }
 
 impl KnownDirectories {
@@ -33,7 +37,8 @@ impl KnownDirectories {
     ///
     /// # Errors
     /// When it is there and cannot be read.
-    pub(crate) fn read(disk: &dyn Disk, metadata: &Path) -> Result<KnownDirectories, StorageError> {
+    #[doc(hidden)]
+    pub fn read(disk: &dyn Disk, metadata: &Path) -> Result<KnownDirectories, StorageError> {
         let text = read_text(disk, &metadata.join(KNOWN_DIRECTORIES_FILE), LENGTH_MAX)?;
         let text = text.unwrap_or_default();
         let mut known = KnownDirectories::default();
@@ -54,7 +59,8 @@ impl KnownDirectories {
     ///
     /// # Errors
     /// When it cannot be written; then the old one is there.
-    pub(crate) fn write(&self, disk: &dyn Disk, metadata: &Path) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn write(&self, disk: &dyn Disk, metadata: &Path) -> Result<(), StorageError> {
         let lines = self.by_path.iter();
         let lines = lines.map(|(path, id)| format!("{id} {}\n", path.display()));
         let gone = self.gone.iter().map(|id| format!("{id} {GONE}\n"));

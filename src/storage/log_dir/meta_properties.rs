@@ -3,7 +3,7 @@
 //! Read first of all at start, so that a broker never writes into another's directory. Invariant:
 //! what is written here is read by Kafka, and the other way round.
 
-use crate::model::{BrokerId, ClusterId, DirectoryId};
+use milena_wire::model::{BrokerId, ClusterId, DirectoryId};
 
 /// The file's name inside a log directory.
 pub const META_PROPERTIES: &str = "meta.properties";

@@ -15,13 +15,16 @@ mod tests;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use boot::{epoch_of_this_boot, forget_boot, note_boot};
-pub(crate) use known::{KNOWN_DIRECTORIES_FILE, KnownDirectories};
+#[doc(hidden)]
+pub use boot::{epoch_of_this_boot, forget_boot, note_boot};
+#[doc(hidden)]
+pub use known::{KNOWN_DIRECTORIES_FILE, KnownDirectories};
 pub use meta_properties::{InvalidMetaProperties, META_PROPERTIES, MetaProperties};
 pub use names::{
     DirectoryRole, PartitionDirectory, current_directory_name, suffixed_directory_name,
 };
-pub(crate) use owner::{Owner, find_use, read_owner};
+#[doc(hidden)]
+pub use owner::{Owner, find_use, read_owner};
 use serde::{Deserialize, Serialize};
 
 use super::StorageError;
@@ -32,7 +35,7 @@ use super::checkpoint::{
 use super::closed_logs::CLOSED_LOGS_FILE;
 use super::disk::{Disk, DiskFile};
 use super::scrub::{DAMAGED_RANGES_FILE, SCRUB_PROGRESS_FILE};
-use crate::model::{TopicPartition, Uuid};
+use milena_wire::model::{TopicPartition, Uuid};
 
 /// Held locked as long as a broker uses the directory.
 pub const LOCK_FILE: &str = ".lock";
@@ -42,7 +45,8 @@ pub const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 pub const QUORUM_DIRECTORY: &str = "quorum";
 
 /// The users that `storage format` left in the metadata directory for the first start.
-pub(crate) const FIRST_USERS_FILE: &str = "first-users.json";
+#[doc(hidden)]
+pub const FIRST_USERS_FILE: &str = "first-users.json";
 
 /// Where Apache Kafka keeps the log of its own quorum. A directory that once was Kafka's has it; it
 /// is no partition of ours and left alone.

@@ -5,7 +5,7 @@
 //! here is at most 255 bytes long and is read back as what it was made for, except that a long
 //! topic name is cut in the names of directories that nobody looks up by topic any more.
 
-use crate::model::{TopicPartition, Uuid};
+use milena_wire::model::{TopicPartition, Uuid};
 
 const NAME_LENGTH_MAX: usize = 255;
 const UNIQUE_LENGTH: usize = 32;

@@ -10,12 +10,12 @@ use super::{
     CLEAN_SHUTDOWN_FILE, DirectoryRole, KRAFT_DIRECTORY, MetaProperties, PartitionDirectory,
     QUORUM_DIRECTORY, parse_meta_properties, read_meta_text,
 };
-use crate::storage::StorageError;
-use crate::storage::checkpoint::{
+use crate::StorageError;
+use crate::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
 };
-use crate::storage::disk::Disk;
-use crate::storage::segment::names::{FileKind, FileName};
+use crate::disk::Disk;
+use crate::segment::names::{FileKind, FileName};
 
 /// Files that a broker, ours or Kafka's, leaves seconds after its start, or at its end.
 const FILES_OF_USE: [&str; 5] = [
@@ -28,22 +28,28 @@ const FILES_OF_USE: [&str; 5] = [
 
 /// What a directory says of its owner.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Owner {
+#[doc(hidden)]
+pub struct Owner {
     /// Its `meta.properties`; `None` in a directory that was never formatted.
-    pub(crate) properties: Option<MetaProperties>,
+    #[doc(hidden)]
+    pub properties: Option<MetaProperties>,
     /// Whether the metadata quorum of a Milena is in it.
-    pub(crate) has_quorum: bool,
+    #[doc(hidden)]
+    pub has_quorum: bool,
     /// Whether it is or was a metadata directory of Apache Kafka (KRaft).
-    pub(crate) has_kafka_metadata: bool,
+    #[doc(hidden)]
+    pub has_kafka_metadata: bool,
     /// Whether an Apache Kafka with ZooKeeper has formatted it.
-    pub(crate) is_of_zookeeper: bool,
+    #[doc(hidden)]
+    pub is_of_zookeeper: bool,
 }
 
 /// Reads what a directory says of its owner; all of it is empty where no directory is.
 ///
 /// # Errors
 /// When it cannot be read.
-pub(crate) fn read_owner(disk: &dyn Disk, directory: &Path) -> Result<Owner, StorageError> {
+#[doc(hidden)]
+pub fn read_owner(disk: &dyn Disk, directory: &Path) -> Result<Owner, StorageError> {
     let text = read_meta_text(disk, directory)?;
     let properties = text
         .as_deref()
@@ -62,7 +68,8 @@ pub(crate) fn read_owner(disk: &dyn Disk, directory: &Path) -> Result<Owner, Sto
 ///
 /// # Errors
 /// When it cannot be read.
-pub(crate) fn find_use(disk: &dyn Disk, directory: &Path) -> Result<Option<String>, StorageError> {
+#[doc(hidden)]
+pub fn find_use(disk: &dyn Disk, directory: &Path) -> Result<Option<String>, StorageError> {
     let entries = match disk.list(directory) {
         Ok(entries) => entries,
         Err(error) if error.is_not_found() => return Ok(None),

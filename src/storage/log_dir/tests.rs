@@ -1,7 +1,7 @@
 use super::*;
-use crate::model::BrokerId;
-use crate::storage::disk::SystemDisk;
-use crate::storage::disk::seeded::SeededDisk;
+use crate::disk::SystemDisk;
+use crate::disk::seeded::SeededDisk;
+use milena_wire::model::BrokerId;
 
 #[test]
 fn a_clean_shutdown_is_believed_once() {

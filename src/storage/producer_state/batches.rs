@@ -1,9 +1,9 @@
 //! What a batch in the log says about its producer, or about a transaction that ends with it.
 
-use crate::record::{BatchHeader, EndTransactionMarker, Scratch, records};
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
-use crate::storage::segment::scan::Located;
+use crate::StorageError;
+use crate::disk::DiskFile;
+use crate::segment::scan::Located;
+use milena_wire::record::{BatchHeader, EndTransactionMarker, Scratch, records};
 
 use super::{CompletedTransaction, ProducerBatch, ProducerStates, TransactionMarker};
 

@@ -4,7 +4,7 @@
 //! current epoch, oldest first, and their sequences follow one another unless the first of them
 //! was the first that this partition saw of the producer.
 
-use crate::model::{Offset, ProducerEpoch, Timestamp};
+use milena_wire::model::{Offset, ProducerEpoch, Timestamp};
 
 /// How many batches are kept per producer: a client may have five requests in flight, and each of
 /// them may come again (`ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).

@@ -9,9 +9,9 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use super::ProducerStates;
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, OpenMode};
+use crate::StorageError;
+use crate::disk::{Disk, OpenMode};
+use milena_wire::model::{Offset, Timestamp};
 
 /// How the files' names end.
 pub const SNAPSHOT_SUFFIX: &str = ".snapshot";

@@ -1,7 +1,7 @@
 use super::*;
-use crate::model::{ProducerEpoch, ProducerId};
-use crate::storage::disk::SystemDisk;
-use crate::storage::producer_state::ProducerBatch;
+use crate::disk::SystemDisk;
+use crate::producer_state::ProducerBatch;
+use milena_wire::model::{ProducerEpoch, ProducerId};
 
 fn load(directory: &Path, end: i64) -> ProducerStates {
     let (start, end) = (Offset(0), Offset(end));

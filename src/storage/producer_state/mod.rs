@@ -21,10 +21,11 @@ pub use files::{
     load_snapshot, snapshot_path, write_snapshot,
 };
 pub use snapshot::InvalidSnapshot;
-pub(crate) use snapshot::decode as decode_snapshot;
+#[doc(hidden)]
+pub use snapshot::decode as decode_snapshot;
 
-use crate::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
-use crate::record::BatchHeader;
+use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use milena_wire::record::BatchHeader;
 
 /// What a data batch of a producer says about itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

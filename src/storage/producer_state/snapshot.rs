@@ -7,7 +7,7 @@
 //! one it would have written. Invariant: `encode(decode(bytes)) == bytes`.
 
 use super::entry::{ProducerEntry, RecentBatch};
-use crate::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 const VERSION: i16 = 1;
 const CRC_POSITION: usize = 2;
@@ -92,7 +92,8 @@ fn encode_entry(
 }
 
 /// Reads a snapshot, ours or Kafka's, in the order of the file; a producer comes once.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<(ProducerId, ProducerEntry)>, InvalidSnapshot> {
+#[doc(hidden)]
+pub fn decode(bytes: &[u8]) -> Result<Vec<(ProducerId, ProducerEntry)>, InvalidSnapshot> {
     let Some((head, entries)) = bytes.split_first_chunk::<HEAD_SIZE>() else {
         return Err(InvalidSnapshot::TooShort(bytes.len()));
     };

@@ -52,7 +52,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 }
 
 /// Length and CRC-32C of a file's content, to tell it from any other.
-pub(crate) fn digest(bytes: &[u8]) -> u64 {
+#[doc(hidden)]
+pub fn digest(bytes: &[u8]) -> u64 {
     let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
     let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
     (length << 32) | (crc & u64::from(u32::MAX))

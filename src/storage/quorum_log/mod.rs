@@ -8,9 +8,9 @@
 //! `purged`, `committed` and `<index>.snapshot`, replaced as a whole; `catching-up`, a marker; `reserve`, space kept back.
 
 pub mod codec;
-#[cfg(test)]
-#[path = "crashing_disk_tests.rs"]
-pub(crate) mod crashing_disk;
+#[cfg(any(test, feature = "test-support"))]
+#[doc(hidden)]
+pub mod crashing_disk;
 mod frame;
 mod recovery;
 mod reserve;
@@ -319,13 +319,15 @@ impl QuorumLog {
     }
 
     /// Whether this node started empty and has not copied the committed entries yet.
-    pub(crate) fn is_catching_up(&self) -> Result<bool, StorageError> {
+    #[doc(hidden)]
+    pub fn is_catching_up(&self) -> Result<bool, StorageError> {
         let path = self.directory.join(state_files::CATCHING_UP_FILE);
         self.disk.exists(&path)
     }
 
     /// Durably sets or clears what [`Self::is_catching_up`] returns.
-    pub(crate) fn set_catching_up(&mut self, is_catching_up: bool) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn set_catching_up(&mut self, is_catching_up: bool) -> Result<(), StorageError> {
         let path = self.directory.join(state_files::CATCHING_UP_FILE);
         if is_catching_up {
             return self.with_reserve(|log| log.disk.write_file_atomically(&path, &[]));
@@ -337,13 +339,15 @@ impl QuorumLog {
     }
 
     /// Saves the id of a committed entry.
-    pub(crate) fn save_committed(&mut self, stamp: &[u8]) -> Result<(), StorageError> {
+    #[doc(hidden)]
+    pub fn save_committed(&mut self, stamp: &[u8]) -> Result<(), StorageError> {
         let path = self.directory.join(state_files::COMMITTED_FILE);
         self.with_reserve(|log| state_files::write(&*log.disk, &path, Kind::Committed, 0, stamp))
     }
 
     /// Reads what [`Self::save_committed`] saved.
-    pub(crate) fn read_committed(&self) -> Result<Option<Vec<u8>>, StorageError> {
+    #[doc(hidden)]
+    pub fn read_committed(&self) -> Result<Option<Vec<u8>>, StorageError> {
         let path = self.directory.join(state_files::COMMITTED_FILE);
         let committed = state_files::read(&*self.disk, &path, Kind::Committed)?;
         Ok(committed.map(|(_, stamp)| stamp))

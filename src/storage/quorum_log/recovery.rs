@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::frame::{self, Frame, InvalidFrame, Kind};
 use super::segment::{FrameAt, Segment, Segments};
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, OpenMode};
+use crate::StorageError;
+use crate::disk::{Disk, OpenMode};
 
 /// Far more than a segment and the longest frame.
 const FILE_LENGTH_MAX: usize = 1 << 30;

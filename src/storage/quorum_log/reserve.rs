@@ -8,8 +8,8 @@
 use std::io::IoSlice;
 use std::path::Path;
 
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, OpenMode};
+use crate::StorageError;
+use crate::disk::{Disk, OpenMode};
 
 /// The file's name.
 pub(super) const RESERVE_FILE: &str = "reserve";

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
+use crate::StorageError;
+use crate::disk::DiskFile;
 
 const SUFFIX: &str = ".log";
 const NUMBER_DIGITS: usize = 20;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use super::codec::VALUE_LENGTH_MAX;
 use super::frame::{self, Kind};
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
+use crate::StorageError;
+use crate::disk::Disk;
 
 pub(super) const VOTE_FILE: &str = "vote";
 pub(super) const PURGED_FILE: &str = "purged";

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::crashing_disk::CrashingDisk;
 use super::*;
-use crate::storage::disk::MemoryDisk;
+use crate::disk::MemoryDisk;
 
 const DIRECTORY: &str = "/meta/quorum";
 const SEGMENT_BYTES: u64 = 200;
@@ -318,7 +318,7 @@ proptest! {
 
 #[test]
 fn a_disk_without_a_free_byte_still_takes_a_vote_and_an_entry() {
-    let disk = crate::storage::disk::FaultyDisk::new(Arc::new(MemoryDisk::new()));
+    let disk = crate::disk::FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let open = || QuorumLog::open(Arc::new(disk.clone()), "/logs/quorum".into(), 1 << 20);
     drop(open().unwrap());
     disk.limit_space(Some(0));
@@ -333,7 +333,7 @@ fn a_disk_without_a_free_byte_still_takes_a_vote_and_an_entry() {
 
 #[test]
 fn a_disk_without_a_free_byte_still_lets_entries_be_purged_and_taken_back() {
-    let disk = crate::storage::disk::FaultyDisk::new(Arc::new(MemoryDisk::new()));
+    let disk = crate::disk::FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let mut log = QuorumLog::open(Arc::new(disk.clone()), "/quorum".into(), 1 << 20).unwrap();
     log.append(0, &entries(0, 3)).unwrap();
     disk.limit_space(Some(0));

@@ -9,14 +9,14 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{LeaderEpoch, Offset, Timestamp, TopicId, Uuid};
-use crate::storage::disk::{DirectoryEntry, Disk};
-use crate::storage::leader_epochs::LeaderEpochs;
-use crate::storage::producer_state::{ProducerStates, load_snapshot};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::{FileKind, FileName};
-use crate::storage::time_index::TimeEntry;
-use crate::storage::{LogConfig, StorageError};
+use crate::disk::{DirectoryEntry, Disk};
+use crate::leader_epochs::LeaderEpochs;
+use crate::producer_state::{ProducerStates, load_snapshot};
+use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, FileName};
+use crate::time_index::TimeEntry;
+use crate::{LogConfig, StorageError};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId, Uuid};
 
 use super::recovered::{ActiveFacts, Recovered, RecoveryInput, RecoveryReport};
 

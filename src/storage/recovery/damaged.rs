@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
-use crate::model::{LeaderEpoch, Offset};
-use crate::storage::StorageError;
-use crate::storage::disk::{DiskFile, OpenMode};
-use crate::storage::leader_epochs::LeaderEpochs;
-use crate::storage::scrub::damage::Damage;
-use crate::storage::scrub::walk::{Extent, Gap, Step, Walk};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::FileKind;
-use crate::storage::segment::scan::{HeaderScan, Located};
-use crate::storage::segment::search::SegmentSearch;
+use crate::StorageError;
+use crate::disk::{DiskFile, OpenMode};
+use crate::leader_epochs::LeaderEpochs;
+use crate::scrub::damage::Damage;
+use crate::scrub::walk::{Extent, Gap, Step, Walk};
+use crate::segment::SegmentInfo;
+use crate::segment::names::FileKind;
+use crate::segment::scan::{HeaderScan, Located};
+use crate::segment::search::SegmentSearch;
+use milena_wire::model::{LeaderEpoch, Offset};
 
 use super::existing_indexes::ExistingIndexes;
 use super::index_builder::IndexBuilder;

@@ -6,14 +6,14 @@
 
 use std::collections::VecDeque;
 
-use crate::model::{Offset, Timestamp};
-use crate::record::HEADER_SIZE;
-use crate::storage::StorageError;
-use crate::storage::disk::OpenMode;
-use crate::storage::index_file::IndexEntry;
-use crate::storage::offset_index::OffsetEntry;
-use crate::storage::segment::names::FileKind;
-use crate::storage::time_index::TimeEntry;
+use crate::StorageError;
+use crate::disk::OpenMode;
+use crate::index_file::IndexEntry;
+use crate::offset_index::OffsetEntry;
+use crate::segment::names::FileKind;
+use crate::time_index::TimeEntry;
+use milena_wire::model::{Offset, Timestamp};
+use milena_wire::record::HEADER_SIZE;
 
 use super::inventory::Found;
 use super::site::Site;

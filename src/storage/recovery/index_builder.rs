@@ -2,15 +2,15 @@
 //! the files already are kept as long as the batches say the same: an index that is right is not
 //! written again.
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::LogConfig;
-use crate::storage::StorageError;
-use crate::storage::disk::OpenMode;
-use crate::storage::index_file::IndexEntry;
-use crate::storage::offset_index::{self, OffsetEntry};
-use crate::storage::segment::names::FileKind;
-use crate::storage::segment::scan::Located;
-use crate::storage::time_index::{self, TimeEntry};
+use crate::LogConfig;
+use crate::StorageError;
+use crate::disk::OpenMode;
+use crate::index_file::IndexEntry;
+use crate::offset_index::{self, OffsetEntry};
+use crate::segment::names::FileKind;
+use crate::segment::scan::Located;
+use crate::time_index::{self, TimeEntry};
+use milena_wire::model::{Offset, Timestamp};
 
 use super::existing_indexes::ExistingIndexes;
 use super::site::Site;

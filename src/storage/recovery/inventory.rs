@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::{DirectoryEntry, OpenMode};
-use crate::storage::leader_epochs::LEADER_EPOCH_CHECKPOINT;
-use crate::storage::partition_metadata::PARTITION_METADATA;
-use crate::storage::segment::names::{FileKind, FileName, Stage};
-use crate::storage::segment::scan::HeaderScan;
-use crate::storage::segment_times::SEGMENT_TIMES_FILE;
+use crate::StorageError;
+use crate::disk::{DirectoryEntry, OpenMode};
+use crate::leader_epochs::LEADER_EPOCH_CHECKPOINT;
+use crate::partition_metadata::PARTITION_METADATA;
+use crate::segment::names::{FileKind, FileName, Stage};
+use crate::segment::scan::HeaderScan;
+use crate::segment_times::SEGMENT_TIMES_FILE;
+use milena_wire::model::{Offset, Timestamp};
 
 use super::closed::ClosedLog;
 use super::recovered::RecoveryReport;

@@ -25,7 +25,7 @@ pub(crate) use segments::index_again;
 pub use site::Progress;
 pub(crate) use site::Site;
 
-use crate::model::{Offset, Timestamp};
+use milena_wire::model::{Offset, Timestamp};
 
 use super::StorageError;
 use super::leader_epochs::LeaderEpochs;

@@ -2,15 +2,15 @@
 //!
 //! The same walk makes the indexes of aborted transactions right for the segments it passes.
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::OpenMode;
-use crate::storage::producer_state::batches::note_batch;
-use crate::storage::producer_state::{ProducerStates, load_newest_of, snapshot_path};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::{FileKind, FileName};
-use crate::storage::segment::search::SegmentSearch;
-use crate::storage::transaction_index::{AbortedTransaction, TransactionIndex};
+use crate::StorageError;
+use crate::disk::OpenMode;
+use crate::producer_state::batches::note_batch;
+use crate::producer_state::{ProducerStates, load_newest_of, snapshot_path};
+use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, FileName};
+use crate::segment::search::SegmentSearch;
+use crate::transaction_index::{AbortedTransaction, TransactionIndex};
+use milena_wire::model::{Offset, Timestamp};
 
 use super::damaged::Headers;
 use super::site::Site;

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{LeaderEpoch, Offset};
-use crate::storage::StorageError;
-use crate::storage::disk::OpenMode;
-use crate::storage::leader_epochs::LeaderEpochs;
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::FileKind;
-use crate::storage::segment::scan::HeaderScan;
+use crate::StorageError;
+use crate::disk::OpenMode;
+use crate::leader_epochs::LeaderEpochs;
+use crate::segment::SegmentInfo;
+use crate::segment::names::FileKind;
+use crate::segment::scan::HeaderScan;
+use milena_wire::model::{LeaderEpoch, Offset};
 
 use super::recovered::Recovered;
 use super::site::Site;

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use crate::model::{Offset, Timestamp, TopicId};
-use crate::storage::leader_epochs::LeaderEpochs;
-use crate::storage::producer_state::ProducerStates;
-use crate::storage::scrub::damage::Damage;
-use crate::storage::segment::SegmentInfo;
-use crate::storage::time_index::TimeEntry;
+use crate::leader_epochs::LeaderEpochs;
+use crate::producer_state::ProducerStates;
+use crate::scrub::damage::Damage;
+use crate::segment::SegmentInfo;
+use crate::time_index::TimeEntry;
+use milena_wire::model::{Offset, Timestamp, TopicId};
 
 /// What is known about a log from outside of its directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::{DiskFile, OpenMode};
-use crate::storage::index_file::IndexEntry;
-use crate::storage::leader_epochs::LeaderEpochs;
-use crate::storage::offset_index::{self, OffsetEntry};
-use crate::storage::segment::SegmentInfo;
-use crate::storage::segment::names::FileKind;
-use crate::storage::segment::scan::{BatchScan, HeaderScan, Located, Torn};
-use crate::storage::segment::search::SegmentSearch;
-use crate::storage::time_index::{self, TimeEntry};
+use crate::StorageError;
+use crate::disk::{DiskFile, OpenMode};
+use crate::index_file::IndexEntry;
+use crate::leader_epochs::LeaderEpochs;
+use crate::offset_index::{self, OffsetEntry};
+use crate::segment::SegmentInfo;
+use crate::segment::names::FileKind;
+use crate::segment::scan::{BatchScan, HeaderScan, Located, Torn};
+use crate::segment::search::SegmentSearch;
+use crate::time_index::{self, TimeEntry};
+use milena_wire::model::{Offset, Timestamp};
 
 use super::damaged::{index_right_batches, walk_over_damage};
 use super::existing_indexes::ExistingIndexes;

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::model::Offset;
-use crate::storage::LogConfig;
-use crate::storage::disk::Disk;
-use crate::storage::segment::names::{FileKind, FileName};
+use crate::LogConfig;
+use crate::disk::Disk;
+use crate::segment::names::{FileKind, FileName};
+use milena_wire::model::Offset;
 
 use super::closed::ClosedLog;
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::model::Offset;
-use crate::storage::segment::names::{FileKind, FileName};
+use crate::segment::names::{FileKind, FileName};
+use milena_wire::model::Offset;
 
 use super::walk::Gap;
 

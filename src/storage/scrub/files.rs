@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::model::{Offset, Timestamp, TopicPartition};
-use crate::storage::StorageError;
-use crate::storage::checkpoint::{parse_lines, read_text, write_lines};
-use crate::storage::disk::Disk;
+use crate::StorageError;
+use crate::checkpoint::{parse_lines, read_text, write_lines};
+use crate::disk::Disk;
+use milena_wire::model::{Offset, Timestamp, TopicPartition};
 
 use super::damage::Damage;
 
@@ -151,7 +151,7 @@ pub fn write_scrub_progress(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::disk::MemoryDisk;
+    use crate::disk::MemoryDisk;
 
     #[test]
     fn what_was_written_is_read_again() {

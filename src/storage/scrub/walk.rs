@@ -9,13 +9,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::model::{LeaderEpoch, Offset};
-use crate::record::{BatchChecksum, BatchError, BatchHeader, HEADER_SIZE};
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
-use crate::storage::leader_epochs::LeaderEpochs;
-use crate::storage::segment::fits_relative;
-use crate::storage::segment::scan::Located;
+use crate::StorageError;
+use crate::disk::DiskFile;
+use crate::leader_epochs::LeaderEpochs;
+use crate::segment::fits_relative;
+use crate::segment::scan::Located;
+use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::record::{BatchChecksum, BatchError, BatchHeader, HEADER_SIZE};
 
 use super::window::Window;
 

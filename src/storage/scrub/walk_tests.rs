@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::Timestamp;
-use crate::record::BatchBuilder;
-use crate::storage::disk::{Disk, MemoryDisk, OpenMode};
+use crate::disk::{Disk, MemoryDisk, OpenMode};
+use milena_wire::model::Timestamp;
+use milena_wire::record::BatchBuilder;
 
 fn path() -> PathBuf {
     PathBuf::from("/00000000000000000000.log")

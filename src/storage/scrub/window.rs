@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
+use crate::StorageError;
+use crate::disk::DiskFile;
 
 /// Bytes of one read: what is read ahead of a walk, too, and dropped from memory behind it.
 const WINDOW_BYTES: usize = 256 << 10;

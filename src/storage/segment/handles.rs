@@ -7,9 +7,9 @@
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use crate::model::Offset;
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, DiskFile, OpenMode};
+use crate::StorageError;
+use crate::disk::{Disk, DiskFile, OpenMode};
+use milena_wire::model::Offset;
 
 use super::held::{Held, Open};
 use super::names::{FileKind, FileName};

@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage::disk::MemoryDisk;
+use crate::disk::MemoryDisk;
 
 /// Logs with one segment each, on a disk in memory, under one limit.
 struct Fixture {

@@ -6,8 +6,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::model::Offset;
-use crate::storage::disk::DiskFile;
+use crate::disk::DiskFile;
+use milena_wire::model::Offset;
 
 use super::names::FileKind;
 

@@ -9,8 +9,8 @@
 use std::ops::Deref;
 
 use super::SegmentInfo;
-use crate::model::{Offset, Timestamp};
-use crate::storage::time_index::TimeEntry;
+use crate::time_index::TimeEntry;
+use milena_wire::model::{Offset, Timestamp};
 
 /// See the module.
 #[derive(Debug, Default)]

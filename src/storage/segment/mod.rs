@@ -11,7 +11,7 @@ pub(crate) mod scan;
 pub(crate) mod search;
 pub(crate) mod suspect_indexes;
 
-use crate::model::{Offset, Timestamp};
+use milena_wire::model::{Offset, Timestamp};
 
 use super::time_index::TimeEntry;
 

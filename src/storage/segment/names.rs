@@ -1,6 +1,6 @@
 //! The names of the files of a partition, as Kafka's `LogFileUtils` makes them.
 
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 /// What a file of a partition's directory holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

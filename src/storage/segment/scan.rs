@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::model::Offset;
-use crate::record::{BatchError, BatchHeader, HEADER_SIZE, verify_crc};
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
+use crate::StorageError;
+use crate::disk::DiskFile;
+use milena_wire::model::Offset;
+use milena_wire::record::{BatchError, BatchHeader, HEADER_SIZE, verify_crc};
 
 /// Bytes of one read when only headers matter: batches between two index entries fit in.
 const WINDOW_BYTES: usize = 4096;

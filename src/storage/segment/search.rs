@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use crate::model::Offset;
-use crate::storage::StorageError;
-use crate::storage::disk::DiskFile;
-use crate::storage::offset_index::{self, OffsetEntry};
+use crate::StorageError;
+use crate::disk::DiskFile;
+use crate::offset_index::{self, OffsetEntry};
+use milena_wire::model::Offset;
 
 use super::SegmentInfo;
 use super::scan::{HeaderScan, Located};

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::model::Offset;
+use milena_wire::model::Offset;
 
 /// Of one log: more segments than this are remembered in later rounds.
 const SUSPECTS_MAX: usize = 1024;

@@ -8,11 +8,11 @@ use bytes::BytesMut;
 
 use super::mirror::{Aborted, Fault, Kept, Mirror};
 use super::place::Place;
-use crate::model::{LeaderEpoch, Offset, ProducerId, Timestamp};
-use crate::record::{BatchHeader, batches, verify_crc};
-use crate::storage::disk::Disk;
-use crate::storage::disk::seeded::{Random, SeededDisk};
-use crate::storage::{Log, LogConfig, LogReader, ReadError, RecoveryInput};
+use crate::disk::Disk;
+use crate::disk::seeded::{Random, SeededDisk};
+use crate::{Log, LogConfig, LogReader, ReadError, RecoveryInput};
+use milena_wire::model::{LeaderEpoch, Offset, ProducerId, Timestamp};
+use milena_wire::record::{BatchHeader, batches, verify_crc};
 
 /// Fails with a sentence unless something is so.
 macro_rules! demand {

@@ -4,8 +4,8 @@ use super::run;
 use super::script::Flaw::Sound;
 use super::script::{End::*, Rules, Script, Step, Step::*};
 use super::world::Broken;
-use crate::storage::disk::Call;
-use crate::storage::disk::seeded::Fault;
+use crate::disk::Call;
+use crate::disk::seeded::Fault;
 
 const RULES: Rules = Rules {
     logs: 1,

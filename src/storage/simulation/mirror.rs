@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use crate::record::{BatchHeader, ValidBatch};
+use milena_wire::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use milena_wire::record::{BatchHeader, ValidBatch};
 
 /// What went wrong, in words.
 pub(super) type Fault = String;

@@ -9,11 +9,13 @@ use std::sync::Arc;
 
 use super::mirror::{Fault, Kept, Known, Made, Mirror, producer_epoch};
 use super::script::{End, Flaw};
-use crate::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, TopicPartition};
-use crate::record::{BatchBuilder, Codec, EndTransactionMarker, ValidBatch, next_sequence};
-use crate::storage::disk::seeded::SeededDisk;
-use crate::storage::producer_state::ProducerEntry;
-use crate::storage::{AppendError, Appended, DeletedFiles, FlushJob, Log, ReadPlan, StorageError};
+use crate::disk::seeded::SeededDisk;
+use crate::producer_state::ProducerEntry;
+use crate::{AppendError, Appended, DeletedFiles, FlushJob, Log, ReadPlan, StorageError};
+use milena_wire::model::{
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, TopicPartition,
+};
+use milena_wire::record::{BatchBuilder, Codec, EndTransactionMarker, ValidBatch, next_sequence};
 
 /// Producers from this one on write transactions.
 pub(super) const TRANSACTIONAL: i64 = 4;
@@ -553,7 +555,7 @@ impl Place {
         &mut self,
         together: bool,
         disk: &SeededDisk,
-    ) -> Result<Option<crate::storage::ClosedLog>, StorageError> {
+    ) -> Result<Option<crate::ClosedLog>, StorageError> {
         let Some(log) = &mut self.log else {
             let path = self.path.clone();
             return Err(StorageError::Poisoned { path });

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use super::mirror::Fault;
 use super::tests::number;
-use crate::storage::StorageError;
-use crate::storage::disk::seeded::{self, Random, SeededDisk};
-use crate::storage::disk::{Call, Disk};
-use crate::storage::quorum_log::QuorumLog;
+use crate::StorageError;
+use crate::disk::seeded::{self, Random, SeededDisk};
+use crate::disk::{Call, Disk};
+use crate::quorum_log::QuorumLog;
 
 /// Seeds that every `cargo test` runs.
 const SEEDS: u64 = 200;

@@ -2,8 +2,8 @@
 //!
 //! Every step makes sense whatever came before it: places in a log are told as shares of it.
 
-use crate::storage::disk::Call;
-use crate::storage::disk::seeded::{Fault, Random};
+use crate::disk::Call;
+use crate::disk::seeded::{Fault, Random};
 
 /// One run.
 #[derive(Debug, Clone, PartialEq)]

@@ -11,14 +11,14 @@ use super::checks::{self, demand, quietly};
 use super::mirror::{Fault, Kept, Mirror};
 use super::place::{Place, Wanted, name};
 use super::script::{End, Flaw, Rules, Step};
-use crate::model::{LeaderEpoch, Offset, Timestamp};
-use crate::storage::closed_logs::{ClosedLogs, read_closed_logs, write_closed_logs};
-use crate::storage::disk::seeded::{Random, SeededDisk};
-use crate::storage::disk::{Disk, OpenMode};
-use crate::storage::log_dir::{
+use crate::closed_logs::{ClosedLogs, read_closed_logs, write_closed_logs};
+use crate::disk::seeded::{Random, SeededDisk};
+use crate::disk::{Disk, OpenMode};
+use crate::log_dir::{
     CleanShutdown, current_directory_name, take_clean_shutdown, write_clean_shutdown,
 };
-use crate::storage::{Checkpoints, Log, LogConfig, RecoveryInput, StorageError};
+use crate::{Checkpoints, Log, LogConfig, RecoveryInput, StorageError};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 
 /// What is broken on purpose, to see that it is noticed.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -567,7 +567,7 @@ impl World {
         at: usize,
         clean_shutdown: bool,
         checkpoints: &Checkpoints,
-        closed: Option<crate::storage::ClosedLog>,
+        closed: Option<crate::ClosedLog>,
     ) -> Result<(Log, bool), StorageError> {
         let place = &self.places[at];
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());

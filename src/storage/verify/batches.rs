@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
-use crate::record::{Scratch, records};
-use crate::storage::StorageError;
-use crate::storage::disk::{Disk, OpenMode};
-use crate::storage::scrub::walk::{Extent, Step, Walk};
-use crate::storage::segment::scan::Located;
+use crate::StorageError;
+use crate::disk::{Disk, OpenMode};
+use crate::scrub::walk::{Extent, Step, Walk};
+use crate::segment::scan::Located;
+use milena_wire::model::{Offset, Timestamp};
+use milena_wire::record::{Scratch, records};
 
 use super::{Finding, Tell};
 

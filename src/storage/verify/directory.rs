@@ -3,18 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::model::{Offset, TopicPartition};
-use crate::storage::StorageError;
-use crate::storage::checkpoint::{
+use crate::StorageError;
+use crate::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
     read_offsets,
 };
-use crate::storage::disk::Disk;
-use crate::storage::log_dir::{
-    self, DirectoryRole, META_PROPERTIES, PartitionDirectory, QUORUM_DIRECTORY,
-};
-use crate::storage::quorum_log::verify_file;
-use crate::storage::scrub::read_damaged_ranges;
+use crate::disk::Disk;
+use crate::log_dir::{self, DirectoryRole, META_PROPERTIES, PartitionDirectory, QUORUM_DIRECTORY};
+use crate::quorum_log::verify_file;
+use crate::scrub::read_damaged_ranges;
+use milena_wire::model::{Offset, TopicPartition};
 
 use super::{Checked, Finding, Tell, unless_corrupt};
 

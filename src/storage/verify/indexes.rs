@@ -5,13 +5,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
-use crate::storage::index_file::IndexEntry;
-use crate::storage::offset_index::{self, OffsetEntry};
-use crate::storage::time_index::{self, TimeEntry};
-use crate::storage::transaction_index::TransactionIndex;
+use crate::StorageError;
+use crate::disk::Disk;
+use crate::index_file::IndexEntry;
+use crate::offset_index::{self, OffsetEntry};
+use crate::time_index::{self, TimeEntry};
+use crate::transaction_index::TransactionIndex;
+use milena_wire::model::{Offset, Timestamp};
 
 use super::batches::{Batches, Indexed};
 use super::{Finding, Tell, unless_corrupt};

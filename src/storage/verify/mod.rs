@@ -14,8 +14,8 @@ mod tests;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::model::Offset;
-use crate::storage::StorageError;
+use crate::StorageError;
+use milena_wire::model::Offset;
 
 pub use directory::{Contents, Ends, check_checkpoints, list_directory};
 pub use partition::{Checked, verify_partition};

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::model::{Offset, Timestamp};
-use crate::record::Scratch;
-use crate::storage::StorageError;
-use crate::storage::disk::Disk;
-use crate::storage::leader_epochs::{LEADER_EPOCH_CHECKPOINT, LeaderEpochs};
-use crate::storage::partition_metadata::{PARTITION_METADATA, read_partition_metadata};
-use crate::storage::producer_state::ProducerStates;
-use crate::storage::scrub::walk::Extent;
-use crate::storage::segment::names::{FileKind, FileName, Stage};
-use crate::storage::segment_times::SEGMENT_TIMES_FILE;
+use crate::StorageError;
+use crate::disk::Disk;
+use crate::leader_epochs::{LEADER_EPOCH_CHECKPOINT, LeaderEpochs};
+use crate::partition_metadata::{PARTITION_METADATA, read_partition_metadata};
+use crate::producer_state::ProducerStates;
+use crate::scrub::walk::Extent;
+use crate::segment::names::{FileKind, FileName, Stage};
+use crate::segment_times::SEGMENT_TIMES_FILE;
+use milena_wire::model::{Offset, Timestamp};
+use milena_wire::record::Scratch;
 
 use super::batches::{Batches, Wanted, check_batches};
 use super::indexes::{self, Entries};

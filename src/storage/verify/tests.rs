@@ -2,10 +2,10 @@ use std::io::IoSlice;
 use std::sync::Arc;
 
 use super::*;
-use crate::model::{LeaderEpoch, Timestamp, Uuid};
-use crate::record::{BatchBuilder, Scratch, ValidBatch};
-use crate::storage::disk::{Disk, MemoryDisk, OpenMode};
-use crate::storage::{Log, LogConfig, RecoveryInput};
+use crate::disk::{Disk, MemoryDisk, OpenMode};
+use crate::{Log, LogConfig, RecoveryInput};
+use milena_wire::model::{LeaderEpoch, Timestamp, Uuid};
+use milena_wire::record::{BatchBuilder, Scratch, ValidBatch};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 
@@ -28,8 +28,9 @@ fn closed_log() -> MemoryDisk {
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let (mut log, _) = Log::open(shared, directory(), config, &input, NOW).unwrap();
     for n in 0..40 {
-        let producer = crate::model::ProducerId(9);
-        let mut builder = BatchBuilder::new().producer(producer, crate::model::ProducerEpoch(0), n);
+        let producer = milena_wire::model::ProducerId(9);
+        let mut builder =
+            BatchBuilder::new().producer(producer, milena_wire::model::ProducerEpoch(0), n);
         builder.append(
             Timestamp(1000 + i64::from(n)),
             None,
@@ -125,7 +126,7 @@ fn checkpoints_are_compared_with_the_logs() {
         end_offset: Some(Offset(40)),
         ..Checked::default()
     };
-    let ends: Ends = [(crate::model::TopicPartition::new("t", 0), end)].into();
+    let ends: Ends = [(milena_wire::model::TopicPartition::new("t", 0), end)].into();
     let look = |text: &str| {
         let path = root.join("recovery-point-offset-checkpoint");
         disk.write_file_atomically(&path, text.as_bytes()).unwrap();

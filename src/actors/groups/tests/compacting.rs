@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::actors::cleaner::StopCleaning;
-use crate::actors::cleaner::settings::CleanerSettings;
-use crate::storage::disk::MemoryDisk;
+use crate::cleaner::StopCleaning;
+use crate::cleaner::settings::CleanerSettings;
+use milena_storage::disk::MemoryDisk;
 
 /// Every batch gets a segment of its own.
 const COMPACTED: &[(&str, &str)] = &[
@@ -38,7 +38,7 @@ async fn groups_load_from_a_compacted_log_what_they_committed() {
         let read = groups.partitions.read(OFFSETS, 0, None).await.unwrap();
         let mut bytes = bytes::BytesMut::new();
         read.plan.read(&mut bytes).unwrap();
-        let batches = crate::record::batches(&bytes);
+        let batches = milena_wire::record::batches(&bytes);
         batches
             .map(|batch| batch.unwrap().0.records_count)
             .sum::<i32>()

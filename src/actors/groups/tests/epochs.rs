@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::fixture::*;
-use crate::actors::partition::host::tests::fixture::{outcome, topic_id};
-use crate::coordination::messages::GroupError;
-use crate::metadata::MetadataRecord;
-use crate::model::{BrokerId, LeaderEpoch, Offset, Uuid};
-use crate::protocol::consumer_offsets::{OffsetValue, Record, encode};
-use crate::record::{BatchBuilder, Scratch, ValidBatch};
-use crate::storage::disk::MemoryDisk;
+use crate::partition::host::tests::fixture::{outcome, topic_id};
+use milena_coordination::messages::GroupError;
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::MemoryDisk;
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset, Uuid};
+use milena_wire::protocol::consumer_offsets::{OffsetValue, Record, encode};
+use milena_wire::record::{BatchBuilder, Scratch, ValidBatch};
 
 /// This broker leads the partition in a new epoch, or another broker does.
 fn led_by(broker: i32) -> MetadataRecord {

@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use crate::actors::groups::context::{CoordinatorSettings, GroupQuota};
-use crate::actors::groups::host::GroupHost;
-use crate::actors::groups::messages::{AskGroup, ListGroups};
-use crate::actors::groups::router::GroupRouter;
-use crate::actors::partition::host::Share;
-use crate::actors::partition::host::tests::fixture::{EPOCH, Fixture, NODE, topic};
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::gather::{Gathered, gather};
-use crate::actors::runtime::unfinished::{Finished, unfinished};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{
+use crate::groups::context::{CoordinatorSettings, GroupQuota};
+use crate::groups::host::GroupHost;
+use crate::groups::messages::{AskGroup, ListGroups};
+use crate::groups::router::GroupRouter;
+use crate::partition::host::Share;
+use crate::partition::host::tests::fixture::{EPOCH, Fixture, NODE, topic};
+use crate::quorum::metadata::MetadataChanged;
+use crate::runtime::gather::{Gathered, gather};
+use crate::runtime::unfinished::{Finished, unfinished};
+use milena_coordination::config::GroupConfig;
+use milena_coordination::messages::{
     Client, CommitOffset, CommitOffsets, FetchOffsets, GroupError, Identity, Join, Reply, Request,
     Sync,
 };
-use crate::metadata::{ConfigTables, Delta, Image, MetadataRecord, TopicSettings};
-use crate::model::{CONSUMER_OFFSETS, LeaderEpoch, Offset, TopicId, Uuid};
-use crate::record::Codec;
-use crate::storage::disk::Disk;
-use crate::telemetry::metrics::Metrics;
+use milena_metadata::{ConfigTables, Delta, Image, MetadataRecord, TopicSettings};
+use milena_storage::disk::Disk;
+use milena_telemetry::metrics::Metrics;
+use milena_wire::model::{CONSUMER_OFFSETS, LeaderEpoch, Offset, TopicId, Uuid};
+use milena_wire::record::Codec;
 
 /// The offsets topic, of one partition.
 pub(super) const OFFSETS: u8 = 1;
@@ -87,7 +87,7 @@ impl GroupFixture {
     async fn over(fixture: Fixture, records: &[MetadataRecord], turns: Turns) -> GroupFixture {
         let (quota, metrics) = (GroupQuota::new(turns.groups_max), Metrics::default());
         let tables = ConfigTables {
-            topic: Arc::new(crate::config::keys::topic_table()),
+            topic: Arc::new(milena_wire::keys::topic_table()),
             ..ConfigTables::default()
         };
         let config = Arc::new(GroupConfig {
@@ -289,7 +289,7 @@ pub(super) fn sync(member: &str, generation: i32) -> Request {
 }
 
 /// Wall time at the start of a test, for records made by hand.
-pub(super) const START: crate::model::Timestamp = EPOCH;
+pub(super) const START: milena_wire::model::Timestamp = EPOCH;
 
 pub(super) fn fetch_all() -> Request {
     Request::FetchOffsets(FetchOffsets {

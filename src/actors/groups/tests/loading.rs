@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::actors::groups::shard::LoseGroup;
-use crate::actors::partition::host::tests::fixture::{DIRECTORY, topic, topic_id};
-use crate::coordination::messages::{GroupError, Reply, Request};
-use crate::metadata::MetadataRecord;
-use crate::model::{BrokerId, CONSUMER_OFFSETS};
-use crate::record::{BatchBuilder, ControlType, Scratch, ValidBatch};
-use crate::storage::disk::{Disk, MemoryDisk, OpenMode};
+use crate::groups::shard::LoseGroup;
+use crate::partition::host::tests::fixture::{DIRECTORY, topic, topic_id};
+use milena_coordination::messages::{GroupError, Reply, Request};
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::{Disk, MemoryDisk, OpenMode};
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS};
+use milena_wire::record::{BatchBuilder, ControlType, Scratch, ValidBatch};
 
 pub(super) fn memory() -> Arc<MemoryDisk> {
     Arc::new(MemoryDisk::new())
@@ -146,7 +146,7 @@ async fn a_deleted_offsets_topic_takes_its_groups_along() {
     groups.change(&[MetadataRecord::RemoveTopic { id }]).await;
     assert_eq!(groups.commit("g", 2).await, None);
     groups
-        .change(&topic(crate::model::CONSUMER_OFFSETS, 2, &[]))
+        .change(&topic(milena_wire::model::CONSUMER_OFFSETS, 2, &[]))
         .await;
     assert_eq!(groups.committed("g").await, -1, "a new topic begins anew");
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::coordination::messages::{GroupError, Reply, Request};
-use crate::storage::disk::MemoryDisk;
+use milena_coordination::messages::{GroupError, Reply, Request};
+use milena_storage::disk::MemoryDisk;
 
 /// Joins as the only member and takes the assignment; the member's id.
 async fn settle_in(groups: &GroupFixture, group: &str, session_timeout_ms: i32) -> String {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::coordination::messages::{CommitOffset, GroupError, Reply, Request};
-use crate::record::{Codec, batches};
-use crate::storage::disk::{Call, FaultyDisk, MemoryDisk};
+use milena_coordination::messages::{CommitOffset, GroupError, Reply, Request};
+use milena_storage::disk::{Call, FaultyDisk, MemoryDisk};
+use milena_wire::record::{Codec, batches};
 
 const FLUSHED: &[(&str, &str)] = &[("flush.messages", "1")];
 

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::fixture::*;
 use super::loading::memory;
-use crate::actors::partition::messages::{AppendReply, Marker, WriteMarker};
-use crate::actors::runtime::gather::{Gathered, gather};
-use crate::coordination::messages::{
+use crate::partition::messages::{AppendReply, Marker, WriteMarker};
+use crate::runtime::gather::{Gathered, gather};
+use milena_coordination::messages::{
     FetchOffsets, GroupError, Reply, Request, TransactionalProducer,
 };
-use crate::model::{ProducerEpoch, ProducerId};
+use milena_wire::model::{ProducerEpoch, ProducerId};
 
 fn commit_in(producer: i64, epoch: i16, offset: i64) -> Request {
     let Request::CommitOffsets(mut commit) = commit(offset) else {
@@ -57,7 +57,7 @@ async fn stable(groups: &GroupFixture, group: &str) -> Option<i64> {
     let request = Request::FetchOffsets(FetchOffsets {
         member: None,
         require_stable: true,
-        wanted: Some(vec![crate::coordination::messages::WantedOffsets {
+        wanted: Some(vec![milena_coordination::messages::WantedOffsets {
             topic: "t".into(),
             topic_id: Default::default(),
             partitions: vec![0],

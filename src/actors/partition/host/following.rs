@@ -13,13 +13,13 @@ use actix::prelude::*;
 
 use super::PartitionHost;
 use super::replica_gauges::Counted;
-use crate::actors::log_dir::LogDir;
-use crate::actors::partition::messages::PartitionKey;
-use crate::actors::partition::opening::{HostedPartition, Opened, Opening, find};
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::unfinished::Unfinished;
-use crate::metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
-use crate::model::{DirectoryId, TopicPartition, Uuid};
+use crate::log_dir::LogDir;
+use crate::partition::messages::PartitionKey;
+use crate::partition::opening::{HostedPartition, Opened, Opening, find};
+use crate::quorum::metadata::MetadataChanged;
+use crate::runtime::unfinished::Unfinished;
+use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
+use milena_wire::model::{DirectoryId, TopicPartition, Uuid};
 
 /// A partition whose log is being opened, or waits for that.
 pub(super) struct ToCome {

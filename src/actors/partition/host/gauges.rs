@@ -6,8 +6,8 @@ use std::collections::HashSet;
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::actors::partition::messages::PartitionKey;
-use crate::telemetry::metrics::Metrics;
+use crate::partition::messages::PartitionKey;
+use milena_telemetry::metrics::Metrics;
 
 /// See the module.
 pub(super) struct HostGauges {

@@ -8,13 +8,13 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
 use super::PartitionHost;
-use crate::actors::partition::PartitionActor;
-use crate::actors::partition::messages::{
+use crate::partition::PartitionActor;
+use crate::partition::messages::{
     Append, DeleteRecords, ListProducers, Listen, Look, PartitionKey, Read,
 };
-use crate::actors::partition::opening::find;
-use crate::actors::runtime::unfinished::Unfinished;
-use crate::replication::{Acks, AppendRefusal, FetchRefusal};
+use crate::partition::opening::find;
+use crate::runtime::unfinished::Unfinished;
+use milena_replication::{Acks, AppendRefusal, FetchRefusal};
 
 /// Something a partition can be asked.
 pub trait Question: Message<Result = ()> + Send + 'static {

@@ -5,14 +5,14 @@
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::metadata::PartitionImage;
-use crate::model::BrokerId;
-use crate::replication::PartitionConfig;
-use crate::telemetry::replication_metrics::ReplicationMetrics;
+use milena_metadata::PartitionImage;
+use milena_replication::PartitionConfig;
+use milena_telemetry::replication_metrics::ReplicationMetrics;
+use milena_wire::model::BrokerId;
 
 /// What one partition is counted as.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::actors::partition) struct Counted {
+pub(in crate::partition) struct Counted {
     leader_epoch: i32,
     /// How many replicas are in sync, of a leader.
     in_sync: Option<u16>,
@@ -120,8 +120,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::metadata::{Image, MetadataRecord};
-    use crate::model::{DirectoryId, TopicId};
+    use milena_metadata::{Image, MetadataRecord};
+    use milena_wire::model::{DirectoryId, TopicId};
 
     fn counted(leader: i32, epoch: i32, isr: &[i32]) -> Counted {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();

@@ -3,7 +3,7 @@
 mod closing;
 mod data;
 mod failures;
-pub(in crate::actors) mod fixture;
+pub(crate) mod fixture;
 mod following;
 mod moving;
 mod scrubbing;

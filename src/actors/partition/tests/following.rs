@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::leading::{elect, epochs};
-use crate::actors::log::following::{FollowerReply, Replicate, Truncate, Truncation};
-use crate::actors::partition::host::tests::fixture::*;
-use crate::actors::partition::messages::{ListProducers, Look, View};
-use crate::actors::runtime::gather::{Gathered, gather};
-use crate::model::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use crate::record::BatchBuilder;
-use crate::storage::checkpoint::{RECOVERY_POINT_CHECKPOINT, read_offsets};
-use crate::storage::disk::{Disk, MemoryDisk};
+use crate::log::following::{FollowerReply, Replicate, Truncate, Truncation};
+use crate::partition::host::tests::fixture::*;
+use crate::partition::messages::{ListProducers, Look, View};
+use crate::runtime::gather::{Gathered, gather};
+use milena_storage::checkpoint::{RECOVERY_POINT_CHECKPOINT, read_offsets};
+use milena_storage::disk::{Disk, MemoryDisk};
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use milena_wire::record::BatchBuilder;
 
 const LEADER: BrokerId = BrokerId(2);
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::actors::log::messages::AppendToLog;
-use crate::actors::partition::host::tests::fixture::*;
-use crate::actors::partition::messages::Append;
-use crate::actors::runtime::gather::gather;
-use crate::metadata::MetadataRecord;
-use crate::model::{BrokerId, LeaderEpoch};
-use crate::record::batches;
-use crate::replication::Acks;
-use crate::storage::disk::MemoryDisk;
+use crate::log::messages::AppendToLog;
+use crate::partition::host::tests::fixture::*;
+use crate::partition::messages::Append;
+use crate::runtime::gather::gather;
+use milena_metadata::MetadataRecord;
+use milena_replication::Acks;
+use milena_storage::disk::MemoryDisk;
+use milena_wire::model::{BrokerId, LeaderEpoch};
+use milena_wire::record::batches;
 
 /// The controller makes a broker the leader, in the next leader epoch.
 pub(super) fn elect(broker: BrokerId) -> MetadataRecord {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::actors::partition::delayed_fetch::DelayedFetch;
-use crate::actors::partition::host::tests::fixture::*;
-use crate::actors::partition::messages::{FetchingReplica, Read, ReadReply};
-use crate::actors::runtime::gather::gather;
-use crate::metadata::MetadataRecord;
-use crate::model::{BrokerId, DirectoryId, LeaderEpoch, Offset};
-use crate::storage::disk::MemoryDisk;
+use crate::partition::delayed_fetch::DelayedFetch;
+use crate::partition::host::tests::fixture::*;
+use crate::partition::messages::{FetchingReplica, Read, ReadReply};
+use crate::runtime::gather::gather;
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::MemoryDisk;
+use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 
 const FOLLOWER: i32 = 2;
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::actors::log::upkeep::ApplyRetention;
-use crate::actors::partition::delayed_fetch::DelayedFetch;
-use crate::actors::partition::host::tests::fixture::*;
-use crate::actors::partition::messages::{Marker, Read, ReadAnswer, WriteMarker};
-use crate::actors::runtime::gather::gather;
-use crate::model::{Offset, ProducerEpoch, ProducerId};
-use crate::record::{BatchBuilder, EndTransactionMarker, Scratch, ValidBatch};
-use crate::storage::disk::MemoryDisk;
+use crate::log::upkeep::ApplyRetention;
+use crate::partition::delayed_fetch::DelayedFetch;
+use crate::partition::host::tests::fixture::*;
+use crate::partition::messages::{Marker, Read, ReadAnswer, WriteMarker};
+use crate::runtime::gather::gather;
+use milena_storage::disk::MemoryDisk;
+use milena_wire::model::{Offset, ProducerEpoch, ProducerId};
+use milena_wire::record::{BatchBuilder, EndTransactionMarker, Scratch, ValidBatch};
 
 pub(super) fn in_transaction(producer: i64, sequence: i32) -> ValidBatch {
     let builder = BatchBuilder::new().producer(ProducerId(producer), ProducerEpoch(0), sequence);

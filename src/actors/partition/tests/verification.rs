@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::transactions::{end, ends, in_transaction};
-use crate::actors::partition::host::tests::fixture::*;
-use crate::actors::partition::messages::{Append, AppendReply};
-use crate::actors::partition::verifying::Transaction;
-use crate::actors::runtime::gather::{Gathered, gather};
-use crate::coordination::transaction::messages::TransactionError;
-use crate::metadata::MetadataRecord;
-use crate::replication::Acks;
-use crate::storage::disk::MemoryDisk;
+use crate::partition::host::tests::fixture::*;
+use crate::partition::messages::{Append, AppendReply};
+use crate::partition::verifying::Transaction;
+use crate::runtime::gather::{Gathered, gather};
+use milena_coordination::transaction::messages::TransactionError;
+use milena_metadata::MetadataRecord;
+use milena_replication::Acks;
+use milena_storage::disk::MemoryDisk;
 
 async fn start() -> Fixture {
     tokio::time::pause();

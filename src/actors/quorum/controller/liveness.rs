@@ -13,12 +13,12 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::{Asker, ControllerActor, LeadershipChanged};
-use crate::actors::runtime::clock::Clock;
-use crate::metadata::controller::{
+use crate::runtime::clock::Clock;
+use milena_metadata::controller::{
     BrokerRegistration, Heard, Heartbeat, Reply, Request, Sessions, Step,
 };
-use crate::model::BrokerId;
-use crate::net::LocalBoxFuture;
+use milena_net::LocalBoxFuture;
+use milena_wire::model::BrokerId;
 
 /// Finds out whether the process of another node has ended. One that stands still has not.
 pub type HasEnded = Rc<dyn Fn(BrokerId) -> LocalBoxFuture<'static, bool>>;

@@ -7,7 +7,7 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::{AskForBroker, Asker, ControllerActor, ControllerUnavailable, IndexedOutcome};
-use crate::metadata::controller::{Reply, Request, Step};
+use milena_metadata::controller::{Reply, Request, Step};
 
 /// How many large requests may be in progress. They continue after their callers have disconnected.
 const SLICED_REQUESTS_MAX: usize = 16;

@@ -4,9 +4,9 @@
 use actix::prelude::*;
 
 use super::MetadataActor;
-use crate::actors::runtime::clock::Clock;
-use crate::metadata::{MetadataRecord, PartitionChanges, PartitionHistory};
-use crate::model::{BrokerId, TopicId};
+use crate::runtime::clock::Clock;
+use milena_metadata::{MetadataRecord, PartitionChanges, PartitionHistory};
+use milena_wire::model::{BrokerId, TopicId};
 
 /// Tells what this broker knows of the last changes of a partition.
 #[derive(Debug, Clone, Copy, Message)]

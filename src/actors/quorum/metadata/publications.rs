@@ -15,7 +15,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::sync::oneshot;
 
-use crate::metadata::Image;
+use milena_metadata::Image;
 
 /// See the module.
 pub(super) struct Publications {

@@ -16,19 +16,19 @@ use tokio::time::Instant;
 
 use super::network::Network;
 use super::numbers;
-use crate::actors::quorum::messages::{
+use crate::quorum::messages::{
     Committed, LeadershipChanged, Propose, ProposeError, SnapshotInstalled, Subscriber,
 };
-use crate::actors::quorum::peer_messages::PeerRequest;
-use crate::actors::quorum::{
+use crate::quorum::peer_messages::PeerRequest;
+use crate::quorum::{
     AnswerPeer, ChangeMember, MemberError, QuorumActor, QuorumConfig, QuorumDescription,
     QuorumFailed, QuorumParts, QuorumStatus, Shutdown, voter_id,
 };
-use crate::actors::runtime::disk_threads::ThreadSource;
-use crate::metadata::MetadataRecord;
-use crate::model::BrokerId;
-use crate::storage::disk::seeded::SeededDisk;
-use crate::storage::quorum_log::QuorumLog;
+use crate::runtime::disk_threads::ThreadSource;
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::seeded::SeededDisk;
+use milena_storage::quorum_log::QuorumLog;
+use milena_wire::model::BrokerId;
 
 /// Runs a simulation from its seed.
 pub(super) fn simulate<T>(seed: u64, run: impl AsyncFnOnce(Cluster) -> T) -> T {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use openraft::EntryPayload;
 
 use super::cluster::{seeds, simulate, wait};
-use crate::actors::quorum::peer_messages::{Append, PeerRequest};
-use crate::actors::quorum::stored::StoredEntry;
-use crate::actors::quorum::types::{Entry, LogId, Vote};
-use crate::metadata::MetadataRecord;
+use crate::quorum::peer_messages::{Append, PeerRequest};
+use crate::quorum::stored::StoredEntry;
+use crate::quorum::types::{Entry, LogId, Vote};
+use milena_metadata::MetadataRecord;
 
 #[test]
 fn an_emptied_voter_learns_everything_and_votes_again() {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, simulate, wait};
-use crate::actors::quorum::{ChangeMember, MemberError};
-use crate::model::BrokerId;
+use crate::quorum::{ChangeMember, MemberError};
+use milena_wire::model::BrokerId;
 
 fn remove(node: i32) -> ChangeMember {
     let node = BrokerId(node);

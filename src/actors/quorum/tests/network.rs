@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use actix::Addr;
 
-use crate::actors::quorum::{
-    AnswerPeer, PeerAnswer, PeerUnreachable, Peers, QuorumActor, voter_id,
-};
-use crate::model::BrokerId;
-use crate::storage::disk::seeded::Random;
+use crate::quorum::{AnswerPeer, PeerAnswer, PeerUnreachable, Peers, QuorumActor, voter_id};
+use milena_storage::disk::seeded::Random;
+use milena_wire::model::BrokerId;
 
 /// The longest way, in milliseconds.
 const DELAY_MS_MAX: u64 = 3;

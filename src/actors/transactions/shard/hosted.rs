@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::actors::coordinator::places::Place;
-use crate::actors::runtime::gather::Slot;
-use crate::actors::transactions::messages::AskTransaction;
-use crate::coordination::transaction::messages::{Reply, TransactionError};
-use crate::coordination::transaction::{Decision, Transaction};
-use crate::model::{Moment, Offset, RecentCount, Timestamp, shown};
-use crate::protocol::transaction_state::{Record, TransactionValue};
+use crate::coordinator::places::Place;
+use crate::runtime::gather::Slot;
+use crate::transactions::messages::AskTransaction;
+use milena_coordination::transaction::messages::{Reply, TransactionError};
+use milena_coordination::transaction::{Decision, Transaction};
+use milena_wire::model::{Moment, Offset, RecentCount, Timestamp, shown};
+use milena_wire::protocol::transaction_state::{Record, TransactionValue};
 
 /// How many questions to one id may wait.
 const WAITING_MAX: usize = 1_000;

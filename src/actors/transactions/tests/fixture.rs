@@ -6,26 +6,28 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 
-use crate::actors::coordinator::places::Places;
-use crate::actors::coordinator::shards::Resign;
-use crate::actors::partition::host::Share;
-use crate::actors::partition::host::tests::fixture::{Fixture, NODE, outcome, topic};
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::gather::{Gathered, gather};
-use crate::actors::runtime::unfinished::unfinished;
-use crate::actors::transactions::context::TransactionSettings;
-use crate::actors::transactions::host::TransactionHost;
-use crate::actors::transactions::markers::MarkerParts;
-use crate::actors::transactions::messages::AskTransaction;
-use crate::actors::transactions::router::TransactionRouter;
-use crate::coordination::transaction::messages::*;
-use crate::metadata::{ConfigTables, Delta, Image, MetadataRecord, TopicSettings};
-use crate::model::{BrokerId, ProducerEpoch, ProducerId, TRANSACTION_STATE, Uuid};
-use crate::net::SystemNetwork;
-use crate::protocol::transaction_state::{Record, TransactionState, TransactionValue, encode};
-use crate::record::{BatchBuilder, Scratch, ValidBatch, batches};
-use crate::storage::disk::Disk;
-use crate::telemetry::warnings::RateLimitedWarnings;
+use crate::coordinator::places::Places;
+use crate::coordinator::shards::Resign;
+use crate::partition::host::Share;
+use crate::partition::host::tests::fixture::{Fixture, NODE, outcome, topic};
+use crate::quorum::metadata::MetadataChanged;
+use crate::runtime::gather::{Gathered, gather};
+use crate::runtime::unfinished::unfinished;
+use crate::transactions::context::TransactionSettings;
+use crate::transactions::host::TransactionHost;
+use crate::transactions::markers::MarkerParts;
+use crate::transactions::messages::AskTransaction;
+use crate::transactions::router::TransactionRouter;
+use milena_coordination::transaction::messages::*;
+use milena_metadata::{ConfigTables, Delta, Image, MetadataRecord, TopicSettings};
+use milena_net::SystemNetwork;
+use milena_storage::disk::Disk;
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::{BrokerId, ProducerEpoch, ProducerId, TRANSACTION_STATE, Uuid};
+use milena_wire::protocol::transaction_state::{
+    Record, TransactionState, TransactionValue, encode,
+};
+use milena_wire::record::{BatchBuilder, Scratch, ValidBatch, batches};
 
 /// The topic of the transactions, and one they write to.
 pub(super) const STATE: u8 = 1;
@@ -91,7 +93,7 @@ impl TransactionFixture {
 
     async fn over(partitions: Fixture, records: &[MetadataRecord]) -> TransactionFixture {
         let tables = ConfigTables {
-            topic: Arc::new(crate::config::keys::topic_table()),
+            topic: Arc::new(milena_wire::keys::topic_table()),
             ..ConfigTables::default()
         };
         let places = Places::new(IDS_MAX);

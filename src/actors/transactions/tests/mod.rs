@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::fixture::*;
-use crate::actors::coordinator::shards::LOOK_INTERVAL;
-use crate::coordination::transaction::messages::{Reply, Request, TransactionError};
-use crate::metadata::MetadataRecord;
-use crate::model::{BrokerId, ProducerEpoch, ProducerId};
-use crate::protocol::transaction_state::TransactionState;
-use crate::storage::disk::{FaultyDisk, MemoryDisk};
+use crate::coordinator::shards::LOOK_INTERVAL;
+use milena_coordination::transaction::messages::{Reply, Request, TransactionError};
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::{FaultyDisk, MemoryDisk};
+use milena_wire::model::{BrokerId, ProducerEpoch, ProducerId};
+use milena_wire::protocol::transaction_state::TransactionState;
 
 const FLUSHED: &[(&str, &str)] = &[("flush.messages", "1")];
 
@@ -23,7 +23,7 @@ fn memory() -> Arc<MemoryDisk> {
 /// This broker leads the partition of `__transaction_state` in a new epoch.
 fn led_anew() -> MetadataRecord {
     MetadataRecord::PartitionChange {
-        topic_id: crate::actors::partition::host::tests::fixture::topic_id(STATE),
+        topic_id: crate::partition::host::tests::fixture::topic_id(STATE),
         partition: 0,
         isr: None,
         leader: Some(BrokerId(1)),

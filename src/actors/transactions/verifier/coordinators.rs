@@ -8,18 +8,18 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 use super::VerifierParts;
-use crate::actors::coordinator::router::partition_of;
-use crate::actors::runtime::gather::gather;
-use crate::actors::transactions::messages::AskTransaction;
-use crate::coordination::transaction::messages::{AddPartitions, Reply, Request, TransactionError};
-use crate::message;
-use crate::metadata::Image;
-use crate::model::{BrokerId, ErrorCode, Moment, TRANSACTION_STATE};
-use crate::net::connector::{Connector, ConnectorOptions, PeerCheck};
-use crate::protocol::messages::add_partitions_to_txn_request::{
+use crate::coordinator::router::partition_of;
+use crate::runtime::gather::gather;
+use crate::transactions::messages::AskTransaction;
+use milena_coordination::transaction::messages::{AddPartitions, Reply, Request, TransactionError};
+use milena_metadata::Image;
+use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, Moment, TRANSACTION_STATE};
+use milena_wire::protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use crate::protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use milena_wire::protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
 /// How many transactions one request asks about.
 const TRANSACTIONS_MAX: usize = 1_000;

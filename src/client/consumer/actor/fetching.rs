@@ -6,19 +6,19 @@ use actix::prelude::*;
 use tokio::time::Instant;
 
 use super::{ConsumerActor, Ctx};
-use crate::client::ClientError;
-use crate::client::cluster::{Node, Purpose};
-use crate::client::consumer::intake::{Chunk, Drained, Event, Held};
-use crate::client::consumer::partitions::{Fetch, FetchedRecords, Outcome};
-use crate::client::consumer::session::{FetchSession, SessionFetch};
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, TopicPartition};
-use crate::net::connector::{CallError, EncodedAnswer, EncodedRequest};
-use crate::protocol::fetch::FetchResponse;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use crate::protocol::messages::{FetchRequest, wire_uuid};
-use crate::protocol::{CurrentLeader, NodeEndpoint, api_key, encode_body};
-use crate::record::ConsumerRecords;
+use crate::ClientError;
+use crate::cluster::{Node, Purpose};
+use crate::consumer::intake::{Chunk, Drained, Event, Held};
+use crate::consumer::partitions::{Fetch, FetchedRecords, Outcome};
+use crate::consumer::session::{FetchSession, SessionFetch};
+use milena_net::connector::{CallError, EncodedAnswer, EncodedRequest};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
+use milena_wire::protocol::fetch::FetchResponse;
+use milena_wire::protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use milena_wire::protocol::messages::{FetchRequest, wire_uuid};
+use milena_wire::protocol::{CurrentLeader, NodeEndpoint, api_key, encode_body};
+use milena_wire::record::ConsumerRecords;
 
 /// From the first version that names topics by their ids, Kafka 3.1's.
 const FETCH_VERSIONS: (i16, i16) = (13, 18);

@@ -8,23 +8,23 @@ use tokio::time::Instant;
 
 use super::orders::no_group;
 use super::{ConsumerActor, Ctx, Told};
-use crate::client::ClientError;
-use crate::client::OffsetAndMetadata;
-use crate::client::consumer::coordinator::Committed;
-use crate::client::consumer::group::classic::ClassicMember;
-use crate::client::consumer::group::reconciled::ReconciledMember;
-use crate::client::consumer::group::{Member, Step, Subscribed};
-use crate::client::consumer::intake::{Event, Rebalance};
-use crate::client::consumer::listener::{AnyListener, Change};
-use crate::client::consumer::partitions::{Start, Ticket};
-use crate::client::consumer::progress::{Position, Progress};
-use crate::client::consumer::settings::GroupProtocol;
-use crate::model::topic_pattern::TopicPattern;
-use crate::model::{TopicPartition, Uuid, is_internal};
+use crate::ClientError;
+use crate::OffsetAndMetadata;
+use crate::consumer::coordinator::Committed;
+use crate::consumer::group::classic::ClassicMember;
+use crate::consumer::group::reconciled::ReconciledMember;
+use crate::consumer::group::{Member, Step, Subscribed};
+use crate::consumer::intake::{Event, Rebalance};
+use crate::consumer::listener::{AnyListener, Change};
+use crate::consumer::partitions::{Start, Ticket};
+use crate::consumer::progress::{Position, Progress};
+use crate::consumer::settings::GroupProtocol;
+use milena_wire::model::topic_pattern::TopicPattern;
+use milena_wire::model::{TopicPartition, Uuid, is_internal};
 
 impl ConsumerActor {
     /// Subscribes to these, and to nothing else.
-    pub(in crate::client::consumer) fn subscribe(
+    pub(in crate::consumer) fn subscribe(
         &mut self,
         subscribed: Subscribed,
         listener: Option<Box<dyn AnyListener>>,
@@ -87,7 +87,7 @@ impl ConsumerActor {
         }
         let refusals = self.topics.iter().filter_map(|name| {
             let error = view.topics.get(&**name)?.error;
-            let is_lasting = error.is_error() && !crate::client::error::is_retriable(error);
+            let is_lasting = error.is_error() && !crate::error::is_retriable(error);
             is_lasting.then(|| ClientError::Refused {
                 code: error,
                 message: Some(format!("{name}: {}", error.message())),
@@ -97,7 +97,7 @@ impl ConsumerActor {
         // One that is not there yet is looked for again soon.
         let is_there = |name: &Arc<str>| {
             let topic = view.topics.get(&**name);
-            topic.is_some_and(|topic| !crate::client::error::is_retriable(topic.error))
+            topic.is_some_and(|topic| !crate::error::is_retriable(topic.error))
         };
         self.metadata.is_stale |= !self.topics.iter().all(is_there);
         if let Some(member) = &mut self.member {
@@ -211,7 +211,7 @@ impl ConsumerActor {
     }
 
     /// The program polls again.
-    pub(in crate::client::consumer) fn come_back(&mut self) {
+    pub(in crate::consumer) fn come_back(&mut self) {
         self.pulse.set_missed(false);
         if let Some(member) = &mut self.member {
             member.come_back(Instant::now());
@@ -293,7 +293,7 @@ impl ConsumerActor {
     }
 
     /// Commits these offsets, or everything the program was given.
-    pub(in crate::client::consumer) fn commit(
+    pub(in crate::consumer) fn commit(
         &mut self,
         offsets: Option<Vec<(TopicPartition, OffsetAndMetadata)>>,
         told: Told<()>,

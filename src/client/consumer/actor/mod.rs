@@ -24,10 +24,10 @@ use super::intake::{Drained, Event, Failure};
 use super::partitions::{Partitions, Ticket};
 use super::pulse::Pulse;
 use super::settings::ConsumerSettings;
-use crate::client::ClientError;
-use crate::client::cluster::{Cluster, FoundOffsets, OffsetSpec, Topics, list_offsets};
-use crate::model::topic_pattern::TopicPattern;
-use crate::model::{BrokerId, Offset, Timestamp, TopicPartition};
+use crate::ClientError;
+use crate::cluster::{Cluster, FoundOffsets, OffsetSpec, Topics, list_offsets};
+use milena_wire::model::topic_pattern::TopicPattern;
+use milena_wire::model::{BrokerId, Offset, Timestamp, TopicPartition};
 
 /// So many errors wait for the program; what comes meanwhile is only logged.
 const ERRORS_WAITING_MAX: usize = 16;

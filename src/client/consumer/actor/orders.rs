@@ -4,16 +4,16 @@ use actix::prelude::*;
 use tokio::time::Instant;
 
 use super::{AskedPosition, ConsumerActor, Ctx, Told};
-use crate::client::cluster::Cluster;
-use crate::client::consumer::coordinator::Committed;
-use crate::client::consumer::intake::Event;
-use crate::client::consumer::partitions::Start;
-use crate::client::{ClientError, ConsumerGroupMetadata};
-use crate::model::{Offset, TopicPartition};
+use crate::cluster::Cluster;
+use crate::consumer::coordinator::Committed;
+use crate::consumer::intake::Event;
+use crate::consumer::partitions::Start;
+use crate::{ClientError, ConsumerGroupMetadata};
+use milena_wire::model::{Offset, TopicPartition};
 
 impl ConsumerActor {
     /// Reads these and no others.
-    pub(in crate::client::consumer) fn assign(
+    pub(in crate::consumer) fn assign(
         &mut self,
         partitions: &[TopicPartition],
     ) -> Result<(), ClientError> {
@@ -32,7 +32,7 @@ impl ConsumerActor {
     }
 
     /// What is read.
-    pub(in crate::client::consumer) fn assignment(&self) -> Vec<TopicPartition> {
+    pub(in crate::consumer) fn assignment(&self) -> Vec<TopicPartition> {
         self.partitions.names().cloned().collect()
     }
 
@@ -48,7 +48,7 @@ impl ConsumerActor {
     }
 
     /// Reads them from there on.
-    pub(in crate::client::consumer) fn seek(
+    pub(in crate::consumer) fn seek(
         &mut self,
         partitions: &[TopicPartition],
         start: Start,
@@ -61,7 +61,7 @@ impl ConsumerActor {
     }
 
     /// Gives nothing of them for now, or again.
-    pub(in crate::client::consumer) fn pause(
+    pub(in crate::consumer) fn pause(
         &mut self,
         partitions: &[TopicPartition],
         is_paused: bool,
@@ -74,11 +74,7 @@ impl ConsumerActor {
     }
 
     /// Tells the next offset that the program gets, as soon as it is known.
-    pub(in crate::client::consumer) fn position(
-        &mut self,
-        partition: TopicPartition,
-        told: Told<Offset>,
-    ) {
+    pub(in crate::consumer) fn position(&mut self, partition: TopicPartition, told: Told<Offset>) {
         if let Err(error) = self.missing(std::slice::from_ref(&partition)) {
             let _ = told.send(Err(error));
             return;
@@ -92,12 +88,12 @@ impl ConsumerActor {
     }
 
     /// What questions need that change nothing here; and whether they are about decided transactions.
-    pub(in crate::client::consumer) fn cluster(&self) -> (Cluster, bool) {
+    pub(in crate::consumer) fn cluster(&self) -> (Cluster, bool) {
         (self.cluster.clone(), self.settings.committed_only)
     }
 
     /// Tells what the group has committed.
-    pub(in crate::client::consumer) fn tell_committed(
+    pub(in crate::consumer) fn tell_committed(
         &self,
         partitions: Vec<TopicPartition>,
         told: Told<Committed>,
@@ -114,20 +110,18 @@ impl ConsumerActor {
     }
 
     /// The group and who this is in it.
-    pub(in crate::client::consumer) fn group_metadata(
-        &self,
-    ) -> Result<ConsumerGroupMetadata, ClientError> {
+    pub(in crate::consumer) fn group_metadata(&self) -> Result<ConsumerGroupMetadata, ClientError> {
         let coordinator = self.coordinator.as_ref().ok_or_else(no_group)?;
         Ok(coordinator.member().clone())
     }
 
     /// Whether the group gives the partitions, and takes them.
-    pub(in crate::client::consumer) fn is_member(&self) -> bool {
+    pub(in crate::consumer) fn is_member(&self) -> bool {
         self.member.is_some()
     }
 
     /// Commits what is done, leaves the group and reads nothing any more.
-    pub(in crate::client::consumer) fn leave(
+    pub(in crate::consumer) fn leave(
         &mut self,
         then: impl FnOnce(&mut Ctx) + 'static,
         ctx: &mut Ctx,
@@ -170,7 +164,7 @@ impl ConsumerActor {
     }
 
     /// Leaves, and ends.
-    pub(in crate::client::consumer) fn close(&mut self, told: Option<Told<()>>, ctx: &mut Ctx) {
+    pub(in crate::consumer) fn close(&mut self, told: Option<Told<()>>, ctx: &mut Ctx) {
         let end = |ctx: &mut Ctx| {
             drop(told.map(|told| told.send(Ok(()))));
             ctx.stop();

@@ -8,20 +8,20 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{Coordinator, HEARTBEAT_VERSIONS, Shared};
-use crate::client::ClientError;
-use crate::client::cluster::{Purpose, Topics};
-use crate::client::consumer::group::classic::parse_assignment;
-use crate::client::consumer::group::{
+use crate::ClientError;
+use crate::cluster::{Purpose, Topics};
+use crate::consumer::group::classic::parse_assignment;
+use crate::consumer::group::{
     Answer, Joined, Led, MemberOfGroup, Question, Reconcile, Reconciled, Subscribed,
 };
-use crate::client::consumer::settings::Strategy;
-use crate::message;
-use crate::model::{ErrorCode, TopicId, TopicPartition};
-use crate::protocol::consumer_protocol::Subscription;
-use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::protocol::messages::{
+use crate::consumer::settings::Strategy;
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, TopicId, TopicPartition};
+use milena_wire::protocol::consumer_protocol::Subscription;
+use milena_wire::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use milena_wire::protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use milena_wire::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use milena_wire::protocol::messages::{
     ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, StrBytes,
     SyncGroupRequest, model_uuid, wire_uuid,
 };
@@ -35,10 +35,7 @@ const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 impl Coordinator {
     /// Asks what a member wants to know.
-    pub(in crate::client::consumer) async fn put(
-        &self,
-        question: Question,
-    ) -> Result<Answer, ClientError> {
+    pub(in crate::consumer) async fn put(&self, question: Question) -> Result<Answer, ClientError> {
         match question {
             Question::Join(protocols) => self.join(protocols).await,
             Question::Sync(strategy, assignments) => self.sync(strategy, assignments).await,

@@ -11,12 +11,12 @@ use bytes::Bytes;
 
 use super::MemberOfGroup;
 use super::classic::by_topic;
-use crate::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
-use crate::client::consumer::settings::Strategy;
-use crate::model::{TopicId, TopicPartition, Uuid};
-use crate::protocol::ProtocolError;
-use crate::protocol::consumer_offsets::Assignment;
-use crate::protocol::consumer_protocol::{MemberAssignment, VERSION_MAX};
+use crate::consumer::settings::Strategy;
+use milena_wire::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
+use milena_wire::model::{TopicId, TopicPartition, Uuid};
+use milena_wire::protocol::ProtocolError;
+use milena_wire::protocol::consumer_offsets::Assignment;
+use milena_wire::protocol::consumer_protocol::{MemberAssignment, VERSION_MAX};
 
 /// What each member is told.
 pub(super) fn assign(
@@ -171,8 +171,8 @@ fn by_assignor(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::consumer::group::classic::parse_assignment;
-    use crate::protocol::consumer_protocol::Subscription;
+    use crate::consumer::group::classic::parse_assignment;
+    use milena_wire::protocol::consumer_protocol::Subscription;
 
     fn member(name: &str, topics: &[&str], owned: &[i32], generation: i32) -> MemberOfGroup {
         let topics: Vec<Arc<str>> = topics.iter().map(|topic| Arc::from(*topic)).collect();

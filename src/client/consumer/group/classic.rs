@@ -14,10 +14,12 @@ use tokio::time::Instant;
 
 use super::assigning::assign;
 use super::{Answer, Joined, Led, Member, Question, Step, Subscribed, is_of_coordinator};
-use crate::client::consumer::settings::{GroupSettings, Strategy};
-use crate::client::{ClientError, ConsumerGroupMetadata};
-use crate::model::{ErrorCode, TopicPartition};
-use crate::protocol::consumer_protocol::{self, MemberAssignment, NamedPartitions, Subscription};
+use crate::consumer::settings::{GroupSettings, Strategy};
+use crate::{ClientError, ConsumerGroupMetadata};
+use milena_wire::model::{ErrorCode, TopicPartition};
+use milena_wire::protocol::consumer_protocol::{
+    self, MemberAssignment, NamedPartitions, Subscription,
+};
 
 /// No generation.
 const NONE: i32 = -1;

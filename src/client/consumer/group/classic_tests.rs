@@ -1,7 +1,7 @@
 use super::*;
-use crate::client::consumer::group::MemberOfGroup;
-use crate::client::consumer::settings::ConsumerSettings;
-use crate::client::settings::Settings;
+use crate::consumer::group::MemberOfGroup;
+use crate::consumer::settings::ConsumerSettings;
+use crate::settings::Settings;
 
 const PAUSE: Duration = Duration::from_millis(100);
 

@@ -16,9 +16,9 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::settings::Strategy;
-use crate::client::{ClientError, ConsumerGroupMetadata};
-use crate::model::{TopicId, TopicPartition};
-use crate::protocol::consumer_protocol::Subscription;
+use crate::{ClientError, ConsumerGroupMetadata};
+use milena_wire::model::{TopicId, TopicPartition};
+use milena_wire::protocol::consumer_protocol::Subscription;
 
 /// What a member wants to read.
 #[derive(Debug, Clone, PartialEq, Eq)]

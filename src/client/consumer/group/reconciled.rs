@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Answer, Member, Question, Reconcile, Reconciled, Step, Subscribed, is_of_coordinator};
-use crate::client::consumer::settings::GroupSettings;
-use crate::client::{ClientError, ConsumerGroupMetadata};
-use crate::model::{ErrorCode, TopicId, TopicPartition};
+use crate::consumer::settings::GroupSettings;
+use crate::{ClientError, ConsumerGroupMetadata};
+use milena_wire::model::{ErrorCode, TopicId, TopicPartition};
 
 /// The epoch of who is to join.
 const JOINING: i32 = 0;

@@ -1,7 +1,7 @@
 use super::*;
-use crate::client::consumer::settings::ConsumerSettings;
-use crate::client::settings::Settings;
-use crate::model::Uuid;
+use crate::consumer::settings::ConsumerSettings;
+use crate::settings::Settings;
+use milena_wire::model::Uuid;
 
 const TOPIC: TopicId = Uuid([1; 16]);
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -12,16 +12,16 @@ use tokio::time::Instant;
 use super::super::lock;
 use super::super::queue::Identity;
 use super::state::Protocol;
-use crate::client::cluster::{Cluster, Coordinated, ask_within};
-use crate::client::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
-use crate::message;
-use crate::model::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
-use crate::net::connector::CallError;
-use crate::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use crate::protocol::messages::txn_offset_commit_request::{
+use crate::cluster::{Cluster, Coordinated, ask_within};
+use crate::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
+use milena_net::connector::CallError;
+use milena_wire::message;
+use milena_wire::model::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use milena_wire::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use milena_wire::protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use crate::protocol::messages::{
+use milena_wire::protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiVersionsRequest, EndTxnRequest,
     InitProducerIdRequest, RequestResponsePair, TxnOffsetCommitRequest,
 };

@@ -17,9 +17,9 @@ use super::actor::{Order, ProducerActor, Task};
 use super::queue::Identity;
 use super::settings::ProducerSettings;
 use super::{Producer, lock};
-use crate::client::cluster::Cluster;
-use crate::client::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
-use crate::model::{ProducerEpoch, ProducerId, TopicPartition};
+use crate::cluster::Cluster;
+use crate::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
+use milena_wire::model::{ProducerEpoch, ProducerId, TopicPartition};
 
 /// What a transactional producer has besides the others.
 pub(super) struct Transactions {
@@ -156,7 +156,7 @@ impl Producer {
     }
 
     /// Commits a group's offsets with the transaction: those of the records it was made from. `group` is
-    /// [`Consumer::group_metadata`](crate::client::Consumer::group_metadata), or `ConsumerGroupMetadata::new` for who is no member.
+    /// [`Consumer::group_metadata`](crate::Consumer::group_metadata), or `ConsumerGroupMetadata::new` for who is no member.
     ///
     /// # Errors
     /// [`ClientError::MustAbort`] if the group has another member for them by now, and for everything that

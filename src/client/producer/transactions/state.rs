@@ -5,7 +5,7 @@
 
 use super::super::queue::Identity;
 use super::PreparedTxnState;
-use crate::client::ClientError;
+use crate::ClientError;
 
 /// By which rules a transaction goes (KIP-890). They follow what the cluster has finalized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -227,7 +227,7 @@ fn must_abort(error: &ClientError) -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{ErrorCode, ProducerEpoch, ProducerId};
+    use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
 
     const PRODUCER: Identity = Identity {
         id: ProducerId(4),

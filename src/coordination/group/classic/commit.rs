@@ -3,8 +3,8 @@
 //! Called by `coordination::group::Group` before the offsets are looked at.
 
 use super::{ClassicGroup, State};
-use crate::coordination::Now;
-use crate::coordination::messages::{CommitOffsets, GroupError};
+use crate::Now;
+use crate::messages::{CommitOffsets, GroupError};
 
 impl ClassicGroup {
     /// Whether this committer may commit now; a commit keeps the session of a member. A generation

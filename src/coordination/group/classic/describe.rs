@@ -6,9 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{ClassicGroup, State};
-use crate::coordination::messages::{
-    ClassicDescription, ClassicMemberDescription, GroupError, Summary,
-};
+use crate::messages::{ClassicDescription, ClassicMemberDescription, GroupError, Summary};
 
 impl ClassicGroup {
     /// The state in Kafka's word.

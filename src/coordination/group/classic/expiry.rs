@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::new_member::NEW_MEMBER_JOIN_TIMEOUT;
 use super::{ClassicGroup, Deadline, State};
-use crate::coordination::group::decisions::{Decision, Late};
-use crate::coordination::{Now, Step};
+use crate::group::decisions::{Decision, Late};
+use crate::{Now, Step};
 
 impl ClassicGroup {
     /// Acts on what is due, until a record is planned: then the shell asks again.

@@ -1,21 +1,21 @@
 //! How a classic group is, in a sentence.
 //!
-//! Called by [`crate::coordination::group::Group::explain`].
+//! Called by [`crate::group::Group::explain`].
 
 use super::{ClassicGroup, Deadline, Member, State};
-use crate::coordination::Now;
-use crate::coordination::group::decisions::{Decision, Members, Who};
-use crate::coordination::group::explaining::Present;
-use crate::model::{Lasting, Moment};
+use crate::Now;
+use crate::group::decisions::{Decision, Members, Who};
+use crate::group::explaining::Present;
+use milena_wire::model::{Lasting, Moment};
 
 impl ClassicGroup {
     /// What was decided since this was asked last.
-    pub(in crate::coordination::group) fn take_decided(&mut self) -> Vec<Decision> {
+    pub(in crate::group) fn take_decided(&mut self) -> Vec<Decision> {
         std::mem::take(&mut self.decided)
     }
 
     /// How it is now, and what helps.
-    pub(in crate::coordination::group) fn explain(&self, now: Now) -> Present {
+    pub(in crate::group) fn explain(&self, now: Now) -> Present {
         match self.state {
             State::Empty => ("no members".to_owned(), None),
             State::Stable => {

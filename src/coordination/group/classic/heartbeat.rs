@@ -3,8 +3,8 @@
 //! Called by `coordination::group::Group`, and by every request that names a member.
 
 use super::{ClassicGroup, State};
-use crate::coordination::messages::{GroupError, Identity, Reply};
-use crate::coordination::{Now, Step, Ticket};
+use crate::messages::{GroupError, Identity, Reply};
+use crate::{Now, Step, Ticket};
 
 impl ClassicGroup {
     /// Heartbeat: keeps the session, and tells a member that it has to join again.

@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 use super::member::duration;
 use super::{ClassicGroup, Plan, State, refuse_join, subscription};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::group::decisions::Decision;
-use crate::coordination::messages::{GroupError, Join, Joined, JoinedMember, Reply};
-use crate::coordination::{Now, Step, Ticket};
-use crate::protocol::consumer_offsets::{ClassicGroupValue, Record};
+use crate::config::GroupConfig;
+use crate::group::decisions::Decision;
+use crate::messages::{GroupError, Join, Joined, JoinedMember, Reply};
+use crate::{Now, Step, Ticket};
+use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
 
 impl ClassicGroup {
     /// JoinGroup. The reply may come in a later step: when all have joined, or their time is up.
@@ -219,7 +219,7 @@ fn is_session_timeout_allowed(config: &GroupConfig, timeout_ms: i32) -> bool {
 
 /// Keeps the first of each name, as Kafka's collection of protocols does, and copies the metadata
 /// out of the request's frame, which a member would else keep in memory for as long as it lives.
-pub(in crate::coordination::group) fn own_protocols(protocols: &mut Vec<(Arc<str>, Bytes)>) {
+pub(in crate::group) fn own_protocols(protocols: &mut Vec<(Arc<str>, Bytes)>) {
     let mut names = BTreeSet::new();
     protocols.retain(|(name, _)| names.insert(name.clone()));
     for (_, metadata) in protocols {

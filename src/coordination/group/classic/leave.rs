@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use super::ClassicGroup;
-use crate::coordination::group::decisions::Decision;
-use crate::coordination::messages::{GroupError, Leaving, Reply};
-use crate::coordination::{Now, Step, Ticket};
+use crate::group::decisions::Decision;
+use crate::messages::{GroupError, Leaving, Reply};
+use crate::{Now, Step, Ticket};
 
 impl ClassicGroup {
     /// LeaveGroup: one result per member, in order; also of a group that is not there.

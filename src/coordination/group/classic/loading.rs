@@ -10,10 +10,10 @@ use bytes::Bytes;
 use super::join::own_protocols;
 use super::member::Member;
 use super::{ClassicGroup, Plan, State, subscription};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{Client, GroupError};
-use crate::coordination::{Now, Step};
-use crate::protocol::consumer_offsets::{ClassicGroupValue, ClassicMemberValue};
+use crate::config::GroupConfig;
+use crate::messages::{Client, GroupError};
+use crate::{Now, Step};
+use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, ClassicMemberValue};
 
 /// Kafka's "as long as the session timeout", in records of its old versions.
 const NO_TIMEOUT: i32 = -1;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::coordination::Ticket;
-use crate::coordination::messages::Client;
+use crate::Ticket;
+use crate::messages::Client;
 
 /// A member of a classic group.
 #[derive(Debug, Clone)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::member::Member;
-use crate::coordination::Ticket;
+use crate::Ticket;
 
 /// Members by id.
 #[derive(Debug, Default)]

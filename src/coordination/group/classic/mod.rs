@@ -29,11 +29,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::coordination::messages::{GroupError, JoinRefused, Reply};
-use crate::coordination::timers::Timers;
-use crate::coordination::{Now, Step, Ticket};
-use crate::model::{Moment, Timestamp};
-use crate::protocol::consumer_offsets::{ClassicGroupValue, Record};
+use crate::messages::{GroupError, JoinRefused, Reply};
+use crate::timers::Timers;
+use crate::{Now, Step, Ticket};
+use milena_wire::model::{Moment, Timestamp};
+use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
 
 pub(super) use join::own_protocols;
 pub use member::Member;

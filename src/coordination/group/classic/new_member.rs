@@ -11,11 +11,11 @@ use bytes::Bytes;
 
 use super::member::{Member, duration};
 use super::{ClassicGroup, Deadline, State, refuse_join};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::group::decisions::Decision;
-use crate::coordination::messages::{GroupError, Join};
-use crate::coordination::{Now, Step, Ticket};
-use crate::model::Uuid;
+use crate::config::GroupConfig;
+use crate::group::decisions::Decision;
+use crate::messages::{GroupError, Join};
+use crate::{Now, Step, Ticket};
+use milena_wire::model::Uuid;
 
 /// How long a join of a new member may be parked. Its client has no id to send heartbeats with, and
 /// may have gone; one that is still there joins anew. Kafka's figure, no key.

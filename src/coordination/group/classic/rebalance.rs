@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use super::{ClassicGroup, Deadline, InitialRebalance, Plan, State, explain, subscription};
-use crate::coordination::group::decisions::{Decision, Late};
-use crate::coordination::messages::{GroupError, Reply};
-use crate::coordination::{Now, Step};
+use crate::group::decisions::{Decision, Late};
+use crate::messages::{GroupError, Reply};
+use crate::{Now, Step};
 
 /// The least time between two attempts to complete a join phase that nobody joined, lest a rebalance
 /// timeout of nothing becomes a loop.

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use super::{ClassicGroup, Plan, State};
-use crate::coordination::group::decisions::{Decision, Who};
-use crate::coordination::messages::{GroupError, Join, Reply};
-use crate::coordination::{Now, Step, Ticket};
-use crate::protocol::consumer_offsets::Record;
+use crate::group::decisions::{Decision, Who};
+use crate::messages::{GroupError, Join, Reply};
+use crate::{Now, Step, Ticket};
+use milena_wire::protocol::consumer_offsets::Record;
 
 impl ClassicGroup {
     /// Gives the place of the member `old` to `new`. A stable group whose protocol would be chosen

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{ClassicGroup, Deadline, Plan, State};
-use crate::coordination::messages::{GroupError, Reply, Sync, Synced};
-use crate::coordination::{Now, Step, Ticket};
-use crate::protocol::consumer_offsets::{ClassicGroupValue, ClassicMemberValue, Record};
+use crate::messages::{GroupError, Reply, Sync, Synced};
+use crate::{Now, Step, Ticket};
+use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, ClassicMemberValue, Record};
 
 impl ClassicGroup {
     /// SyncGroup. The reply may come in a later step: when the leader has assigned.

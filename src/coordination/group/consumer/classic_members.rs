@@ -15,19 +15,19 @@ use super::plan::Plan;
 use super::sessions::{Deadline, milliseconds};
 use super::state::Member;
 use super::{ConsumerGroup, session_timeout};
-use crate::coordination::config::{GroupConfig, MigrationPolicy};
-use crate::coordination::group::classic::own_protocols;
-use crate::coordination::group::decisions::Decision;
-use crate::coordination::messages::{
+use crate::config::{GroupConfig, MigrationPolicy};
+use crate::group::classic::own_protocols;
+use crate::group::decisions::Decision;
+use crate::messages::{
     GroupError, Identity, Join, JoinRefused, Joined, Leaving, Reply, Sync, Synced,
 };
-use crate::coordination::topics::Topics;
-use crate::coordination::{Now, Step, Ticket};
-use crate::model::TopicId;
-use crate::protocol::consumer_offsets::{
+use crate::topics::Topics;
+use crate::{Now, Step, Ticket};
+use milena_wire::model::TopicId;
+use milena_wire::protocol::consumer_offsets::{
     Assignment, ClassicMemberMetadata, MemberState, MemberValue, Record,
 };
-use crate::protocol::consumer_protocol::{MemberAssignment, Subscription};
+use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 
 /// The protocol type of consumers.
 pub(super) const CONSUMER: &str = "consumer";

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use super::ConsumerGroup;
 use super::state::Member;
 use super::target::preferred_assignor;
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{
+use crate::config::GroupConfig;
+use crate::messages::{
     Client, CommitOffset, CommitOffsets, ConsumerDescription, ConsumerMemberDescription,
     GroupError, Summary,
 };
-use crate::protocol::consumer_offsets::{Assignment, Record};
+use milena_wire::protocol::consumer_offsets::{Assignment, Record};
 
 /// The first version of OffsetCommit that knows member epochs.
 const COMMIT_VERSION_WITH_EPOCHS: i16 = 9;

@@ -2,7 +2,7 @@
 //! has gone, the others go on among themselves (Kafka's `convertToClassicGroup`).
 //!
 //! Planned here as records; what the new group needs beside its record is handed to
-//! [`crate::coordination::group::migration`] as a [`Downgrade`].
+//! [`crate::group::migration`] as a [`Downgrade`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use super::heartbeat::Progress;
 use super::plan::Plan;
 use super::state::Member;
 use super::target::Target;
-use crate::coordination::Now;
-use crate::coordination::messages::GroupError;
-use crate::model::TopicId;
-use crate::protocol::consumer_offsets::{
+use crate::Now;
+use crate::messages::GroupError;
+use milena_wire::model::TopicId;
+use milena_wire::protocol::consumer_offsets::{
     Assignment, ClassicGroupValue, ClassicMemberValue, Record,
 };
 

@@ -1,21 +1,21 @@
 //! How a group of the consumer protocol is, in a sentence, and what it remembers of its members.
 //!
-//! Called by [`crate::coordination::group::Group::explain`], and where members come and go.
+//! Called by [`crate::group::Group::explain`], and where members come and go.
 
 use std::sync::Arc;
 
 use super::sessions::{Deadline, milliseconds};
 use super::state::Member;
 use super::{ConsumerGroup, session_timeout};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::group::decisions::{Decision, Late, Members, Who};
-use crate::coordination::group::explaining::Present;
-use crate::coordination::messages::Client;
-use crate::protocol::consumer_offsets::{MemberState, MemberValue};
+use crate::config::GroupConfig;
+use crate::group::decisions::{Decision, Late, Members, Who};
+use crate::group::explaining::Present;
+use crate::messages::Client;
+use milena_wire::protocol::consumer_offsets::{MemberState, MemberValue};
 
 impl ConsumerGroup {
     /// What was decided since this was asked last.
-    pub(in crate::coordination::group) fn take_decided(&mut self) -> Vec<Decision> {
+    pub(in crate::group) fn take_decided(&mut self) -> Vec<Decision> {
         std::mem::take(&mut self.decided)
     }
 
@@ -45,7 +45,7 @@ impl ConsumerGroup {
     }
 
     /// How it is now, and what helps.
-    pub(in crate::coordination::group) fn explain(&self) -> Present {
+    pub(in crate::group) fn explain(&self) -> Present {
         let state = &self.state;
         let revoking = |member: &Member| member.state == MemberState::UnrevokedPartitions;
         if state.members.is_empty() {

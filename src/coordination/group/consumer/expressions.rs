@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use super::state::Expressions;
-use crate::coordination::messages::GroupError;
-use crate::coordination::topics::Topics;
-use crate::model::topic_pattern::TopicPattern;
-use crate::model::{Timestamp, is_internal, shown};
-use crate::protocol::consumer_offsets::RegularExpressionValue;
+use crate::messages::GroupError;
+use crate::topics::Topics;
+use milena_wire::model::topic_pattern::TopicPattern;
+use milena_wire::model::{Timestamp, is_internal, shown};
+use milena_wire::protocol::consumer_offsets::RegularExpressionValue;
 
 /// How many different expressions a group may have.
 pub(super) const EXPRESSIONS_MAX: usize = 128;

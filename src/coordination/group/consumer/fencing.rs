@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::plan::Plan;
 use super::state::{Counts, Member, count, expression_of};
-use crate::model::Timestamp;
-use crate::protocol::consumer_offsets::{Record, TargetEpochValue};
+use milena_wire::model::Timestamp;
+use milena_wire::protocol::consumer_offsets::{Record, TargetEpochValue};
 
 impl Plan<'_> {
     /// Takes members out of the group: one new epoch for all of them, or the end of the group as

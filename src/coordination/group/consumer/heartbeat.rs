@@ -7,10 +7,10 @@ use super::explain::who;
 use super::plan::Plan;
 use super::reconcile::Reconciliation;
 use super::state::{Member, expression_of};
-use crate::coordination::group::decisions::Decision;
-use crate::coordination::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError};
-use crate::model::TopicId;
-use crate::protocol::consumer_offsets::{Assignment, MemberState, MemberValue, Record};
+use crate::group::decisions::Decision;
+use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError};
+use milena_wire::model::TopicId;
+use milena_wire::protocol::consumer_offsets::{Assignment, MemberState, MemberValue, Record};
 
 /// The epoch of a member that wants to join.
 pub(super) const JOINING: i32 = 0;

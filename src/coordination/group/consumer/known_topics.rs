@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::coordination::topics::{TopicFacts, Topics};
-use crate::model::TopicId;
+use crate::topics::{TopicFacts, Topics};
+use milena_wire::model::TopicId;
 
 /// What a group needs of a topic.
 #[derive(Debug, PartialEq, Eq)]

@@ -43,8 +43,8 @@ use super::super::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupErr
 use super::super::topics::Topics;
 use super::super::{Now, Step, Ticket};
 use super::decisions::Decision;
-use crate::model::Moment;
-use crate::protocol::consumer_offsets::{MemberState, Record};
+use milena_wire::model::Moment;
+use milena_wire::protocol::consumer_offsets::{MemberState, Record};
 
 /// The machine of a consumer group.
 #[derive(Debug)]

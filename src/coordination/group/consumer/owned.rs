@@ -1,12 +1,12 @@
 //! The partitions a member answers for, each with the epoch at which it got it (KIP-1251).
 //!
 //! Part of [`super::state`]; what is written of it is
-//! [`crate::protocol::consumer_offsets::CurrentMemberValue`].
+//! [`milena_wire::protocol::consumer_offsets::CurrentMemberValue`].
 
 use std::collections::BTreeMap;
 
-use crate::model::TopicId;
-use crate::protocol::consumer_offsets::Assignment;
+use milena_wire::model::TopicId;
+use milena_wire::protocol::consumer_offsets::Assignment;
 
 /// Partitions by topic, with the epoch of each.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use super::explain::who;
 use super::plan::Plan;
 use super::state::{Expressions, Member, expression_of};
-use crate::coordination::group::decisions::Decision;
-use crate::coordination::topic_access::TopicAccess;
-use crate::model::Timestamp;
-use crate::protocol::consumer_offsets::MemberValue;
+use crate::group::decisions::Decision;
+use crate::topic_access::TopicAccess;
+use milena_wire::model::Timestamp;
+use milena_wire::protocol::consumer_offsets::MemberValue;
 
 /// Sorted topic names.
 pub(super) type Hidden = Arc<[Arc<str>]>;

@@ -12,13 +12,13 @@ use super::expressions::{self, EXPRESSIONS_MAX, RESOLUTION_INTERVAL_MS_MIN};
 use super::known_topics::KnownTopics;
 use super::permissions::{Permissions, is_hidden};
 use super::state::{Counts, Expressions, Member, State, count, discount, expression_of};
-use crate::coordination::Now;
-use crate::coordination::config::GroupConfig;
-use crate::coordination::group::decisions::Decision;
-use crate::coordination::messages::GroupError;
-use crate::coordination::topics::Topics;
-use crate::model::{Moment, Timestamp, TopicId};
-use crate::protocol::consumer_offsets::{
+use crate::Now;
+use crate::config::GroupConfig;
+use crate::group::decisions::Decision;
+use crate::messages::GroupError;
+use crate::topics::Topics;
+use milena_wire::model::{Moment, Timestamp, TopicId};
+use milena_wire::protocol::consumer_offsets::{
     ConsumerGroupValue, MemberValue, Record, RegularExpressionValue,
 };
 

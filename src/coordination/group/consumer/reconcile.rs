@@ -6,9 +6,9 @@
 
 use super::owned::OwnedPartitions;
 use super::state::Member;
-use crate::coordination::messages::GroupError;
-use crate::model::TopicId;
-use crate::protocol::consumer_offsets::{Assignment, MemberState};
+use crate::messages::GroupError;
+use milena_wire::model::TopicId;
+use milena_wire::protocol::consumer_offsets::{Assignment, MemberState};
 
 /// One look at a member.
 pub(super) struct Reconciliation<'a> {

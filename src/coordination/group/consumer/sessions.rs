@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::coordination::timers::Timers;
-use crate::model::Moment;
+use crate::timers::Timers;
+use milena_wire::model::Moment;
 
 /// What is waited for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::owned::OwnedPartitions;
-use crate::model::{Timestamp, TopicId};
-use crate::protocol::consumer_offsets::{
+use milena_wire::model::{Timestamp, TopicId};
+use milena_wire::protocol::consumer_offsets::{
     Assignment, CurrentMemberValue, MemberState, MemberValue, Record, RegularExpressionValue,
     TargetEpochValue,
 };

@@ -11,11 +11,11 @@ use super::explain::who;
 use super::permissions::{Hidden, is_hidden};
 use super::plan::Plan;
 use super::state::{Member, State, expression_of};
-use crate::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::group::decisions::{Decision, Members};
-use crate::model::{Timestamp, TopicId};
-use crate::protocol::consumer_offsets::{Assignment, MemberValue, Record, TargetEpochValue};
+use crate::config::GroupConfig;
+use crate::group::decisions::{Decision, Members};
+use milena_wire::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptions};
+use milena_wire::model::{Timestamp, TopicId};
+use milena_wire::protocol::consumer_offsets::{Assignment, MemberValue, Record, TargetEpochValue};
 
 /// What a member is to have, and as of which epoch.
 pub(super) struct Target {

@@ -12,10 +12,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::coordination::messages::Client;
-use crate::coordination::topics::TopicFacts;
-use crate::model::{Timestamp, TopicId, Uuid};
-use crate::protocol::consumer_offsets::Assignment;
+use crate::messages::Client;
+use crate::topics::TopicFacts;
+use milena_wire::model::{Timestamp, TopicId, Uuid};
+use milena_wire::protocol::consumer_offsets::Assignment;
 
 /// The topics of the cluster.
 #[derive(Debug, Default)]

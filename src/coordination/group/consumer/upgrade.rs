@@ -1,7 +1,7 @@
 //! From a classic group to a consumer group: a member of the consumer protocol has come, the others go
 //! on as [`super::classic_members`] (Kafka's `ConsumerGroup.fromClassicGroup`).
 //!
-//! Called by [`crate::coordination::group::migration`].
+//! Called by [`crate::group::migration`].
 
 use std::sync::Arc;
 
@@ -9,16 +9,16 @@ use super::ConsumerGroup;
 use super::known_topics::KnownTopics;
 use super::owned::OwnedPartitions;
 use super::state::{Counts, Member, count};
-use crate::coordination::Now;
-use crate::coordination::config::GroupConfig;
-use crate::coordination::group::classic::{ClassicGroup, Member as ClassicMember};
-use crate::coordination::topics::Topics;
-use crate::model::Timestamp;
-use crate::protocol::consumer_offsets::{
+use crate::Now;
+use crate::config::GroupConfig;
+use crate::group::classic::{ClassicGroup, Member as ClassicMember};
+use crate::topics::Topics;
+use milena_wire::model::Timestamp;
+use milena_wire::protocol::consumer_offsets::{
     Assignment, ClassicMemberMetadata, ConsumerGroupValue, MemberState, MemberValue, Record,
     TargetEpochValue,
 };
-use crate::protocol::consumer_protocol::{MemberAssignment, Subscription};
+use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 
 /// Why a classic group cannot become a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

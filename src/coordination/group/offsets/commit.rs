@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{CommitOffset, CommitOffsets, GroupError};
-use crate::model::{LeaderEpoch, Timestamp, TopicId};
-use crate::protocol::consumer_offsets::{OffsetValue, Record};
+use crate::config::GroupConfig;
+use crate::messages::{CommitOffset, CommitOffsets, GroupError};
+use milena_wire::model::{LeaderEpoch, Timestamp, TopicId};
+use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
 use super::{CommittedOffsets, Planned};
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::coordination::messages::{FetchOffsets, FetchedOffset, WantedOffsets};
-use crate::model::{LeaderEpoch, Offset, TopicId};
-use crate::protocol::consumer_offsets::OffsetValue;
+use crate::messages::{FetchOffsets, FetchedOffset, WantedOffsets};
+use milena_wire::model::{LeaderEpoch, Offset, TopicId};
+use milena_wire::protocol::consumer_offsets::OffsetValue;
 
 use super::CommittedOffsets;
 

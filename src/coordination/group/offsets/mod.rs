@@ -14,9 +14,9 @@ mod table;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::coordination::messages::GroupError;
-use crate::model::{Offset, ProducerId, Timestamp};
-use crate::protocol::consumer_offsets::{OffsetValue, Record};
+use crate::messages::GroupError;
+use milena_wire::model::{Offset, ProducerId, Timestamp};
+use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
 use pending::PendingOffsets;
 pub use removal::{BatchSpace, Expiry, RECORD_OVERHEAD, Removal};

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::{Offset, ProducerId};
-use crate::protocol::consumer_offsets::OffsetValue;
+use milena_wire::model::{Offset, ProducerId};
+use milena_wire::protocol::consumer_offsets::OffsetValue;
 
 /// Offsets by producer, topic and partition.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::coordination::messages::GroupError;
-use crate::model::{Timestamp, TopicId};
-use crate::protocol::consumer_offsets::{OffsetValue, Record};
+use crate::messages::GroupError;
+use milena_wire::model::{Timestamp, TopicId};
+use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
 use super::{CommittedOffsets, Planned};
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::{LeaderEpoch, Offset, Timestamp, TopicId};
-use crate::protocol::consumer_offsets::OffsetValue;
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
+use milena_wire::protocol::consumer_offsets::OffsetValue;
 
 /// Offsets by partition.
 #[derive(Debug, Default)]

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::driven::{Driven, GROUP, commit_by};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{GroupError, Reply, Request};
-use crate::coordination::{Step, Ticket};
-use crate::model::Timestamp;
-use crate::protocol::consumer_offsets::{ClassicGroupValue, Record};
+use crate::config::GroupConfig;
+use crate::messages::{GroupError, Reply, Request};
+use crate::{Step, Ticket};
+use milena_wire::model::Timestamp;
+use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
 
 fn empty_group_record() -> Record {
     Record::ClassicGroup {

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::coordination::config::GroupConfig;
-use crate::coordination::group::Group;
-use crate::coordination::messages::{
+use crate::config::GroupConfig;
+use crate::group::Group;
+use crate::messages::{
     CommitOffset, CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Identity, Reply, Request,
 };
-use crate::coordination::topics::{TopicFacts, Topics};
-use crate::coordination::{Now, Step, Ticket};
-use crate::model::{LeaderEpoch, Moment, Offset, ProducerId, Timestamp, TopicId, Uuid};
-use crate::protocol::consumer_offsets::{Record, decode, encode};
+use crate::topics::{TopicFacts, Topics};
+use crate::{Now, Step, Ticket};
+use milena_wire::model::{LeaderEpoch, Moment, Offset, ProducerId, Timestamp, TopicId, Uuid};
+use milena_wire::protocol::consumer_offsets::{Record, decode, encode};
 
 /// Topics a test makes and deletes.
 #[derive(Debug, Default)]

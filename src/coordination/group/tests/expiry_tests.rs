@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::driven::{Driven, GROUP, commit_by};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{Request, TransactionalProducer};
-use crate::model::{ProducerEpoch, ProducerId, Timestamp, Uuid};
-use crate::protocol::consumer_offsets::{ClassicGroupValue, Record};
+use crate::config::GroupConfig;
+use crate::messages::{Request, TransactionalProducer};
+use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp, Uuid};
+use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
 
 const RETENTION: Duration = Duration::from_secs(100);
 

@@ -6,14 +6,12 @@ use std::time::Duration;
 use expect_test::{Expect, expect};
 
 use super::driven::{Driven, commit_by};
-use crate::coordination::Ticket;
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{
-    Client, ConsumerHeartbeat, Identity, Join, Leaving, Reply, Request, Sync,
-};
-use crate::model::{Timestamp, Uuid};
-use crate::protocol::consumer_offsets::Assignment;
-use crate::protocol::consumer_protocol::Subscription;
+use crate::Ticket;
+use crate::config::GroupConfig;
+use crate::messages::{Client, ConsumerHeartbeat, Identity, Join, Leaving, Reply, Request, Sync};
+use milena_wire::model::{Timestamp, Uuid};
+use milena_wire::protocol::consumer_offsets::Assignment;
+use milena_wire::protocol::consumer_protocol::Subscription;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::driven::{Driven, GROUP, commit_by};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{
+use crate::config::GroupConfig;
+use crate::messages::{
     Client, ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, Reply, Request, Sync,
 };
-use crate::model::Uuid;
-use crate::protocol::consumer_offsets::{Assignment, Record};
-use crate::protocol::consumer_protocol::Subscription;
+use milena_wire::model::Uuid;
+use milena_wire::protocol::consumer_offsets::{Assignment, Record};
+use milena_wire::protocol::consumer_protocol::Subscription;
 
 fn group() -> Driven {
     let group = Driven::new(GroupConfig {

@@ -6,15 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::driven::{Driven, commit_by};
-use crate::coordination::config::{GroupConfig, MigrationPolicy};
-use crate::coordination::messages::{
+use crate::config::{GroupConfig, MigrationPolicy};
+use crate::messages::{
     Client, ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError, Identity, Join, JoinRefused,
     Joined, Leaving, Reply, Request, Sync, Synced,
 };
 
-use crate::model::Uuid;
-use crate::protocol::consumer_offsets::{Assignment, Record};
-use crate::protocol::consumer_protocol::{MemberAssignment, Subscription};
+use milena_wire::model::Uuid;
+use milena_wire::protocol::consumer_offsets::{Assignment, Record};
+use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 
 const FOO: Uuid = Uuid([1; 16]);
 

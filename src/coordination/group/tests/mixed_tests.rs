@@ -9,12 +9,12 @@ use proptest::prelude::*;
 
 use super::driven::Driven;
 use super::migration_tests::{arriving, assigned, beating, identity, joining, world_with};
-use crate::coordination::Ticket;
-use crate::coordination::config::MigrationPolicy;
-use crate::coordination::messages::{ConsumerHeartbeat, GroupError, Leaving, Reply, Request, Sync};
-use crate::model::{TopicId, Uuid};
-use crate::protocol::consumer_offsets::Assignment;
-use crate::protocol::consumer_protocol::MemberAssignment;
+use crate::Ticket;
+use crate::config::MigrationPolicy;
+use crate::messages::{ConsumerHeartbeat, GroupError, Leaving, Reply, Request, Sync};
+use milena_wire::model::{TopicId, Uuid};
+use milena_wire::protocol::consumer_offsets::Assignment;
+use milena_wire::protocol::consumer_protocol::MemberAssignment;
 
 const CLIENTS: usize = 4;
 

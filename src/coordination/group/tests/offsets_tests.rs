@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::driven::{Driven, GROUP, commit_by, short};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{FetchOffsets, GroupError, Reply, Request, WantedOffsets};
-use crate::model::{LeaderEpoch, Offset, Timestamp, TopicId, Uuid};
-use crate::protocol::consumer_offsets::Record;
+use crate::config::GroupConfig;
+use crate::messages::{FetchOffsets, GroupError, Reply, Request, WantedOffsets};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId, Uuid};
+use milena_wire::protocol::consumer_offsets::Record;
 
 fn simple() -> Driven {
     Driven::new(GroupConfig::default())
@@ -202,7 +202,7 @@ fn deleted_offsets_are_gone_and_missing_ones_are_no_error() {
 
 #[test]
 fn an_ordinary_offset_takes_thirty_two_bytes() {
-    assert_eq!(crate::coordination::group::offsets::PACKED_BYTES, 32);
+    assert_eq!(crate::group::offsets::PACKED_BYTES, 32);
 }
 
 #[test]

@@ -9,15 +9,15 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::driven::{Driven, commit_by};
-use crate::coordination::Ticket;
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{
+use crate::Ticket;
+use crate::config::GroupConfig;
+use crate::messages::{
     Client, ConsumerHeartbeat, FetchOffsets, GroupError, Identity, Join, Leaving, Reply, Request,
     Sync,
 };
-use crate::model::Uuid;
-use crate::protocol::consumer_offsets::{Assignment, Record};
-use crate::protocol::consumer_protocol::{MemberAssignment, Subscription};
+use milena_wire::model::Uuid;
+use milena_wire::protocol::consumer_offsets::{Assignment, Record};
+use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 
 const CLIENTS: usize = 3;
 const TOPICS: [&str; 3] = ["a", "b", "c"];
@@ -301,8 +301,7 @@ impl World {
         let offsets = [(TOPICS[topic], partition, self.offset)];
         let mut commit = commit_by(&member_id, generation, &offsets);
         commit.retention_ms = retention;
-        let facts =
-            crate::coordination::topics::Topics::by_name(&self.group.cluster, TOPICS[topic]);
+        let facts = crate::topics::Topics::by_name(&self.group.cluster, TOPICS[topic]);
         commit.offsets[0].topic_id = facts.map(|facts| facts.id).unwrap_or_default();
         let ticket = self.group.ask(Request::CommitOffsets(commit));
         let taken = Reply::CommitOffsets(Ok(vec![Ok(())]));
@@ -330,8 +329,7 @@ impl World {
     }
 
     fn grow(&mut self, topic: usize) {
-        let known =
-            crate::coordination::topics::Topics::by_name(&self.group.cluster, TOPICS[topic]);
+        let known = crate::topics::Topics::by_name(&self.group.cluster, TOPICS[topic]);
         match known {
             Some(facts) if facts.partitions < 6 => {
                 let id = facts.id.0[0];

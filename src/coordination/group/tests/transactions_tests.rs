@@ -6,11 +6,11 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::driven::{Driven, commit_by};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{
+use crate::config::GroupConfig;
+use crate::messages::{
     CommitOffsets, FetchOffsets, GroupError, Reply, Request, TransactionalProducer,
 };
-use crate::model::{ProducerEpoch, ProducerId};
+use milena_wire::model::{ProducerEpoch, ProducerId};
 
 fn commit_in(producer: i64, offsets: &[(&str, i32, i64)]) -> CommitOffsets {
     CommitOffsets {
@@ -28,7 +28,7 @@ fn stable(group: &mut Driven) -> Vec<Result<i64, ()>> {
     let request = FetchOffsets {
         member: None,
         require_stable: true,
-        wanted: Some(vec![crate::coordination::messages::WantedOffsets {
+        wanted: Some(vec![crate::messages::WantedOffsets {
             topic: Arc::from("t"),
             topic_id: Default::default(),
             partitions: vec![0, 1],

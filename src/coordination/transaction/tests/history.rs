@@ -3,7 +3,7 @@
 use expect_test::{Expect, expect};
 
 use super::*;
-use crate::model::BrokerId;
+use milena_wire::model::BrokerId;
 
 fn check(driven: &Driven, missing: &[MissingMarker], expected: &Expect) {
     let told = driven.transaction.explain("id", driven.now, missing, true);

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::messages::*;
 use super::*;
-use crate::protocol::transaction_state::Record;
-use crate::protocol::transaction_state::{decode, encode};
+use milena_wire::protocol::transaction_state::Record;
+use milena_wire::protocol::transaction_state::{decode, encode};
 
 /// Sixty seconds.
 const TIMEOUT: i32 = 60_000;

@@ -1,6 +1,6 @@
 use super::*;
-use crate::metadata::image::PartitionImage;
-use crate::model::LeaderEpoch;
+use crate::image::PartitionImage;
+use milena_wire::model::LeaderEpoch;
 
 fn partition<'a>(cluster: &'a Cluster, topic: &str) -> &'a PartitionImage {
     let topic = cluster.image().topic(topic).expect("it exists");

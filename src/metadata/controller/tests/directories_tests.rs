@@ -1,7 +1,7 @@
 use super::*;
-use crate::metadata::image::PartitionImage;
-use crate::model::LeaderEpoch;
-use crate::model::{DirectoryId, LOST_DIRECTORY, TopicId};
+use crate::image::PartitionImage;
+use milena_wire::model::LeaderEpoch;
+use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicId};
 
 const A: DirectoryId = Uuid([0xa; 16]);
 const B: DirectoryId = Uuid([0xb; 16]);

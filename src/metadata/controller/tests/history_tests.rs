@@ -3,9 +3,9 @@
 use expect_test::{Expect, expect};
 
 use super::*;
-use crate::metadata::partition_history::PartitionHistory;
-use crate::metadata::partition_present::present;
-use crate::model::Timestamp;
+use crate::partition_history::PartitionHistory;
+use crate::partition_present::present;
+use milena_wire::model::Timestamp;
 
 /// A cluster, and a broker that reads its log.
 struct Watched {

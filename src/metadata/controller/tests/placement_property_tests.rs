@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::metadata::image::PartitionImage;
+use crate::image::PartitionImage;
 
 const BROKERS: i32 = 5;
 

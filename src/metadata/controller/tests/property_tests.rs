@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, VecDeque};
 use proptest::prelude::*;
 
 use super::*;
-use crate::metadata::delta::{Delta, Touched};
-use crate::model::collision_key;
+use crate::delta::{Delta, Touched};
+use milena_wire::model::collision_key;
 
 #[derive(Debug, Clone)]
 enum Step {

@@ -1,6 +1,6 @@
 use super::*;
-use crate::metadata::controller::{QuotaChange, RECORDS_VERSION, ScramChange, UpgradeType};
-use crate::security::{
+use crate::controller::{QuotaChange, RECORDS_VERSION, ScramChange, UpgradeType};
+use milena_security::{
     Acl, AclFilter, AclOperation, AclPattern, NameFilter, Permission, QuotaEntity, QuotaName,
     QuotaValue, ResourceType, ScramCredential, ScramMechanism,
 };

@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 
 use super::super::Call;
 use super::random::Random;
-use crate::storage::StorageError;
+use crate::StorageError;
 
 /// Calls that are to fail with EIO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub struct Fault {
     /// Their kind.
-    pub(crate) call: Call,
+    pub call: Call,
     /// How the paths end that they are about; nothing for any.
-    pub(crate) suffix: &'static str,
+    pub suffix: &'static str,
     /// How many succeed before.
-    pub(crate) after: u64,
+    pub after: u64,
     /// Whether all of them fail from then on, and not only one.
-    pub(crate) lasting: bool,
+    pub lasting: bool,
 }
 
 /// What becomes of a call.

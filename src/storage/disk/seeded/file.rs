@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use super::faults::{Verdict, failure};
 use super::names::{Inode, lock};
 use super::state::{State, refused};
-use crate::storage::StorageError;
-use crate::storage::disk::{Call, DiskFile};
+use crate::StorageError;
+use crate::disk::{Call, DiskFile};
 
 /// See the module.
 #[derive(Debug)]

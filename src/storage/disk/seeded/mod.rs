@@ -23,11 +23,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-pub(crate) use faults::Fault;
-pub(crate) use random::Random;
+pub use faults::Fault;
+pub use random::Random;
 
 use super::{Call, DirectoryEntry, Disk, DiskFile, OpenMode, Space};
-use crate::storage::StorageError;
+use crate::StorageError;
 use content::{Content, Luck};
 use faults::Verdict;
 use file::SeededFile;
@@ -36,16 +36,16 @@ use state::{State, not_found, refused};
 
 /// See the module.
 #[derive(Debug, Clone)]
-pub(crate) struct SeededDisk(Arc<Mutex<State>>);
+pub struct SeededDisk(Arc<Mutex<State>>);
 
 impl SeededDisk {
     /// An empty disk that works until told otherwise.
-    pub(crate) fn new(seed: u64) -> SeededDisk {
+    pub fn new(seed: u64) -> SeededDisk {
         SeededDisk(Arc::new(Mutex::new(State::new(seed))))
     }
 
     /// The power goes, and comes back. What was not flushed is there or not.
-    pub(crate) fn lose_power(&self) {
+    pub fn lose_power(&self) {
         let mut state = lock(&self.0);
         let State { names, random, .. } = &mut *state;
         names.lose_power(random);
@@ -59,71 +59,71 @@ impl SeededDisk {
     }
 
     /// The process ends, as by kill -9, and another begins. What it wrote is there.
-    pub(crate) fn end_process(&self) {
+    pub fn end_process(&self) {
         lock(&self.0).begin_life();
     }
 
     /// After so many calls the process ends in the middle of one: from then on every call fails,
     /// until [`Self::lose_power`] or [`Self::end_process`].
-    pub(crate) fn end_after(&self, calls: u64) {
+    pub fn end_after(&self, calls: u64) {
         lock(&self.0).faults.end_after(calls);
     }
 
     /// Whether the process has ended.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         lock(&self.0).faults.has_ended()
     }
 
     /// From now on `bytes` more can be written, then there is no space; none for no limit.
-    pub(crate) fn limit_space(&self, bytes: Option<u64>) {
+    pub fn limit_space(&self, bytes: Option<u64>) {
         lock(&self.0).faults.space_left = bytes;
     }
 
     /// Has calls fail.
-    pub(crate) fn fail(&self, fault: Fault) {
+    pub fn fail(&self, fault: Fault) {
         lock(&self.0).faults.add(fault);
     }
 
     /// Has all calls fail about this directory or what is below it.
-    pub(crate) fn fail_below(&self, directory: PathBuf) {
+    pub fn fail_below(&self, directory: PathBuf) {
         lock(&self.0).faults.gone = Some(directory);
     }
 
     /// How many calls failed with EIO so far.
-    pub(crate) fn failed(&self) -> u64 {
+    pub fn failed(&self) -> u64 {
         lock(&self.0).faults.failed()
     }
 
     /// Whether a flush failed since the power was last lost.
-    pub(crate) fn failed_to_flush(&self) -> bool {
+    pub fn failed_to_flush(&self) -> bool {
         lock(&self.0).faults.failed_to_flush
     }
 
     /// While they are paused, calls neither fail nor count.
-    pub(crate) fn pause_faults(&self, paused: bool) {
+    pub fn pause_faults(&self, paused: bool) {
         lock(&self.0).faults.paused = paused;
     }
 
     /// No call fails any more, and there is space.
-    pub(crate) fn repair(&self) {
+    pub fn repair(&self) {
         lock(&self.0).faults.repair();
     }
 
     /// From now on flushes are answered and not done, for files or for directories.
-    pub(crate) fn lie(&self, of_files: bool, of_directories: bool) {
+    pub fn lie(&self, of_files: bool, of_directories: bool) {
         let faults = &mut lock(&self.0).faults;
         (faults.lies_of_files, faults.lies_of_directories) = (of_files, of_directories);
     }
 
     /// Turns one bit of a file, as a failing medium does; false when there is no such file.
-    pub(crate) fn flip_bit(&self, path: &Path, position: usize, bit: u8) -> bool {
+    pub fn flip_bit(&self, path: &Path, position: usize, bit: u8) -> bool {
         let file = lock(&self.0).names.file(path);
         file.map(|file| lock(&file).flip_bit(position, bit))
             .is_some()
     }
 
     /// Another disk with those files that are wanted, as they are seen now, and no faults.
-    pub(crate) fn copy(&self, wanted: impl Fn(&Path) -> bool) -> SeededDisk {
+    pub fn copy(&self, wanted: impl Fn(&Path) -> bool) -> SeededDisk {
         let copy = SeededDisk::new(0);
         let from = lock(&self.0);
         copy_below(
@@ -137,7 +137,7 @@ impl SeededDisk {
     }
 
     /// Every file as it is seen now.
-    pub(crate) fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+    pub fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut files = BTreeMap::new();
         list_below(&lock(&self.0).names, Path::new("/"), &mut files);
         files

@@ -8,8 +8,8 @@ use std::sync::Weak;
 use super::faults::{Faults, Verdict};
 use super::names::{Inode, Names, Node, lock};
 use super::random::Random;
-use crate::storage::StorageError;
-use crate::storage::disk::{Call, DiskFile, OpenMode};
+use crate::StorageError;
+use crate::disk::{Call, DiskFile, OpenMode};
 
 /// See the module.
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::Uuid;
-use crate::storage::disk::{OpenMode, SystemDisk};
+use crate::disk::{OpenMode, SystemDisk};
+use milena_wire::model::Uuid;
 
 impl Fixture {
     fn input(&self) -> RecoveryInput {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::storage::disk::counting::CountingDisk;
+use crate::disk::counting::CountingDisk;
 
 /// One record a segment, each a second later than the one before; the end is flushed.
 fn many(segments: i64) -> (Fixture, CountingDisk) {
@@ -79,7 +79,7 @@ fn a_log_of_many_segments_is_reopened_with_one_listing() {
     assert!(reopen(&disk).is_some());
     assert_eq!(disk.take(), Calls::from([("list", 1), ("look", 1)]));
     let other = path("00000000000000000050.log");
-    let file = disk.open(&other, crate::storage::disk::OpenMode::Write);
+    let file = disk.open(&other, crate::disk::OpenMode::Write);
     file.unwrap().truncate(3).unwrap();
     assert!(reopen(&disk).is_none(), "a segment is shorter than it was");
 }
@@ -184,9 +184,7 @@ fn what_is_noted_of_a_segment_that_changed_or_in_a_damaged_file_does_not_count()
         .disk
         .read_file(&path("00000000000000000000.log"), 1000);
     let segment = path("00000000000000000000.log");
-    let file = fixture
-        .disk
-        .open(&segment, crate::storage::disk::OpenMode::Truncate);
+    let file = fixture.disk.open(&segment, crate::disk::OpenMode::Truncate);
     file.unwrap()
         .write_at(&[std::io::IoSlice::new(&bytes.unwrap())], 0)
         .unwrap();

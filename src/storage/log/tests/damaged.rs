@@ -1,6 +1,6 @@
 use super::*;
-use crate::storage::StorageError;
-use crate::storage::segment::names::{FileKind, FileName};
+use crate::StorageError;
+use crate::segment::names::{FileKind, FileName};
 
 const EVERYTHING: Offset = Offset(i64::MAX);
 

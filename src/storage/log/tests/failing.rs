@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::storage::disk::{Call, FaultyDisk};
+use crate::disk::{Call, FaultyDisk};
 
 fn failing(config: LogConfig) -> (FaultyDisk, Log) {
     let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));

@@ -1,6 +1,6 @@
 use super::*;
-use crate::storage::disk::SystemDisk;
-use crate::storage::disk::counting::CountingDisk;
+use crate::disk::SystemDisk;
+use crate::disk::counting::CountingDisk;
 
 /// A log with a record, on the system's disk.
 fn log_in(directory: &Path) -> (Log, CountingDisk) {

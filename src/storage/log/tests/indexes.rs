@@ -1,8 +1,8 @@
 //! Indexes are made anew when they are missing or wrong, and left alone when they are right.
 
 use super::*;
-use crate::storage::disk::OpenMode;
-use crate::storage::disk::counting::CountingDisk;
+use crate::disk::OpenMode;
+use crate::disk::counting::CountingDisk;
 
 fn bytes_of_file(fixture: &Fixture, name: &str) -> Vec<u8> {
     fixture.disk.read_file(&path(name), 1 << 20).unwrap()

@@ -22,10 +22,10 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::*;
-use crate::model::{ProducerEpoch, ProducerId};
-use crate::record::{BatchBuilder, BatchHeader, Scratch, ValidBatch, batches, records};
-use crate::storage::ReadPlan;
-use crate::storage::disk::MemoryDisk;
+use crate::ReadPlan;
+use crate::disk::MemoryDisk;
+use milena_wire::model::{ProducerEpoch, ProducerId};
+use milena_wire::record::{BatchBuilder, BatchHeader, Scratch, ValidBatch, batches, records};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
@@ -176,7 +176,7 @@ fn records_of(plan: &ReadPlan) -> Vec<(i64, String)> {
     let mut scratch = Scratch::new();
     for batch in batches(&bytes) {
         let (header, batch) = batch.unwrap();
-        assert!(crate::record::verify_crc(batch));
+        assert!(milena_wire::record::verify_crc(batch));
         let mut reader = records(&header, batch, 1 << 30, &mut scratch).unwrap();
         while let Some(record) = reader.next().unwrap() {
             let offset = header.base_offset.0 + i64::from(record.offset_delta);

@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage::log::moving::CopyError;
+use crate::log::moving::CopyError;
 
 fn elsewhere(role: &str) -> PathBuf {
     PathBuf::from(format!("/other/topic-0{role}"))

@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage::disk::{Call, FaultyDisk};
+use crate::disk::{Call, FaultyDisk};
 
 fn plan(fixture: &Fixture, from: i64, bytes_max: usize, bound: i64, min_one: bool) -> ReadPlan {
     fixture
@@ -214,7 +214,7 @@ fn the_end_of_each_leader_epoch_is_known() {
 
 #[test]
 fn aborted_transactions_are_found_over_segments_and_restarts() {
-    use crate::record::EndTransactionMarker;
+    use milena_wire::record::EndTransactionMarker;
     let mut fixture = Fixture::new(LogConfig {
         segment_bytes: 300,
         ..LogConfig::default()

@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage::disk::OpenMode;
+use crate::disk::OpenMode;
 
 fn write_file(fixture: &Fixture, name: &str, bytes: &[u8]) {
     let file = fixture.disk.open(&path(name), OpenMode::Truncate).unwrap();

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::EndTransactionMarker;
+use milena_wire::record::EndTransactionMarker;
 
 /// A leader's log whose batches are written in rising epochs, with a transaction in it.
 fn leader() -> Fixture {

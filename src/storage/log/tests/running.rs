@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::storage::disk::{Call, FaultyDisk};
+use crate::disk::{Call, FaultyDisk};
 
 /// A batch that may or may not be welcome.
 fn any_batch() -> impl Strategy<Value = ValidBatch> {

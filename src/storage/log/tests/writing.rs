@@ -308,7 +308,7 @@ fn a_log_cut_back_gives_its_offsets_again() {
 
 #[test]
 fn a_log_on_the_systems_files_is_read_back_after_it_was_killed_and_closed() {
-    use crate::storage::disk::SystemDisk;
+    use crate::disk::SystemDisk;
     let directory = tempfile::tempdir().unwrap();
     let config = Arc::new(small());
     let open = |input: &RecoveryInput| {

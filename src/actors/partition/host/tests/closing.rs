@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::super::*;
 use super::fixture::*;
-use crate::metadata::MetadataRecord;
-use crate::model::Offset;
-use crate::storage::closed_logs::CLOSED_LOGS_FILE;
-use crate::storage::disk::{Call, Disk, FaultyDisk, MemoryDisk, OpenMode};
+use milena_metadata::MetadataRecord;
+use milena_storage::closed_logs::CLOSED_LOGS_FILE;
+use milena_storage::disk::{Call, Disk, FaultyDisk, MemoryDisk, OpenMode};
+use milena_wire::model::Offset;
 
 /// Enough for their directory to be flushed as a whole.
 const MANY: u8 = 100;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::fixture::*;
-use crate::actors::log::upkeep::ApplyRetention;
-use crate::actors::partition::delayed_fetch::DelayedFetch;
-use crate::actors::partition::messages::ReadAnswer;
-use crate::model::Offset;
-use crate::replication::Acks;
-use crate::storage::disk::MemoryDisk;
+use crate::log::upkeep::ApplyRetention;
+use crate::partition::delayed_fetch::DelayedFetch;
+use crate::partition::messages::ReadAnswer;
+use milena_replication::Acks;
+use milena_storage::disk::MemoryDisk;
+use milena_wire::model::Offset;
 
 const FLUSHED: &[(&str, &str)] = &[("flush.messages", "1")];
 
@@ -129,7 +129,7 @@ async fn a_topic_that_is_deleted_answers_who_waits_and_makes_room_for_the_next()
     let mut fixture = Fixture::by_hand(memory(), &topic("t", 1, FLUSHED)).await;
     let parked = fixture.append(1, batch("a", EPOCH));
     fixture.work().await;
-    let mut records = vec![crate::metadata::MetadataRecord::RemoveTopic { id: topic_id(1) }];
+    let mut records = vec![milena_metadata::MetadataRecord::RemoveTopic { id: topic_id(1) }];
     records.extend(topic("t", 2, &[]));
     let told = fixture.send_change(&records);
     fixture.work_all().await;
@@ -148,7 +148,7 @@ async fn who_waits_in_a_deleted_partition_learns_so_before_that_is_published() {
     let waiter = DelayedFetch::new(1);
     let read = fixture.read(1, 0, Some(waiter.waker())).await.unwrap();
     assert!(read.plan.is_empty());
-    let deletion = crate::metadata::MetadataRecord::RemoveTopic { id: topic_id(1) };
+    let deletion = milena_metadata::MetadataRecord::RemoveTopic { id: topic_id(1) };
     let told = fixture.send_change(&[deletion]);
     waiter.woken().await;
     let newest = fixture.router.newest(&ArcSwap::default());

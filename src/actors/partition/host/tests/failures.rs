@@ -8,12 +8,12 @@ use actix::prelude::*;
 
 use super::super::*;
 use super::fixture::*;
-use crate::actors::log::LogActor;
-use crate::actors::log_dir::assignment::ReplicasPlaced;
-use crate::actors::log_dir::device::DirectoryFailed;
-use crate::metadata::MetadataRecord;
-use crate::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset};
-use crate::storage::disk::{Call, FaultyDisk, MemoryDisk};
+use crate::log::LogActor;
+use crate::log_dir::assignment::ReplicasPlaced;
+use crate::log_dir::device::DirectoryFailed;
+use milena_metadata::MetadataRecord;
+use milena_storage::disk::{Call, FaultyDisk, MemoryDisk};
+use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset};
 
 fn faulty() -> FaultyDisk {
     FaultyDisk::new(Arc::new(MemoryDisk::new()))
@@ -67,7 +67,7 @@ async fn a_log_opens_after_a_crash_without_any_space_and_serves_its_readers() {
     drop(fixture);
     disk.limit_space(Some(0));
     let mut records = topic("t", 1, &[]);
-    records.push(crate::metadata::MetadataRecord::PartitionChange {
+    records.push(milena_metadata::MetadataRecord::PartitionChange {
         topic_id: topic_id(1),
         partition: 0,
         isr: None,

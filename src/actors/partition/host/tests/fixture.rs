@@ -11,42 +11,42 @@ use actix::prelude::*;
 use bytes::BytesMut;
 
 use super::super::*;
-use crate::actors::cleaner::settings::CleanerSettings;
-use crate::actors::cleaner::{CleanerActor, CleanerParts};
-use crate::actors::log_dir::assignment::LogDirs;
-use crate::actors::log_dir::device::{DeviceParts, LogDirLimits};
-use crate::actors::log_dir::opening::{ConfiguredDirectories, take_directories};
-use crate::actors::log_dir::startup::LastRun;
-use crate::actors::log_dir::{LogDir, LogDirActor, LogDirIntervals};
-use crate::actors::partition::delayed_fetch::FetchWaker;
-use crate::actors::partition::messages::{
+use crate::cleaner::settings::CleanerSettings;
+use crate::cleaner::{CleanerActor, CleanerParts};
+use crate::log_dir::assignment::LogDirs;
+use crate::log_dir::device::{DeviceParts, LogDirLimits};
+use crate::log_dir::opening::{ConfiguredDirectories, take_directories};
+use crate::log_dir::startup::LastRun;
+use crate::log_dir::{LogDir, LogDirActor, LogDirIntervals};
+use crate::partition::delayed_fetch::FetchWaker;
+use crate::partition::messages::{
     Append, AppendReply, DeleteRecords, DeleteRecordsError, Read, ReadReply,
 };
-use crate::actors::partition::settings::{BrokerRules, SettingsSource};
-use crate::actors::partition::verifying::Verify;
-use crate::actors::quorum::metadata::MetadataChanged;
-use crate::actors::runtime::clock::Clock;
-use crate::actors::runtime::disk_threads::{DiskThreads, JobsByHand, ThreadSource};
-use crate::actors::runtime::gather::{Gathered, gather};
-use crate::actors::runtime::unfinished::{Finished, unfinished};
-use crate::metadata::{
+use crate::partition::settings::{BrokerRules, SettingsSource};
+use crate::partition::verifying::Verify;
+use crate::quorum::metadata::MetadataChanged;
+use crate::runtime::clock::Clock;
+use crate::runtime::disk_threads::{DiskThreads, JobsByHand, ThreadSource};
+use crate::runtime::gather::{Gathered, gather};
+use crate::runtime::unfinished::{Finished, unfinished};
+use milena_metadata::{
     ConfigResource, ConfigTables, Delta, MetadataRecord, ResourceKind, TopicSettings,
 };
-use crate::model::{
+use milena_replication::Acks;
+use milena_storage::OpenFiles;
+use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::log_dir::write_clean_shutdown;
+use milena_telemetry::metrics::Metrics;
+use milena_wire::model::{
     BrokerId, DirectoryId, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid,
 };
-use crate::record::{BatchBuilder, Scratch, ValidBatch, batches, records};
-use crate::replication::Acks;
-use crate::storage::OpenFiles;
-use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::log_dir::write_clean_shutdown;
-use crate::telemetry::metrics::Metrics;
+use milena_wire::record::{BatchBuilder, Scratch, ValidBatch, batches, records};
 
-pub(in crate::actors) const DIRECTORY: &str = "/logs";
-pub(in crate::actors) const EPOCH: Timestamp = Timestamp(1_700_000_000_000);
-pub(in crate::actors) const NODE: BrokerId = BrokerId(1);
+pub(crate) const DIRECTORY: &str = "/logs";
+pub(crate) const EPOCH: Timestamp = Timestamp(1_700_000_000_000);
+pub(crate) const NODE: BrokerId = BrokerId(1);
 /// How many files the logs keep open.
-pub(in crate::actors) const OPEN_FILES_MAX: usize = 3;
+pub(crate) const OPEN_FILES_MAX: usize = 3;
 /// More than a test writes.
 const LIMITS: LogDirLimits = LogDirLimits {
     unflushed_bytes_max: 1 << 30,
@@ -79,35 +79,31 @@ impl Handler<Verify> for Verifier {
 }
 
 /// A life of a host.
-pub(in crate::actors) struct Fixture {
-    pub(in crate::actors) disk: Arc<dyn Disk>,
-    pub(in crate::actors) dir: Arc<LogDir>,
-    pub(in crate::actors) clock: Clock,
-    pub(in crate::actors) host: Addr<PartitionHost>,
-    pub(in crate::actors) router: PartitionRouter,
-    pub(in crate::actors) panics: Arc<AtomicUsize>,
-    pub(in crate::actors) dirs: Arc<LogDirs>,
-    pub(in crate::actors) metrics: Metrics,
+pub(crate) struct Fixture {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: Arc<LogDir>,
+    pub(crate) clock: Clock,
+    pub(crate) host: Addr<PartitionHost>,
+    pub(crate) router: PartitionRouter,
+    pub(crate) panics: Arc<AtomicUsize>,
+    pub(crate) dirs: Arc<LogDirs>,
+    pub(crate) metrics: Metrics,
     /// How often the settings of a topic were worked out.
-    pub(in crate::actors) settings_read: Arc<AtomicUsize>,
+    pub(crate) settings_read: Arc<AtomicUsize>,
     /// Requests to the transaction coordinator that a test has not answered yet.
-    pub(in crate::actors) verifications: Verifications,
+    pub(crate) verifications: Verifications,
     image: Arc<Image>,
     jobs: Option<JobsByHand>,
     rounds: Option<Addr<LogDirActor>>,
     _lock: Arc<dyn DiskFile>,
 }
 
-pub(in crate::actors) fn topic_id(number: u8) -> TopicId {
+pub(crate) fn topic_id(number: u8) -> TopicId {
     Uuid([number; 16])
 }
 
 /// The records of a topic with one partition.
-pub(in crate::actors) fn topic(
-    name: &str,
-    id: u8,
-    configs: &[(&str, &str)],
-) -> Vec<MetadataRecord> {
+pub(crate) fn topic(name: &str, id: u8, configs: &[(&str, &str)]) -> Vec<MetadataRecord> {
     let mut records = vec![
         MetadataRecord::Topic {
             name: name.to_owned(),
@@ -136,14 +132,14 @@ pub(in crate::actors) fn topic(
 }
 
 /// A batch of one record, from a producer without an id.
-pub(in crate::actors) fn batch(value: &str, timestamp: Timestamp) -> ValidBatch {
+pub(crate) fn batch(value: &str, timestamp: Timestamp) -> ValidBatch {
     let mut builder = BatchBuilder::new();
     builder.append(timestamp, None, Some(value.as_bytes()), &[]);
     ValidBatch::from_builder(builder.build().unwrap(), &mut Scratch::new()).unwrap()
 }
 
 /// A batch of one record, from a producer with id 7.
-pub(in crate::actors) fn numbered(sequence: i32, timestamp: Timestamp) -> ValidBatch {
+pub(crate) fn numbered(sequence: i32, timestamp: Timestamp) -> ValidBatch {
     let mut builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), sequence);
     builder.append(timestamp, None, Some(b"x"), &[]);
     ValidBatch::from_builder(builder.build().unwrap(), &mut Scratch::new()).unwrap()
@@ -152,7 +148,7 @@ pub(in crate::actors) fn numbered(sequence: i32, timestamp: Timestamp) -> ValidB
 /// The settings of topics, and a count of how often they were worked out.
 fn settings(read: Arc<AtomicUsize>) -> SettingsSource {
     let tables = ConfigTables {
-        topic: Arc::new(crate::config::keys::topic_table()),
+        topic: Arc::new(milena_wire::keys::topic_table()),
         ..ConfigTables::default()
     };
     Arc::new(move |image, topic| {
@@ -163,25 +159,19 @@ fn settings(read: Arc<AtomicUsize>) -> SettingsSource {
 
 impl Fixture {
     /// A host whose disk never blocks, with these topics.
-    pub(in crate::actors) async fn start(
-        disk: Arc<dyn Disk>,
-        records: &[MetadataRecord],
-    ) -> Fixture {
+    pub(crate) async fn start(disk: Arc<dyn Disk>, records: &[MetadataRecord]) -> Fixture {
         let mut fixture = Fixture::empty(disk, DiskThreads::here(), None, Vec::new());
         fixture.change(records).await;
         fixture
     }
 
     /// A host whose disk works when [`Self::work`] is called; its topics are open already.
-    pub(in crate::actors) async fn by_hand(
-        disk: Arc<dyn Disk>,
-        records: &[MetadataRecord],
-    ) -> Fixture {
+    pub(crate) async fn by_hand(disk: Arc<dyn Disk>, records: &[MetadataRecord]) -> Fixture {
         Fixture::beside(Vec::new(), disk, records).await
     }
 
     /// As [`Self::by_hand`], with further log directories that partitions may move to.
-    pub(in crate::actors) async fn beside(
+    pub(crate) async fn beside(
         others: Vec<Arc<LogDir>>,
         disk: Arc<dyn Disk>,
         records: &[MetadataRecord],
@@ -273,7 +263,7 @@ impl Fixture {
     }
 
     /// Lets the directory make its rounds.
-    pub(in crate::actors) fn make_rounds(&mut self, every: Duration) {
+    pub(crate) fn make_rounds(&mut self, every: Duration) {
         let intervals = LogDirIntervals {
             checkpoint: every,
             retention: every,
@@ -285,9 +275,9 @@ impl Fixture {
     }
 
     /// Starts a cleaner of this directory that works where it is.
-    pub(in crate::actors) fn start_cleaner(&self, settings: CleanerSettings) -> Addr<CleanerActor> {
+    pub(crate) fn start_cleaner(&self, settings: CleanerSettings) -> Addr<CleanerActor> {
         let tables = ConfigTables {
-            broker: Arc::new(crate::config::keys::broker_table()),
+            broker: Arc::new(milena_wire::keys::broker_table()),
             ..ConfigTables::default()
         };
         let parts = CleanerParts {
@@ -303,11 +293,11 @@ impl Fixture {
     }
 
     /// What the metadata log says more; returns when the host has carried it out.
-    pub(in crate::actors) async fn change(&mut self, records: &[MetadataRecord]) {
+    pub(crate) async fn change(&mut self, records: &[MetadataRecord]) {
         self.send_change(records).wait().await;
     }
 
-    pub(in crate::actors) fn send_change(&mut self, records: &[MetadataRecord]) -> Finished {
+    pub(crate) fn send_change(&mut self, records: &[MetadataRecord]) -> Finished {
         let mut image = Image::clone(&self.image);
         records.iter().for_each(|record| image.replay(record));
         image.version += 1;
@@ -321,30 +311,30 @@ impl Fixture {
     }
 
     /// Lets actors do what they can.
-    pub(in crate::actors) async fn settle(&self) {
+    pub(crate) async fn settle(&self) {
         for _ in 0..50 {
             tokio::task::yield_now().await;
         }
     }
 
     /// Lets the disk do what is queued, then the actors what they can; how many jobs there were.
-    pub(in crate::actors) async fn work(&self) -> usize {
+    pub(crate) async fn work(&self) -> usize {
         self.settle().await;
         let done = self.jobs.as_ref().map_or(0, JobsByHand::work_off);
         self.settle().await;
         done
     }
 
-    pub(in crate::actors) async fn work_all(&self) {
+    pub(crate) async fn work_all(&self) {
         while self.work().await > 0 {}
     }
 
     /// Starts an append with acks=all.
-    pub(in crate::actors) fn append(&self, topic: u8, batch: ValidBatch) -> Gathered<AppendReply> {
+    pub(crate) fn append(&self, topic: u8, batch: ValidBatch) -> Gathered<AppendReply> {
         self.append_as(topic, batch, Acks::All, TIMEOUT)
     }
 
-    pub(in crate::actors) fn append_as(
+    pub(crate) fn append_as(
         &self,
         topic: u8,
         batch: ValidBatch,
@@ -365,16 +355,11 @@ impl Fixture {
     }
 
     /// Appends with acks=all and tells the offset, or what went wrong as text.
-    pub(in crate::actors) async fn write(&self, topic: u8, value: &str) -> Result<i64, String> {
+    pub(crate) async fn write(&self, topic: u8, value: &str) -> Result<i64, String> {
         outcome(self.append(topic, batch(value, self.clock.wall()))).await
     }
 
-    pub(in crate::actors) async fn read(
-        &self,
-        topic: u8,
-        from: i64,
-        waker: Option<FetchWaker>,
-    ) -> ReadReply {
+    pub(crate) async fn read(&self, topic: u8, from: i64, waker: Option<FetchWaker>) -> ReadReply {
         let (mut slots, gathered) = gather(1);
         let read = Read {
             offset: Offset(from),
@@ -396,7 +381,7 @@ impl Fixture {
     }
 
     /// Everything there is to read, as offset and value.
-    pub(in crate::actors) async fn read_all(&self, topic: u8) -> Vec<(i64, String)> {
+    pub(crate) async fn read_all(&self, topic: u8) -> Vec<(i64, String)> {
         let (mut found, mut scratch) = (Vec::new(), Scratch::new());
         let mut from = self.log_start(topic).await;
         loop {
@@ -419,11 +404,11 @@ impl Fixture {
         }
     }
 
-    pub(in crate::actors) async fn log_start(&self, topic: u8) -> i64 {
+    pub(crate) async fn log_start(&self, topic: u8) -> i64 {
         let (mut slots, gathered) = gather(1);
         self.ask(
             topic,
-            crate::actors::partition::messages::Look {
+            crate::partition::messages::Look {
                 current_epoch: None,
                 any_replica: false,
                 slot: slots.pop().unwrap(),
@@ -433,7 +418,7 @@ impl Fixture {
         view.log.log_start_offset().0
     }
 
-    pub(in crate::actors) async fn delete_records(
+    pub(crate) async fn delete_records(
         &self,
         topic: u8,
         before: i64,
@@ -448,7 +433,7 @@ impl Fixture {
         gathered.all().await.pop().flatten()
     }
 
-    pub(in crate::actors) fn ask<M>(&self, topic: u8, question: M)
+    pub(crate) fn ask<M>(&self, topic: u8, question: M)
     where
         M: Question,
         PartitionActor: Handler<M>,
@@ -458,13 +443,13 @@ impl Fixture {
         self.host.do_send(ToPartitions(questions));
     }
 
-    pub(in crate::actors) fn names(&self, directory: &str) -> Vec<String> {
+    pub(crate) fn names(&self, directory: &str) -> Vec<String> {
         let entries = self.disk.list(Path::new(directory)).unwrap();
         entries.into_iter().map(|entry| entry.name).collect()
     }
 
     /// Stops as a broker does.
-    pub(in crate::actors) async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.host.send(CloseAll).await.unwrap().unwrap();
         self.dir.logs.write_checkpoints(true).unwrap();
         let closed = self.dir.startup.write_closed().unwrap();
@@ -474,7 +459,7 @@ impl Fixture {
 }
 
 /// The offset an append was answered with, or what went wrong as text; "gone" for no answer.
-pub(in crate::actors) async fn outcome(answer: Gathered<AppendReply>) -> Result<i64, String> {
+pub(crate) async fn outcome(answer: Gathered<AppendReply>) -> Result<i64, String> {
     match answer.all().await.pop().flatten() {
         Some(Ok(answer)) => Ok(answer.base_offset.0),
         Some(Err(error)) => Err(error.to_string()),

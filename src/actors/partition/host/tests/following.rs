@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use super::super::*;
 use super::fixture::*;
-use crate::actors::log_dir::assignment::{Elsewhere, NotLocated};
-use crate::actors::partition::delayed_fetch::DelayedFetch;
-use crate::actors::partition::messages::Look;
-use crate::actors::runtime::gather::gather;
-use crate::metadata::MetadataRecord;
-use crate::model::{BrokerId, DirectoryId, TopicPartition};
-use crate::replication::FetchRefusal;
-use crate::storage::disk::{Call, Disk, FaultyDisk, MemoryDisk};
+use crate::log_dir::assignment::{Elsewhere, NotLocated};
+use crate::partition::delayed_fetch::DelayedFetch;
+use crate::partition::messages::Look;
+use crate::runtime::gather::gather;
+use milena_metadata::MetadataRecord;
+use milena_replication::FetchRefusal;
+use milena_storage::disk::{Call, Disk, FaultyDisk, MemoryDisk};
+use milena_wire::model::{BrokerId, DirectoryId, TopicPartition};
 
 const NOT_LEADER: &str = "this broker does not lead the partition";
 

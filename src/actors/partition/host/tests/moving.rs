@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use super::super::*;
 use super::fixture::*;
-use crate::actors::log::LogActor;
-use crate::actors::log::switch::{DescribeCopy, NotSwitched, Switch};
-use crate::actors::log::upkeep::Abandon;
-use crate::actors::log_dir::LogDir;
-use crate::actors::log_dir::device::{DeviceParts, LogDirLimits};
-use crate::actors::log_dir::open_logs::OpenLog;
-use crate::actors::log_dir::startup::LastRun;
-use crate::actors::runtime::disk_threads::{DiskThreads, JobsByHand};
-use crate::model::{DirectoryId, Offset, TopicPartition, Uuid};
-use crate::storage::checkpoint::{LOG_START_CHECKPOINT, read_offsets};
-use crate::storage::disk::{Disk, MemoryDisk};
-use crate::storage::{CleaningHold, Log, OpenFiles};
+use crate::log::LogActor;
+use crate::log::switch::{DescribeCopy, NotSwitched, Switch};
+use crate::log::upkeep::Abandon;
+use crate::log_dir::LogDir;
+use crate::log_dir::device::{DeviceParts, LogDirLimits};
+use crate::log_dir::open_logs::OpenLog;
+use crate::log_dir::startup::LastRun;
+use crate::runtime::disk_threads::{DiskThreads, JobsByHand};
+use milena_storage::checkpoint::{LOG_START_CHECKPOINT, read_offsets};
+use milena_storage::disk::{Disk, MemoryDisk};
+use milena_storage::{CleaningHold, Log, OpenFiles};
+use milena_wire::model::{DirectoryId, Offset, TopicPartition, Uuid};
 
 const FLUSHED: &[(&str, &str)] = &[("flush.messages", "1")];
 const OTHER: &str = "/other";
@@ -36,10 +36,10 @@ struct Moving {
 fn other(disk: &Arc<dyn Disk>) -> (Arc<LogDir>, JobsByHand) {
     let (threads, jobs) = DiskThreads::by_hand();
     disk.create_dir_all(Path::new(OTHER)).unwrap();
-    let lock: Arc<dyn crate::storage::disk::DiskFile> = disk
+    let lock: Arc<dyn milena_storage::disk::DiskFile> = disk
         .open(
             &Path::new(OTHER).join("lock"),
-            crate::storage::disk::OpenMode::Create,
+            milena_storage::disk::OpenMode::Create,
         )
         .unwrap();
     let parts = DeviceParts {

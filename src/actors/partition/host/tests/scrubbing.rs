@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::actors::log_dir::scrubber::{ScrubPace, Scrubber};
-use crate::model::Offset;
-use crate::storage::ReadError;
-use crate::storage::disk::MemoryDisk;
-use crate::telemetry::metrics::Metrics;
+use crate::log_dir::scrubber::{ScrubPace, Scrubber};
+use milena_storage::ReadError;
+use milena_storage::disk::MemoryDisk;
+use milena_telemetry::metrics::Metrics;
+use milena_wire::model::Offset;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// A hundred thousand bytes a second: ten seconds for a segment.
@@ -50,9 +50,7 @@ async fn served(fixture: &Fixture) -> [bool; 3] {
     for (offset, served) in (0..).zip(&mut served) {
         *served = match fixture.read(1, offset, None).await {
             Ok(answer) => answer.plan.next_offset() == Offset(offset + 1),
-            Err(crate::actors::partition::messages::ReadFailure::Log(ReadError::Damaged(_))) => {
-                false
-            }
+            Err(crate::partition::messages::ReadFailure::Log(ReadError::Damaged(_))) => false,
             Err(error) => panic!("{error}"),
         };
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use super::super::*;
 use super::fixture::*;
-use crate::actors::log_dir::assignment::{Elsewhere, LogDirs};
-use crate::actors::runtime::disk_threads::DiskThreads;
-use crate::metadata::{ConfigResource, MetadataRecord, ResourceKind};
-use crate::model::Offset;
-use crate::storage::disk::{Disk, MemoryDisk};
+use crate::log_dir::assignment::{Elsewhere, LogDirs};
+use crate::runtime::disk_threads::DiskThreads;
+use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
+use milena_storage::disk::{Disk, MemoryDisk};
+use milena_wire::model::Offset;
 
 const ROUND: Duration = Duration::from_secs(300);
 
@@ -206,7 +206,7 @@ async fn the_directory_of_an_unknown_topic_is_left_alone_and_set_aside_before_th
         .join(stray)
         .join("00000000000000000000.log");
     assert!(
-        disk.open(&kept, crate::storage::disk::OpenMode::Read)
+        disk.open(&kept, milena_storage::disk::OpenMode::Read)
             .unwrap()
             .length()
             .unwrap()
@@ -226,7 +226,7 @@ async fn what_moved_to_other_brokers_meanwhile_is_set_aside_at_the_start() {
     fixture.stop().await;
     let mut after = before.clone();
     if let MetadataRecord::Partition { replicas, .. } = &mut after[1] {
-        *replicas = vec![crate::model::BrokerId(9)];
+        *replicas = vec![milena_wire::model::BrokerId(9)];
     }
     let mut image = Image::default();
     after.iter().for_each(|record| image.replay(record));
@@ -252,7 +252,7 @@ async fn partitions_of_a_new_topic_spread_over_the_log_directories() {
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &[]).await;
     let dirs = vec![Arc::clone(&fixture.dir), Arc::clone(&fixture.dir)];
     let dirs = LogDirs::new(dirs, Default::default());
-    let names = (0..6).map(|partition| crate::model::TopicPartition::new("t", partition));
+    let names = (0..6).map(|partition| milena_wire::model::TopicPartition::new("t", partition));
     names.for_each(|name| {
         let located = dirs.locate(&name, DirectoryId::ZERO, &[], Elsewhere::Nothing);
         assert!(located.is_ok());

@@ -15,14 +15,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{ClassicGroup, Deadline, State};
-use crate::coordination::config::GroupConfig;
-use crate::coordination::messages::{
+use crate::config::GroupConfig;
+use crate::messages::{
     Client, CommitOffsets, GroupError, Identity, Join, JoinRefused, Joined, Leaving, Reply, Sync,
     Synced,
 };
-use crate::coordination::{Now, Step, Ticket};
-use crate::model::{Moment, Timestamp, Uuid};
-use crate::protocol::consumer_offsets::{ClassicGroupValue, Record};
+use crate::{Now, Step, Ticket};
+use milena_wire::model::{Moment, Timestamp, Uuid};
+use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
 
 const WALL: i64 = 1_000_000;
 /// Of everybody, unless a test says otherwise.

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use super::*;
-use crate::coordination::topic_access::{TopicAccess, TopicAuthorizer};
+use crate::topic_access::{TopicAccess, TopicAuthorizer};
 
 /// Every state that a member's allowed topics have had; the last one is current.
 #[derive(Debug)]

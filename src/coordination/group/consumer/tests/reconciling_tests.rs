@@ -1,8 +1,8 @@
 //! From target to members, offsets, topics that change, the interval between assignments.
 
 use super::*;
-use crate::coordination::messages::{CommitOffset, CommitOffsets, Identity};
-use crate::model::{LeaderEpoch, Offset};
+use crate::messages::{CommitOffset, CommitOffsets, Identity};
+use milena_wire::model::{LeaderEpoch, Offset};
 
 /// `a` and `b` in a group of one topic with four partitions; `b` waits for what `a` must give up.
 fn handing_over() -> World {

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::super::*;
-use crate::model::{ProducerEpoch, ProducerId};
-use crate::record::{
+use crate::cleaner::{CleaningError, CleaningStats, CleaningStopped, OffsetMap, Pace};
+use crate::disk::Disk;
+use milena_wire::model::{ProducerEpoch, ProducerId};
+use milena_wire::record::{
     BatchBuilder, BatchHeader, Codec, EndTransactionMarker, Scratch, ValidBatch, batches, records,
     verify_crc,
 };
-use crate::storage::cleaner::{CleaningError, CleaningStats, CleaningStopped, OffsetMap, Pace};
-use crate::storage::disk::Disk;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 

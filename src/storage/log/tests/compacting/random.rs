@@ -5,9 +5,9 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use super::*;
-use crate::storage::disk::seeded::{Random, SeededDisk};
-use crate::storage::disk::{OpenMode, SystemDisk};
-use crate::storage::producer_state::{ProducerEntry, ProducerStates};
+use crate::disk::seeded::{Random, SeededDisk};
+use crate::disk::{OpenMode, SystemDisk};
+use crate::producer_state::{ProducerEntry, ProducerStates};
 
 const RETENTION_MS: i64 = 5_000;
 

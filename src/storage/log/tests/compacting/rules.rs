@@ -1,7 +1,7 @@
 //! Which records stay, and in which form.
 
 use super::*;
-use crate::storage::disk::MemoryDisk;
+use crate::disk::MemoryDisk;
 
 const DAY: i64 = 86_400_000;
 
@@ -373,7 +373,7 @@ fn damage_is_named_by_file_and_position_and_nothing_is_replaced() {
     );
     let file = table
         .disk
-        .open(&path, crate::storage::disk::OpenMode::Write)
+        .open(&path, crate::disk::OpenMode::Write)
         .unwrap();
     let size = table.headers()[0].size() as u64;
     let mut byte = [0];
@@ -416,7 +416,7 @@ fn a_bare_header_without_a_time_hides_no_record_that_is_overdue() {
         builder.append(Timestamp(time), Some(b"a"), Some(b"1"), &[]);
         builder.build().unwrap()
     };
-    let (_, bare) = crate::record::empty_batch(&BatchHeader {
+    let (_, bare) = milena_wire::record::empty_batch(&BatchHeader {
         max_timestamp: Timestamp::NONE,
         ..BatchHeader::parse(&batch(0)).unwrap()
     });

@@ -1,8 +1,8 @@
 //! Putting compacted segments in place: beside readers, beside other changes, and through crashes.
 
 use super::*;
-use crate::storage::disk::seeded::SeededDisk;
-use crate::storage::disk::{Call, FaultyDisk, MemoryDisk};
+use crate::disk::seeded::SeededDisk;
+use crate::disk::{Call, FaultyDisk, MemoryDisk};
 
 fn compacting() -> LogConfig {
     LogConfig {

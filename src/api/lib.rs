@@ -1,0 +1,117 @@
+//! The request handlers: decode, authorise, ask the actors, gather, encode. One file per request.
+//!
+//! A connection hands its frames to [`dispatch`], which finds the handler in the one [`table`].
+//! Handlers read the cluster's metadata from the published image and ask actors through the
+//! [`gateway`]. Architecture invariant: Kafka's error codes are chosen here, in [`errors`].
+
+mod acls;
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
+mod alter_configs;
+mod alter_partition_reassignments;
+pub mod alter_replica_log_dirs;
+mod api_versions;
+pub mod authorization;
+mod client_quotas;
+mod cluster_view;
+mod config_changes;
+mod config_resource;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
+pub mod controller_listener;
+mod create_partitions;
+mod create_topics;
+pub mod data_path;
+mod delegation_tokens;
+mod delete_groups;
+mod delete_records;
+mod delete_topics;
+mod describe_cluster;
+mod describe_configs;
+mod describe_groups;
+mod describe_log_dirs;
+mod describe_producers;
+mod describe_quorum;
+mod describe_topic_partitions;
+mod describe_transactions;
+pub mod dispatch;
+mod elect_leaders;
+mod end_txn;
+pub mod errors;
+mod explain;
+mod fetch;
+mod fetch_answer;
+mod fetch_limits;
+mod fetch_reading;
+pub mod fetch_session;
+mod find_coordinator;
+pub mod gateway;
+mod groups;
+mod heartbeat;
+pub mod impersonation;
+mod incremental_alter_configs;
+mod init_producer_id;
+mod internal_topics;
+mod join_group;
+mod leaders;
+mod leave_group;
+mod list_config_resources;
+mod list_groups;
+mod list_offsets;
+mod list_partition_reassignments;
+mod list_transactions;
+mod metadata;
+mod offset_commit;
+mod offset_delete;
+mod offset_fetch;
+mod offset_for_leader_epoch;
+mod partition_queries;
+mod produce;
+mod raft_voters;
+pub mod request_context;
+pub mod sasl;
+mod scram_credentials;
+mod sync_group;
+pub mod table;
+pub mod throttling;
+mod transactions;
+mod txn_offset_commit;
+mod unregister_broker;
+mod update_features;
+mod write_txn_markers;
+
+#[cfg(test)]
+mod authorization_tests;
+#[cfg(test)]
+mod testing_tests;
+
+#[cfg(test)]
+mod node_tests;
+#[cfg(test)]
+mod replication_tests;
+
+#[cfg(test)]
+mod consumer_groups_tests;
+#[cfg(test)]
+mod groups_tests;
+#[cfg(test)]
+mod transactions_tests;
+
+use std::collections::HashSet;
+use std::hash::Hash;
+use std::time::Duration;
+
+/// How long a request that carries no timeout waits for the controller: Kafka's
+/// `request.timeout.ms`.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a request that says `timeout_ms` waits; a negative timeout is none.
+fn timeout(timeout_ms: i32) -> Duration {
+    Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
+}
+
+/// What occurs more than once.
+fn repeated<'a, T: Hash + Eq + Clone + 'a>(items: impl Iterator<Item = &'a T>) -> HashSet<T> {
+    let mut seen = HashSet::new();
+    items.filter(|item| !seen.insert(*item)).cloned().collect()
+}

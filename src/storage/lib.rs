@@ -1,0 +1,48 @@
+//! Keeping: one partition's records in Kafka's own files, and the small files beside them.
+//!
+//! No actor and nothing asynchronous lives here: a test, a benchmark or a tool opens a log without
+//! a runtime. Files are reached through [`disk::Disk`] alone, whose twin in memory forgets, tears
+//! and fails on demand.
+
+#![warn(missing_docs)]
+
+pub mod checkpoint;
+mod checkpoints;
+mod cleaner;
+pub mod closed_logs;
+pub mod disk;
+mod error;
+mod index_file;
+pub mod leader_epochs;
+mod log;
+mod log_config;
+pub mod log_dir;
+mod offset_index;
+pub mod partition_metadata;
+pub mod producer_state;
+pub mod quorum_log;
+mod read_plan;
+mod recovery;
+pub mod scrub;
+mod segment;
+mod segment_times;
+#[cfg(test)]
+mod simulation;
+mod time_index;
+pub mod transaction_index;
+pub mod verify;
+
+pub use checkpoints::Checkpoints;
+pub use cleaner::{CleaningError, CleaningStats, CleaningStopped, OffsetMap, Pace};
+pub use error::StorageError;
+pub use log::{
+    AppendError, Appended, Blueprint, Chunk, Cleanable, Cleaning, CleaningHold, CopyError,
+    DamageWatch, DeletedFiles, DeletionReason, FlushJob, Flushed, Inspection, Log, LogReader,
+    RUN_BATCHES_MAX, RUN_BYTES_MAX, ReadError, Replacement, Replicated, Suspect, TimestampedOffset,
+    Verdict,
+};
+pub use log_config::LogConfig;
+pub use read_plan::ReadPlan;
+pub use recovery::{ClosedLog, Progress, RecoveryInput, RecoveryReport};
+pub use scrub::damage::Damage;
+pub use segment::open_files::OpenFiles;
