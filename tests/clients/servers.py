@@ -4,6 +4,7 @@ A server keeps its port and directory over restarts, so that clients find it aga
 """
 import os
 import pathlib
+import random
 import signal
 import socket
 import subprocess
@@ -14,17 +15,29 @@ import kafka
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
-def free_port():
-    """A free port whose successor is free as well (Kafka's controller takes that one)."""
+# Below the kernel's ephemeral range, so that no outgoing connection takes the port of a server that is restarting.
+PORTS = range(20000, 32000, 2)
+_claims: list[socket.socket] = []
+
+
+def free_port() -> int:
+    """Return a free port whose successor is also free (Kafka's controller uses it).
+
+    An abstract socket claims both until this process exits, so that concurrent suites never choose the same pair.
+    """
     while True:
-        with socket.socket() as one, socket.socket() as two:
-            one.bind(("127.0.0.1", 0))
-            port = one.getsockname()[1]
-            try:
+        port = random.SystemRandom().choice(PORTS)
+        claim = socket.socket(socket.AF_UNIX)
+        try:
+            claim.bind(f"\0milena-clients-port-{port}")
+            with socket.socket() as one, socket.socket() as two:
+                one.bind(("127.0.0.1", port))
                 two.bind(("127.0.0.1", port + 1))
-                return port
-            except (OSError, OverflowError):
-                continue
+        except OSError:
+            claim.close()
+            continue
+        _claims.append(claim)
+        return port
 
 
 class Server:

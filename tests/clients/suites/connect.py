@@ -6,26 +6,21 @@ worker is killed, and the server; of a cluster, one broker after the other. Each
 import json
 import os
 import pathlib
-import socket
+import sys
 import urllib.error
 import urllib.request
 
 from checks import check, equal, finish, true
 from programs import BROKERS, IS_CLUSTER, JAVA, Program, Reader, create, read_all, restart, wait_until
 
+sys.path.insert(0, os.environ["CLIENTS"])
+import servers  # noqa: E402
+
 TOPIC = "lines"
 FAULTS = int(os.environ.get("FAULTS", "4" if IS_CLUSTER else "2"))
 # Some are left for after each fault.
 LINES = [f"line {number}" for number in range(3000 * (FAULTS + 1))]
-
-
-def free_port():
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return one.getsockname()[1]
-
-
-ADDRESS = f"http://127.0.0.1:{free_port()}"
+ADDRESS = f"http://127.0.0.1:{servers.free_port()}"
 CONVERTER = "org.apache.kafka.connect.storage.StringConverter"
 WORKER = {
     "bootstrap.servers": BROKERS, "group.id": "connect", "listeners": ADDRESS, "exactly.once.source.support": "enabled",

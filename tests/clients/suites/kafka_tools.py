@@ -7,7 +7,12 @@ from checks import BOOTSTRAP, equal, true
 TOOLS = "org.apache.kafka.tools."
 # The flags make short runs of the JVM cheap.
 JAVA = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={os.environ['LOG4J']}",
-        "-cp", os.environ["KAFKA_JARS"]]
+        "-Xlog:disable", "-cp", os.environ["KAFKA_JARS"]]
+# Loading classes is most of a tool's run time, so one run archives them for the others. The JVM ignores a missing archive.
+ARCHIVE = os.path.abspath("kafka-tools.jsa")
+subprocess.run([*JAVA, f"-XX:ArchiveClassesAtExit={ARCHIVE}", TOOLS + "TopicCommand", "--bootstrap-server", BOOTSTRAP, "--list"],
+               capture_output=True, timeout=120, check=False)
+JAVA.append(f"-XX:SharedArchiveFile={ARCHIVE}")
 
 
 def tool(name, *arguments, status=0, stdin=None, server=True, bootstrap=BOOTSTRAP, seconds=60):
