@@ -1,4 +1,4 @@
-//! A broker inside this program: no second process, no file, no socket until one is asked for.
+//! Runs a broker inside this program, without a second process, files or (at first) sockets.
 //!
 //! `cargo run --example embedded`
 
@@ -11,12 +11,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // Everything in memory; `Environment::system()` keeps it in the files that `log.dirs` names.
+    // Keep all data in memory. `Environment::system()` stores it under `log.dirs` instead.
     let config = ServerConfig::embedded(&[("num.partitions", "1")])?;
     let broker = Broker::spawn(config, Environment::in_memory()).await?;
-    println!("a broker of cluster {} runs in here", broker.cluster_id());
+    println!(
+        "embedded broker started, cluster id {}",
+        broker.cluster_id()
+    );
 
-    // Straight to a partition, without Kafka's wire in between.
+    // Write to and read from a partition directly, bypassing the Kafka protocol.
     let configs = [("retention.ms", "3600000")];
     broker.create_topic("letters", 1, &configs).await?;
     let letters = broker.partition("letters", 0);
@@ -26,30 +29,30 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let postcards = (1..=1000).map(|number| format!("postcard {number}"));
     letters.send_all(postcards).await?;
     let described = broker.describe_topic("letters").await?;
-    println!("what there is: {:?}", described.partitions);
+    println!("partitions: {:?}", described.partitions);
 
-    // Kafka's wire, without a socket: an ApiVersions request, version 0, and its answer.
+    // Speak the Kafka protocol over an in-process pipe: send ApiVersions version 0.
     let mut connection = broker.connect()?;
     connection
         .write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff])
         .await?;
     let size = connection.read_u32().await?;
-    let mut answer = vec![0; size as usize];
-    connection.read_exact(&mut answer).await?;
-    println!("it can be asked {} kinds of questions", answer[9]);
+    let mut response = vec![0; size as usize];
+    connection.read_exact(&mut response).await?;
+    println!("the broker supports {} request types", response[9]);
     drop(connection);
 
-    // Other programs reach it as well, once it listens.
+    // Add a listener so that other programs can connect.
     let address = broker.add_listener("127.0.0.1:0").await?;
-    println!("kcat -b {address} -L would list it now");
+    println!("listening; try: kcat -b {address} -L");
 
     broker.stop().await?;
-    println!("stopped, and nothing is left of it");
-    println!("the reader had {} records until then", reader.await??);
+    println!("broker stopped");
+    println!("the reader received {} records", reader.await??);
     Ok(())
 }
 
-/// Prints the first records, and counts all until the broker stops.
+/// Prints the first three records. Returns the number of records read until the broker stopped.
 async fn print_all(mut records: RecordStream) -> Result<usize, ReadError> {
     let mut count = 0;
     while let Some(record) = records.next().await {

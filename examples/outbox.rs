@@ -1,5 +1,5 @@
-//! An order in the program's own store and its record in a topic: both or neither, whenever the program
-//! crashes, without an outbox that somebody polls.
+//! Writes an order to the program's own store and a record to a topic atomically, with two-phase
+//! commit. After a crash either both exist or neither does, and no outbox table has to be polled.
 //!
 //! `cargo run --example outbox`
 
@@ -12,10 +12,10 @@ use milena::broker::{Broker, BrokerHandle, Environment};
 use milena::client::{PreparedTxnState, Producer};
 use milena::config::ServerConfig;
 
-const TWO_PHASES: (&str, &str) = ("transaction.two.phase.commit.enable", "true");
+const TWO_PHASE_COMMIT: (&str, &str) = ("transaction.two.phase.commit.enable", "true");
 
-/// The program's own store: orders, and the transaction that was prepared with the last one. A database has a
-/// table for each and writes both in one commit; here that is a file which is replaced.
+/// The program's own store: the orders, and the transaction prepared with the latest one. A
+/// database would update two tables in one commit; this example replaces one file atomically.
 struct Store(PathBuf);
 
 impl Store {
@@ -36,7 +36,7 @@ impl Store {
         Ok(lines.first().map(|first| first.parse()).transpose()?)
     }
 
-    /// The commit that counts.
+    /// Stores the order with its prepared transaction. This is the commit point.
     fn commit(&self, order: &str, prepared: PreparedTxnState) -> io::Result<()> {
         let mut lines = vec![prepared.to_string()];
         lines.extend(self.orders()?);
@@ -51,13 +51,13 @@ impl Store {
 #[derive(Clone, Copy, PartialEq)]
 enum Crash {
     Never,
-    BeforeTheStore,
-    BehindTheStore,
+    BeforeStoreCommit,
+    AfterStoreCommit,
 }
 
-/// Each start of the program: first the end of what a crash left open.
+/// Starts the producer, and commits or aborts the transaction that a crash left prepared.
 async fn start(broker: &BrokerHandle, store: &Store) -> Result<Producer, Box<dyn Error>> {
-    let settings = [("transactional.id", "orders"), TWO_PHASES];
+    let settings = [("transactional.id", "orders"), TWO_PHASE_COMMIT];
     let producer = broker.client(&[])?.producer(&settings)?;
     producer.init_transactions_keeping_prepared().await?;
     producer.complete_transaction(store.prepared()?).await?;
@@ -74,11 +74,11 @@ async fn order(
     drop(producer.send("orders", order));
     drop(producer.send("invoices", format!("for {order}")));
     let prepared = producer.prepare_transaction().await?;
-    if crash == Crash::BeforeTheStore {
+    if crash == Crash::BeforeStoreCommit {
         return Ok(());
     }
     store.commit(order, prepared)?;
-    if crash == Crash::BehindTheStore {
+    if crash == Crash::AfterStoreCommit {
         return Ok(());
     }
     producer.commit_transaction().await?;
@@ -86,12 +86,12 @@ async fn order(
 }
 
 async fn run(store: &Store) -> Result<(), Box<dyn Error>> {
-    let config = ServerConfig::embedded(&[TWO_PHASES])?;
+    let config = ServerConfig::embedded(&[TWO_PHASE_COMMIT])?;
     let broker = Broker::spawn(config, Environment::in_memory()).await?;
     for (name, crash) in [
         ("a lamp", Crash::Never),
-        ("a table", Crash::BeforeTheStore),
-        ("a chair", Crash::BehindTheStore),
+        ("a table", Crash::BeforeStoreCommit),
+        ("a chair", Crash::AfterStoreCommit),
         ("a bed", Crash::Never),
     ] {
         let producer = start(&broker, store).await?;

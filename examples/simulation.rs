@@ -1,4 +1,4 @@
-//! A program of yours against a broker that is killed under its hands, in simulated time.
+//! Tests a program against a broker that is killed at a random moment, in simulated time.
 //!
 //! `cargo run --features simulation --example simulation`
 
@@ -9,21 +9,23 @@ use milena::config::ServerConfig;
 use milena::model::Offset;
 use milena::simulation::Simulation;
 
-/// What is to be tried: it must not lose a letter, whatever becomes of the broker.
+/// The code under test. A letter that it has acknowledged must survive a broker crash.
 async fn post(broker: &BrokerHandle, letter: &str) -> Result<Offset, AppendError> {
     let letters = broker.partition("letters", 0);
     letters.send(ProducerRecord::new(letter)).await
 }
 
 fn main() {
-    // Every seed is another run: other delays, another moment of death.
+    // Each seed gives different delays and a different time of the crash.
     for seed in 0..5 {
         let (posted, lost) = Simulation::run(seed, async |simulation| {
-            let config = || ServerConfig::embedded(&[]).expect("no keys, no mistakes");
+            let config = || ServerConfig::embedded(&[]).expect("valid config");
             let mut node = simulation.node("broker-1");
-            let broker = node.start(config()).await.expect("an empty disk");
-            let topic = broker.create_topic("letters", 1, &[]);
-            topic.await.expect("a new topic");
+            let broker = node.start(config()).await.expect("start the broker");
+            broker
+                .create_topic("letters", 1, &[])
+                .await
+                .expect("create the topic");
 
             let dies_after = Duration::from_millis(simulation.below(500));
             let posting = async {
@@ -40,15 +42,20 @@ fn main() {
             };
             let (posted, ()) = tokio::join!(posting, killing);
 
-            // The same disk, another broker.
-            let broker = node.start(config()).await.expect("it recovers");
-            let kept = broker.partition("letters", 0).offsets().await;
-            let kept = kept.expect("the topic is there again");
-            let lost = posted.iter().filter(|offset| !kept.contains(offset));
-            let lost = lost.count();
+            // Restart the broker on the same disk.
+            let broker = node.start(config()).await.expect("restart the broker");
+            let kept = broker
+                .partition("letters", 0)
+                .offsets()
+                .await
+                .expect("the topic is recovered");
+            let lost = posted
+                .iter()
+                .filter(|offset| !kept.contains(offset))
+                .count();
             (posted.len(), lost)
         });
-        println!("seed {seed}: {posted} letters were posted before the end, {lost} are lost");
+        println!("seed {seed}: {posted} letters acknowledged before the crash, {lost} lost");
         assert_eq!(lost, 0);
     }
 }

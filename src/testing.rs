@@ -1,20 +1,21 @@
-//! A broker for tests: in memory, ready at once, with a real port, and gone when the test is over.
+//! In-memory brokers for testing programs that use any Kafka client.
 //!
-//! Called by the tests of programs that speak to Kafka, whatever their client. Invariant: a test
-//! needs no runtime, file or port of its own for it, and as many of them as you like run side by side.
+//! A [`TestBroker`] or [`TestCluster`] listens on a real port, is ready when its constructor
+//! returns, and stops when it is dropped. A test needs no async runtime, files or fixed ports, and
+//! any number of tests can run in parallel.
 //!
 //! ```
 //! use milena::testing::TestBroker;
 //!
-//! // In a `#[test]` as well as in a `#[tokio::test]`:
+//! // Works in a `#[test]` and in a `#[tokio::test]`:
 //! let broker = TestBroker::start();
 //! broker.topic("letters", 3);
 //! let address = broker.bootstrap_servers(); // for `bootstrap.servers` of any client
 //! assert!(address.starts_with("127.0.0.1:"));
 //! ```
 //!
-//! Clients end before their broker, as they do elsewhere: one that closes wants to tell it, and some look
-//! for it as long as their session timeout. `examples/rdkafka` has whole tests with the `rdkafka` crate.
+//! Drop clients before the broker. A closing client contacts the broker, and some keep retrying
+//! until their session timeout. `examples/rdkafka` has complete tests that use the `rdkafka` crate.
 
 use std::io;
 use std::ops::Deref;
@@ -32,9 +33,9 @@ mod cluster;
 
 pub use cluster::TestCluster;
 
-/// What suits tests: a port of its own, groups that lose no time, and an end that waits for nobody.
+/// Defaults for tests: an ephemeral port, fast rebalances and a short shutdown timeout.
 const SETTINGS: &[(&str, &str)] = &[
-    // What lines of the log call its memory.
+    // No such directory exists; the name only appears in log messages.
     ("log.dirs", "/in-memory"),
     ("listeners", "PLAINTEXT://127.0.0.1:0"),
     ("group.initial.rebalance.delay.ms", "0"),
@@ -46,10 +47,10 @@ const SETTINGS: &[(&str, &str)] = &[
     ("milena.shutdown.timeout.ms", "1000"),
 ];
 
-/// A running broker, which stops when it is dropped. See the module.
+/// A running in-memory broker that stops when it is dropped.
 ///
-/// It is a [`BrokerHandle`] as well: a test can write to and read from partitions, add settings to
-/// topics or stop the broker to see what its program makes of that.
+/// It dereferences to a [`BrokerHandle`], so a test can write to and read from partitions, change
+/// topic configurations, or stop the broker to check how the program reacts.
 ///
 /// ```
 /// use milena::broker::ProducerRecord;
@@ -64,12 +65,12 @@ const SETTINGS: &[(&str, &str)] = &[
 ///     let letters = broker.partition("letters", 0);
 ///     letters.send(ProducerRecord::new("dear Milena").key("prague")).await?;
 ///
-///     // Here the program under test reads the letter, and writes another ...
+///     // Here the program under test reads the record and writes a reply ...
 ///     # letters.send("dear F.").await?;
 ///
 ///     let mut written = letters.stream(Offset(1));
-///     let answer = written.next().await.expect("the broker runs")?;
-///     assert_eq!(answer.value, Some("dear F.".into()));
+///     let reply = written.next().await.expect("the broker is running")?;
+///     assert_eq!(reply.value, Some("dear F.".into()));
 ///     Ok(())
 /// }
 /// ```
@@ -83,12 +84,12 @@ impl TestBroker {
     /// Starts a broker.
     ///
     /// # Panics
-    /// When the system gives it no port or thread.
+    /// If a port cannot be bound or a thread cannot be spawned.
     pub fn start() -> TestBroker {
         TestBroker::with(&[])
     }
 
-    /// Starts a broker with these keys of `server.properties`.
+    /// Starts a broker with the given `server.properties` settings.
     ///
     /// ```
     /// use milena::testing::TestBroker;
@@ -97,35 +98,37 @@ impl TestBroker {
     /// ```
     ///
     /// # Panics
-    /// When a value is refused, or the system gives it no port or thread.
+    /// If a setting is invalid, a port cannot be bound or a thread cannot be spawned.
     pub fn with(settings: &[(&str, &str)]) -> TestBroker {
         let settings = [SETTINGS, settings].concat();
-        let config = ServerConfig::embedded(&settings);
-        let config = config.unwrap_or_else(|error| panic!("{error}"));
-        let broker = block_on(Broker::spawn(config, Environment::in_memory()));
-        let broker = broker.unwrap_or_else(|error| panic!("{error}"));
-        // Where the settings forbid it, the first consumer asks once more.
+        let config = ServerConfig::embedded(&settings).unwrap_or_else(|error| panic!("{error}"));
+        let broker = block_on(Broker::spawn(config, Environment::in_memory()))
+            .unwrap_or_else(|error| panic!("{error}"));
+        // If the settings make this fail, the first consumer retries FindCoordinator itself.
         let _ = block_on(find_coordinator(&broker));
-        let addresses = broker.listening().into_iter();
-        let addresses: Vec<_> = addresses.map(|(_, address)| address.to_string()).collect();
+        let addresses: Vec<_> = broker
+            .listening()
+            .into_iter()
+            .map(|(_, address)| address.to_string())
+            .collect();
         TestBroker {
             broker,
             bootstrap_servers: addresses.join(","),
         }
     }
 
-    /// Where clients reach it, for their `bootstrap.servers`.
+    /// Returns the value for a client's `bootstrap.servers`.
     pub fn bootstrap_servers(&self) -> &str {
         &self.bootstrap_servers
     }
 
-    /// Creates a topic. [`BrokerHandle::create_topic`] does it with settings.
+    /// Creates a topic. Use [`BrokerHandle::create_topic`] to set topic configurations.
     ///
     /// # Panics
-    /// When there is one of this name, or it cannot be one.
+    /// If the topic already exists or the arguments are invalid.
     pub fn topic(&self, name: &str, partitions: i32) {
-        let created = block_on(self.broker.create_topic(name, partitions, &[]));
-        created.unwrap_or_else(|error| panic!("{error}"));
+        block_on(self.broker.create_topic(name, partitions, &[]))
+            .unwrap_or_else(|error| panic!("{error}"));
     }
 }
 
@@ -138,17 +141,17 @@ impl Deref for TestBroker {
 }
 
 impl Drop for TestBroker {
-    /// Returns when threads and ports are given back.
+    /// Blocks until the threads have ended and the ports are released.
     fn drop(&mut self) {
-        // Nobody needs what it had in memory.
+        // The data was only in memory, so a failed shutdown does not matter.
         let _ = block_on(self.broker.shutdown());
     }
 }
 
-/// Asks for the coordinator of a group, which makes what coordinators need: consumers who ask first are
-/// told to come again, and take a tenth of a second for that.
+/// Sends a FindCoordinator request so that the broker creates `__consumer_offsets`. Otherwise the
+/// first consumer gets a retriable error and backs off for 100 ms.
 async fn find_coordinator(broker: &BrokerHandle) -> io::Result<()> {
-    /// Version 0, correlation id 0, no client id, a group of no name.
+    /// FindCoordinator version 0, correlation id 0, no client id, empty group id.
     const REQUEST: [u8; 16] = [0, 0, 0, 12, 0, 10, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0];
     let mut connection = broker.connect().map_err(io::Error::other)?;
     connection.write_all(&REQUEST).await?;
@@ -165,10 +168,10 @@ impl Wake for Unpark {
     }
 }
 
-/// Waits for a future on this thread, where there may be a runtime or none. What it waits for happens
-/// on the broker's threads.
+/// Blocks on `future`, inside or outside a runtime. The work it waits for must run on the broker's
+/// threads.
 fn block_on<F: Future>(future: F) -> F::Output {
-    // A task of tokio's that has done much is told to wait until it has let others in.
+    // Opt out of tokio's cooperative budget, which cannot be refilled while this thread blocks.
     let mut future = pin!(tokio::task::unconstrained(future));
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);

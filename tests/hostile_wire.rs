@@ -1,7 +1,7 @@
-//! Damaged requests by the thousand through every decoder: none panics, none asks for more memory
-//! than a small frame can justify. In a binary of its own, because it counts allocations.
+//! Feeds thousands of corrupted requests to every decoder and checks that none panics or allocates
+//! more than a small frame justifies. This is a separate binary because it replaces the allocator.
 
-// Counting what is allocated needs an allocator of our own, which is unsafe by its trait.
+// Implementing `GlobalAlloc` requires unsafe code.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -14,9 +14,9 @@ use milena::protocol::messages::{self, Request};
 use milena::protocol::produce::ProduceRequest;
 use milena::protocol::{decode_body, encode_request, parse_request, supported_versions};
 
-/// Damaged bodies per request, over all its versions.
+/// The number of corrupted bodies per request type, over all its versions.
 const ROUNDS: usize = 4000;
-/// What decoding one small frame may ask for at once. Frames here are below 64 KiB.
+/// The largest single allocation allowed while decoding a frame. Frames here are below 64 KiB.
 const ALLOCATION_BYTES_MAX: usize = 8 << 20;
 
 thread_local! {
@@ -29,7 +29,7 @@ struct Counting;
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         LARGEST.with(|largest| largest.set(largest.get().max(layout.size())));
-        // SAFETY: the caller's promises are those System asks for.
+        // SAFETY: the caller upholds the contract of `System::alloc`.
         unsafe { System.alloc(layout) }
     }
 
@@ -72,8 +72,7 @@ impl Random {
                 0 => bytes.truncate(at),
                 1 => {
                     let length = self.below(40);
-                    let more = (0..length).map(|_| self.next() as u8);
-                    let more: Vec<u8> = more.collect();
+                    let more: Vec<u8> = (0..length).map(|_| self.next() as u8).collect();
                     bytes.splice(at..at, more);
                 }
                 2 => {
@@ -102,8 +101,14 @@ impl Random {
     }
 }
 
-/// Runs a decoder on damaged versions of `start` and of whatever it accepted.
-fn torture(name: &str, seed: u64, rounds: usize, start: Bytes, decode: impl Fn(Bytes) -> bool) {
+/// Runs `decode` on mutations of `start` and on mutations of the inputs that it accepted.
+fn fuzz_decoder(
+    name: &str,
+    seed: u64,
+    rounds: usize,
+    start: Bytes,
+    decode: impl Fn(Bytes) -> bool,
+) {
     let mut random = Random(seed);
     let mut kept = vec![start];
     for _ in 0..rounds {
@@ -115,7 +120,7 @@ fn torture(name: &str, seed: u64, rounds: usize, start: Bytes, decode: impl Fn(B
         let accepted = outcome.unwrap_or_else(|_| panic!("{name} panics on {frame:02x?}"));
         assert!(
             largest <= ALLOCATION_BYTES_MAX,
-            "{name} asks for {largest} bytes on {} bytes: {:02x?}",
+            "{name} allocated {largest} bytes for a frame of {} bytes: {:02x?}",
             frame.len(),
             &frame[..frame.len().min(64)]
         );
@@ -125,60 +130,60 @@ fn torture(name: &str, seed: u64, rounds: usize, start: Bytes, decode: impl Fn(B
     }
 }
 
-fn torture_request<R: Request + Default>() {
+fn fuzz_request<R: Request + Default>() {
     let key = R::API_KEY.value();
-    let (low, high) = supported_versions(key).expect("a request we know");
+    let (low, high) = supported_versions(key).expect("a supported request");
     let rounds = ROUNDS / usize::try_from(high - low + 1).expect("not empty");
     for version in low..=high {
         let Ok(frame) = encode_request(1, version, Some("me"), &R::default()) else {
             panic!("{} {version} has no default", R::NAME);
         };
-        let body = parse_request(frame.slice(4..)).expect("we wrote it").body;
+        let body = parse_request(frame.slice(4..)).expect("a valid frame").body;
         let seed = (key as u64) << 16 | version as u64;
-        torture(R::NAME, seed, rounds, body, |body| {
+        fuzz_decoder(R::NAME, seed, rounds, body, |body| {
             decode_body::<R>(body, version).is_ok()
         });
     }
 }
 
-macro_rules! torture_all {
+macro_rules! fuzz_all_requests {
     ($($request:ident $min:literal..=$max:literal $handler:path;)*) => {
         #[test]
-        fn no_damaged_body_makes_a_decoder_panic_or_reserve_what_is_not_there() {
-            $(torture_request::<messages::$request>();)*
+        fn corrupt_bodies_cause_no_panic_or_large_allocation_in_generated_decoders() {
+            $(fuzz_request::<messages::$request>();)*
         }
     };
 }
-milena::served_requests!(torture_all);
+milena::served_requests!(fuzz_all_requests);
 
 #[test]
-fn no_damaged_body_upsets_the_decoders_written_by_hand() {
+fn corrupt_bodies_cause_no_panic_or_large_allocation_in_custom_decoders() {
     for version in 3..=13 {
         let request = messages::ProduceRequest::default();
         let frame = encode_request(1, version, None, &request).expect("encodes");
-        let body = parse_request(frame.slice(4..)).expect("we wrote it").body;
-        torture("Produce", version as u64, ROUNDS / 4, body, |body| {
+        let body = parse_request(frame.slice(4..)).expect("a valid frame").body;
+        fuzz_decoder("Produce", version as u64, ROUNDS / 4, body, |body| {
             ProduceRequest::decode(body, version).is_ok()
         });
     }
     for version in 4..=18 {
         let request = messages::FetchRequest::default();
         let frame = encode_request(1, version, None, &request).expect("encodes");
-        let body = parse_request(frame.slice(4..)).expect("we wrote it").body;
-        torture("Fetch", version as u64, ROUNDS / 4, body, |body| {
+        let body = parse_request(frame.slice(4..)).expect("a valid frame").body;
+        fuzz_decoder("Fetch", version as u64, ROUNDS / 4, body, |body| {
             FetchRequest::decode(body, version).is_ok()
         });
     }
 }
 
 #[test]
-fn no_damaged_frame_upsets_the_reading_of_heads() {
+fn corrupt_headers_cause_no_panic_or_large_allocation() {
     for version in [0, 3, 9, 12] {
         let request = messages::MetadataRequest::default();
         let version = version.min(12);
-        let frame = encode_request(1, version, Some("somebody"), &request).expect("encodes");
-        torture(
-            "a head",
+        let frame = encode_request(1, version, Some("client-1"), &request).expect("encodes");
+        fuzz_decoder(
+            "the request header",
             version as u64,
             ROUNDS,
             frame.slice(4..),

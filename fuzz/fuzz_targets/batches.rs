@@ -1,4 +1,4 @@
-//! Record batches as a producer may send them: iteration, records, and the rules of a produce.
+//! Fuzzes record batches: iteration, record decoding and produce validation.
 
 #![no_main]
 
@@ -9,7 +9,7 @@ use milena::record::{
     ProduceRules, Scratch, TimestampType, TopicCompression, batches, records, validate_produce,
 };
 
-/// What one batch may decompress to; the fuzzer's memory limit stands well above it.
+/// The decompression limit per batch, well below the fuzzer's memory limit.
 const DECOMPRESSED_BYTES_MAX: usize = 4 << 20;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -35,7 +35,7 @@ fuzz_target!(|bytes: &[u8]| {
         decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
         now: Timestamp(1_800_000_000_000),
     };
-    // The checksum is made right, or hardly any input would get past it.
+    // Fix up the CRC; otherwise almost no input would pass the checksum test.
     let mut sealed = bytes.to_vec();
     if let Some(covered) = bytes.get(21..) {
         let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, covered) as u32;

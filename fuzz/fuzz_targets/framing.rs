@@ -1,4 +1,4 @@
-//! A connection that is sent arbitrary bytes in arbitrary pieces, in stopped time.
+//! Fuzzes a connection with arbitrary bytes, split into chunks of arbitrary size.
 
 #![no_main]
 
@@ -65,8 +65,8 @@ fuzz_target!(|input: (Vec<u8>, u8)| {
                 }
                 writing.shutdown().await.ok();
             };
-            let mut answers = Vec::new();
-            let read = reading.read_to_end(&mut answers);
+            let mut responses = Vec::new();
+            let read = reading.read_to_end(&mut responses);
             tokio::join!(write, read).1.ok();
         };
         let serving = serve(Transport::Pipe(server), Echo, context);

@@ -1,4 +1,4 @@
-//! Whole requests: the head, then the body by the number and version the head names.
+//! Fuzzes request decoding: the header, then the body for the header's API key and version.
 
 #![no_main]
 
@@ -11,7 +11,7 @@ use milena::protocol::{RequestHead, api_key, decode_body, parse_request};
 
 macro_rules! decode_by_key {
     ($($request:ident $min:literal..=$max:literal $handler:path;)*) => {
-        /// Decodes the body of whatever request is served.
+        /// Decodes the body of any supported request.
         fn decode(head: RequestHead) {
             match head.api_key {
                 $(key if key == messages::$request::API_KEY.value() => {
@@ -40,6 +40,6 @@ fuzz_target!(|frame: &[u8]| {
         ),
         _ => (true, true),
     };
-    assert_eq!(ours, theirs, "the codecs differ about {frame:02x?}");
+    assert_eq!(ours, theirs, "the codecs disagree on {frame:02x?}");
     decode(head);
 });

@@ -1,9 +1,8 @@
-//! Brokers that a seed drives: all of them in one thread, on disks and a network that are not there,
-//! in time that passes only when nobody has anything to do.
+//! Deterministic simulation: brokers run on one thread, with simulated disks, network and time.
 //!
-//! For tests of programs that must live through a broker's end. The same seed gives the same run, so
-//! a failure that was seen once can be looked at as often as you like; an hour of waiting takes
-//! milliseconds. Needs the feature `simulation`.
+//! Use it to test that a program survives broker failures. The same seed gives the same run, so
+//! every failure can be reproduced. The clock advances only when all tasks are idle, so an hour of
+//! waiting takes milliseconds. Requires the `simulation` feature.
 //!
 //! ```
 //! use std::time::Duration;
@@ -17,7 +16,7 @@
 //!     let broker = node.start(config()?).await?;
 //!     broker.create_topic("letters", 1, &[]).await?;
 //!
-//!     // A handle for your program, or a connection for its client: AsyncRead and AsyncWrite.
+//!     // Give your program a handle, or give its client a connection (AsyncRead + AsyncWrite).
 //!     broker.partition("letters", 0).send("dear Milena").await?;
 //!     let _connection = simulation.network().host("program").open("broker-1", 9092).await?;
 //!
@@ -30,8 +29,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Nodes that name each other in `controller.quorum.voters` are one cluster. They wait for each other, so
-//! start them together:
+//! Nodes that list each other in `controller.quorum.voters` form a cluster. Startup waits for the
+//! quorum, so start them concurrently:
 //!
 //! ```
 //! use milena::config::ServerConfig;
@@ -56,11 +55,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Your code takes part with tokio's timers and with what [`Simulation`] offers; real sockets, threads and
-//! clocks are not simulated. What draws from the runtime's own dice (an unbiased `select!`, the order in which
-//! several receivers of one `watch` wake) is another one in each run: write `biased;`.
+//! Your code must use tokio's timers and the methods of [`Simulation`]; real sockets, threads and
+//! clocks are not simulated. The seed does not control tokio's own random number generator, which
+//! decides the branch of an unbiased `select!` and the order in which the receivers of one `watch`
+//! channel wake. Use `biased;` to keep runs reproducible.
 //!
-//! Invariant: nothing in a run of brokers depends on the machine, its load or its clock.
+//! Invariant: a simulated broker's behaviour does not depend on the host machine, its load or its
+//! clock.
 
 pub mod network;
 mod node;
@@ -79,10 +80,10 @@ use self::network::SimulatedNetwork;
 pub use self::node::Node;
 use self::woken::WhenWoken;
 
-/// When every simulation begins: the first day of 2026.
+/// The wall-clock time at which every simulation starts: 2026-01-01T00:00:00Z.
 const EPOCH: Timestamp = Timestamp(1_767_225_600_000);
 
-/// A run. Clones are the same one.
+/// A handle to a running simulation. Clones refer to the same run.
 #[derive(Clone)]
 pub struct Simulation {
     random: Rc<RefCell<Random>>,
@@ -91,10 +92,10 @@ pub struct Simulation {
 }
 
 impl Simulation {
-    /// Runs what `scenario` does, with everything it starts, and gives what it gives.
+    /// Runs `scenario` and the tasks it spawns on a new simulated runtime, and returns its output.
     ///
     /// # Panics
-    /// When the scenario does, or the system refuses a runtime.
+    /// If the scenario panics or the runtime cannot be created.
     pub fn run<T, F>(seed: u64, scenario: impl FnOnce(Simulation) -> F) -> T
     where
         F: Future<Output = T>,
@@ -102,7 +103,9 @@ impl Simulation {
         let runtime = || {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_time().start_paused(true);
-            runtime.build().expect("a runtime without sockets")
+            runtime
+                .build()
+                .expect("failed to build the simulation runtime")
         };
         let system = actix_rt::System::with_tokio_rt(runtime);
         system.block_on(WhenWoken::new(async {
@@ -116,32 +119,32 @@ impl Simulation {
         }))
     }
 
-    /// A machine with an empty disk and this name on the network, on which a broker can be started.
+    /// Creates a machine with an empty disk and the host name `name`, on which a broker can start.
     pub fn node(&self, name: &str) -> Node {
         Node::new(name, self.number(), self.network.clone(), self.clock)
     }
 
-    /// What lies between nodes and clients, to be cut, slowed down and healed.
+    /// Returns the network between nodes and clients, on which a test injects faults.
     pub fn network(&self) -> &SimulatedNetwork {
         &self.network
     }
 
-    /// A number that follows from the seed, for whatever a scenario has to choose.
+    /// Returns the next pseudo-random number derived from the seed.
     pub fn number(&self) -> u64 {
         self.random.borrow_mut().next()
     }
 
-    /// A number below `bound`, which follows from the seed; zero when there is none.
+    /// Returns a pseudo-random number in `0..bound` derived from the seed, or 0 if `bound` is 0.
     pub fn below(&self, bound: u64) -> u64 {
         self.random.borrow_mut().below(bound)
     }
 
-    /// What clocks show.
+    /// Returns the simulated wall-clock time.
     pub fn now(&self) -> Timestamp {
         self.clock.wall()
     }
 
-    /// Lets so much time pass.
+    /// Sleeps for `time` of simulated time.
     pub async fn pass(&self, time: Duration) {
         tokio::time::sleep(time).await;
     }

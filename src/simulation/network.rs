@@ -1,8 +1,8 @@
-//! A network of simulated hosts, on which the same seed gives the same run.
+//! A deterministic network of simulated hosts, with fault injection.
 //!
-//! Each node is handed its own end of it ([`SimulatedNetwork::host`]) and listens and connects there as
-//! on a real one. Bytes arrive in order, each write after a delay that the seed draws. A test cuts
-//! links, heals them, slows them down and breaks connections while the nodes talk:
+//! Each node gets its own view of the network ([`SimulatedNetwork::host`]), on which it listens and
+//! connects as on a real one. Bytes arrive in order, each write after a delay drawn from the seed.
+//! A test can cut, heal and slow down links and reset connections at any time:
 //!
 //! ```
 //! use std::time::Duration;
@@ -14,20 +14,20 @@
 //!     let network = SimulatedNetwork::new(simulation.number());
 //!     network.delay(Duration::from_millis(1)..=Duration::from_millis(20));
 //!     network.cut("client", "broker-1");
-//!     // Nobody answers, and nobody says so: that is for deadlines to notice.
+//!     // A cut link reports no error, so only a timeout detects it.
 //!     let client = network.host("client");
 //!     let connecting = client.open("broker-1", 9092);
 //!     assert!(tokio::time::timeout(Duration::from_secs(60), connecting).await.is_err());
 //!     network.heal();
 //!     let refused = client.open("broker-1", 9092).await;
-//!     assert!(refused.is_err(), "nobody listens there");
+//!     assert!(refused.is_err(), "the port has no listener");
 //! });
 //! ```
 //!
-//! A cut is silence, as with TCP: what was sent waits until the link is healed, and no end hears of it.
-//! `state` and `flow` decide what arrives when, `courier` wakes who waits for it, `stream` is one end of a connection. Invariant: what happens
-//! depends on the seed and on the order of calls alone. Hosts get their addresses when they are first
-//! named.
+//! As with TCP, a cut is silent: bytes in flight are held until the link heals, and neither end is
+//! notified. Hosts are assigned an address when their name is first used.
+//!
+//! Invariant: the network's behaviour depends only on the seed and the order of calls.
 
 #[cfg(test)]
 mod calls_tests;
@@ -52,38 +52,38 @@ pub use self::stream::SimulatedStream;
 use milena_net::listener::{ListenOptions, Listener};
 use milena_net::{Connecting, NetError, Network, Transport};
 
-/// How long a connection that found no room in a backlog waits before it tries again, as TCP does.
-const RETRY: Duration = Duration::from_secs(1);
+/// The delay before a connection attempt is retried when the listen backlog is full, as in TCP.
+const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// See the module. Clones are the same network.
+/// A simulated network. Clones refer to the same network.
 #[derive(Clone)]
-pub struct SimulatedNetwork(Arc<Shared>);
+pub struct SimulatedNetwork(Arc<NetworkInner>);
 
-struct Shared {
+struct NetworkInner {
     state: Mutex<State>,
-    /// Links were healed.
+    /// Notified when the links are healed.
     healed: Notify,
-    /// Somebody delivers.
-    is_served: Once,
+    /// Spawns the delivery task on the first connection.
+    delivery_task: Once,
 }
 
-impl Shared {
+impl NetworkInner {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl SimulatedNetwork {
-    /// A network without hosts, on which everything takes 1 to 5 milliseconds.
+    /// Creates a network without hosts and with a one-way delay of 1 to 5 milliseconds.
     pub fn new(seed: u64) -> SimulatedNetwork {
-        SimulatedNetwork(Arc::new(Shared {
+        SimulatedNetwork(Arc::new(NetworkInner {
             state: Mutex::new(State::new(seed)),
             healed: Notify::new(),
-            is_served: Once::new(),
+            delivery_task: Once::new(),
         }))
     }
 
-    /// The network as this host sees it.
+    /// Returns the view of the network from host `name`, and adds the host if it is new.
     pub fn host(&self, name: &str) -> SimulatedHost {
         SimulatedHost {
             network: self.clone(),
@@ -91,12 +91,12 @@ impl SimulatedNetwork {
         }
     }
 
-    /// How long bytes are on their way from now on, on every link.
+    /// Sets the one-way delay of every link.
     pub fn delay(&self, range: RangeInclusive<Duration>) {
         self.lock().set_delay(None, range);
     }
 
-    /// How long bytes are on their way from one host to another, until the next
+    /// Sets the delay from one host to another, until the next
     /// [`delay`](SimulatedNetwork::delay) or [`heal`](SimulatedNetwork::heal).
     pub fn slow(&self, from: &str, to: &str, range: RangeInclusive<Duration>) {
         let mut state = self.lock();
@@ -104,20 +104,20 @@ impl SimulatedNetwork {
         state.set_delay(Some(link), range);
     }
 
-    /// Lets nothing through between two hosts.
+    /// Blocks traffic between two hosts in both directions.
     pub fn cut(&self, a: &str, b: &str) {
         self.cut_one_way(a, b);
         self.cut_one_way(b, a);
     }
 
-    /// Lets nothing through from one host to another; the other way stays open.
+    /// Blocks traffic from one host to another. The reverse direction stays open.
     pub fn cut_one_way(&self, from: &str, to: &str) {
         let mut state = self.lock();
         let link = (state.host(from), state.host(to));
         state.cut(link, Instant::now());
     }
 
-    /// Lets nothing through between this host and all others that were named so far.
+    /// Blocks traffic between host `name` and all other hosts that exist so far.
     pub fn isolate(&self, name: &str) {
         let mut state = self.lock();
         let host = state.host(name);
@@ -128,9 +128,10 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Makes the record of a name stale: new connections to `name`, from any host, reach `actual_host` until
-    /// [`restore_names`](SimulatedNetwork::restore_names) or [`heal`](SimulatedNetwork::heal). Open connections keep
-    /// their destination, both now and when the name is restored. The addresses that hosts listen on do not change.
+    /// Simulates a stale DNS record: new connections to `name`, from any host, reach `actual_host`
+    /// until [`restore_names`](SimulatedNetwork::restore_names) or
+    /// [`heal`](SimulatedNetwork::heal). Open connections keep their destination, both now and when
+    /// the name is restored. The addresses that hosts listen on do not change.
     pub fn misdirect(&self, name: &str, actual_host: &str) {
         let mut state = self.lock();
         let actual = state.host(actual_host);
@@ -142,40 +143,39 @@ impl SimulatedNetwork {
         self.lock().restore_names();
     }
 
-    /// Opens every link again, at the common delay, and restores all names. Bytes that were held back arrive.
+    /// Reopens every link at the default delay and restores all names. Held bytes are delivered.
     pub fn heal(&self) {
         self.lock().heal(Instant::now());
         self.0.healed.notify_waiters();
     }
 
-    /// Breaks every connection between two hosts; both ends are told at once.
+    /// Resets every connection between two hosts. Both ends see the reset immediately.
     pub fn reset(&self, a: &str, b: &str) {
         let mut state = self.lock();
-        let (a, b) = (state.host(a), state.host(b));
+        let a = state.host(a);
+        let b = state.host(b);
         state.reset(a, Some(b), Instant::now());
     }
 
-    /// The host's process has ended without a word: its ports are closed, and who was connected to it
-    /// is told, if the link is open. Call it before the tasks of the host are dropped.
+    /// Simulates a crash of the host's process: closes its ports and sends a reset to its peers,
+    /// which a cut link holds back. Call it before dropping the host's tasks.
     pub fn crash(&self, name: &str) {
         let mut state = self.lock();
         let host = state.host(name);
         state.reset(host, None, Instant::now());
     }
 
-    /// A number that stands for everything that was sent so far, and when. Two runs that have the same
-    /// one were the same.
+    /// Returns a hash of all traffic so far and its timing. Equal fingerprints mean identical runs.
     pub fn fingerprint(&self) -> u64 {
         self.lock().fingerprint()
     }
 
-    /// How often something was written to any connection so far, and how many bytes it was: what programs
-    /// cost each other.
+    /// Returns the number of writes and the number of bytes written so far, over all connections.
     pub fn sent(&self) -> (u64, u64) {
         self.lock().sent()
     }
 
-    /// The names of all hosts that were used so far.
+    /// Returns the names of all hosts.
     #[cfg(test)]
     pub(super) fn host_names(&self) -> Vec<String> {
         self.lock().host_names()
@@ -185,7 +185,7 @@ impl SimulatedNetwork {
         self.0.state()
     }
 
-    /// Takes as long as a packet does from one host to another: for ever, if the link stays cut.
+    /// Waits for a packet to travel from one host to another. Waits forever if the link stays cut.
     async fn travel(&self, from: HostId, to: HostId) {
         loop {
             let healed = self.0.healed.notified();
@@ -211,13 +211,14 @@ pub struct SimulatedHost {
 }
 
 impl SimulatedHost {
-    /// Connects to a port of another host, or of this one.
+    /// Connects to `port` on `host`, which may be this host. Stays pending while the link is cut.
     ///
     /// # Errors
-    /// [`io::ErrorKind::ConnectionRefused`] if nobody listens there; nothing at all, for ever, if the
-    /// link is cut.
+    /// [`io::ErrorKind::ConnectionRefused`] if the port has no listener, and
+    /// [`io::ErrorKind::NotFound`] if the host is unknown.
     pub async fn open(&self, host: &str, port: u16) -> io::Result<SimulatedStream> {
-        let (network, from) = (&self.network, self.id);
+        let network = &self.network;
+        let from = self.id;
         let (to, address) = {
             let state = network.lock();
             let to = state.destination(from, host)?;
@@ -229,12 +230,12 @@ impl SimulatedHost {
                 network.travel(to, from).await;
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
-            let Ok(place) = port.try_reserve() else {
-                tokio::time::sleep(RETRY).await;
+            let Ok(permit) = port.try_reserve() else {
+                tokio::time::sleep(CONNECT_RETRY_DELAY).await;
                 continue;
             };
             let (ours, theirs) = self.connection(to, address);
-            place.send(Box::new(theirs));
+            permit.send(Box::new(theirs));
             network.travel(to, from).await;
             return Ok(ours);
         }
@@ -242,17 +243,20 @@ impl SimulatedHost {
 
     fn connection(&self, to: HostId, address: SocketAddr) -> (SimulatedStream, SimulatedStream) {
         let mut state = self.network.lock();
-        self.network.0.is_served.call_once(|| {
+        self.network.0.delivery_task.call_once(|| {
             let network = Arc::downgrade(&self.network.0);
-            tokio::spawn(courier::deliver(network, state.deliveries.courier()));
+            tokio::spawn(courier::deliver(
+                network,
+                state.deliveries.reschedule_signal(),
+            ));
         });
         let port = state.free_port(self.id);
         let local = SocketAddr::new(state.address(self.id), port);
-        let (there, back) = state.connect((self.id, to), Instant::now());
+        let (outgoing, incoming) = state.connect((self.id, to), Instant::now());
         drop(state);
         let network = &self.network;
-        let ours = SimulatedStream::new(network.clone(), back, [local, address]);
-        let theirs = SimulatedStream::new(network.clone(), there, [address, local]);
+        let ours = SimulatedStream::new(network.clone(), incoming, [local, address]);
+        let theirs = SimulatedStream::new(network.clone(), outgoing, [address, local]);
         (ours, theirs)
     }
 }
@@ -286,7 +290,8 @@ impl Network for SimulatedHost {
     }
 
     fn connect(&self, host: &str, port: u16) -> Connecting {
-        let (here, host) = (self.clone(), host.to_owned());
+        let here = self.clone();
+        let host = host.to_owned();
         Box::pin(async move {
             let stream = here.open(&host, port).await?;
             Ok(Transport::Stream(Box::new(stream)))

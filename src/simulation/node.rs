@@ -1,7 +1,7 @@
-//! A simulated machine: a disk, and a broker that can be started on it, stopped and killed.
+//! A simulated machine: a disk and at most one broker, which a test can start, pause and kill.
 //!
-//! Everything of a broker is a task of its node, and a crash drops them all at once. Invariant: what
-//! a killed broker had begun neither goes on nor reaches the disk.
+//! All tasks of a broker belong to its node, and a crash drops them together. Invariant: work that
+//! a killed broker had in progress neither continues nor reaches the disk.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -24,8 +24,8 @@ use milena_storage::disk::Call;
 use milena_storage::disk::seeded::{Fault, Random, SeededDisk};
 
 tokio::task_local! {
-    /// The name of the node whose broker is at work.
-    pub(super) static AT_WORK: String;
+    /// The name of the node that owns the current task.
+    pub(super) static CURRENT_NODE: String;
 }
 
 /// The result of a start that is in progress.
@@ -37,18 +37,18 @@ pub struct Node {
     network: SimulatedNetwork,
     disk: SeededDisk,
     random: Arc<Mutex<Random>>,
-    /// How long jobs of the disk take, if it is slow.
+    /// The latency of disk jobs while the disk is slow.
     slow: Arc<Mutex<Option<RangeInclusive<Duration>>>>,
     clock: Clock,
-    /// By how many milliseconds the wall clock is ahead of the simulation's.
+    /// The offset of this node's wall clock from the simulation's, in milliseconds.
     clock_ahead_ms: &'static AtomicI64,
-    life: Option<JoinHandle<()>>,
+    broker_task: Option<JoinHandle<()>>,
     pause: Pause,
 }
 
 impl Node {
     pub(super) fn new(name: &str, seed: u64, network: SimulatedNetwork, clock: Clock) -> Node {
-        // Clocks are copied to wherever time is asked for, so this number stays for good.
+        // `Clock` is `Copy` and needs a `'static` reference, so the offset is leaked.
         let clock_ahead_ms: &AtomicI64 = Box::leak(Box::default());
         Node {
             name: name.to_owned(),
@@ -58,45 +58,48 @@ impl Node {
             slow: Arc::default(),
             clock: clock.set_by(clock_ahead_ms),
             clock_ahead_ms,
-            life: None,
+            broker_task: None,
             pause: Pause::default(),
         }
     }
 
-    /// Its name.
+    /// Returns the node's host name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Starts a broker; returns when it serves. One that still runs here is killed first.
+    /// Starts a broker and waits until it serves requests. Kills the previous broker first.
     ///
     /// # Errors
     /// As [`Broker::start`](crate::broker::Broker::start).
     pub async fn start(&mut self, config: ServerConfig) -> Result<BrokerHandle, StartError> {
         let started = self.launch(config).await;
-        let ended = || StartError::Threads(std::io::Error::other("the node ended meanwhile"));
+        let ended =
+            || StartError::Threads(std::io::Error::other("the node was killed during startup"));
         started.await.unwrap_or_else(|_| Err(ended()))
     }
 
     /// Starts a broker without waiting for it, so that faults can hit the start itself.
     pub(super) async fn launch(&mut self, config: ServerConfig) -> Startup {
         self.kill().await;
-        let (world, environment) = (self.world(), self.environment());
-        let (tell, told) = oneshot::channel();
-        let life = AT_WORK.scope(self.name.clone(), async {
+        let world = self.world();
+        let environment = self.environment();
+        let (started_tx, started_rx) = oneshot::channel();
+        let broker_task = CURRENT_NODE.scope(self.name.clone(), async {
             let tasks = LocalSet::new();
-            let life = WhenWoken::new(live(world, config, environment, tell));
-            let life = tasks.run_until(life);
-            let tell_end = life.await;
+            let broker_task = WhenWoken::new(live(world, config, environment, started_tx));
+            let notify_stopped = tasks.run_until(broker_task).await;
             drop(tasks);
-            tell_end();
+            notify_stopped();
         });
-        self.life = Some(tokio::task::spawn_local(self.pause.clone().run(life)));
-        told
+        self.broker_task = Some(tokio::task::spawn_local(
+            self.pause.clone().run(broker_task),
+        ));
+        started_rx
     }
 
-    /// Suspends the broker as SIGSTOP does, until [`Node::resume`] or a kill. Its connections stay open and its clocks
-    /// keep running. Calls on its handle wait.
+    /// Suspends the broker as SIGSTOP does, until [`Node::resume`] or a kill. Its connections stay
+    /// open and its clocks keep running. Calls on its handle wait.
     pub fn pause(&self) {
         self.pause.pause();
     }
@@ -106,26 +109,26 @@ impl Node {
         self.pause.resume();
     }
 
-    /// Ends the broker as kill -9 does: what it wrote is on the disk, flushed or not.
+    /// Kills the broker as `kill -9` does. Everything it wrote stays on the disk, flushed or not.
     pub async fn kill(&mut self) {
         self.disk.end_process();
         self.network.crash(&self.name);
-        if let Some(life) = self.life.take() {
-            life.abort();
-            // It ends with the next turn of the thread, and nobody else has one before.
-            let _ = life.await;
+        if let Some(broker_task) = self.broker_task.take() {
+            broker_task.abort();
+            // The task is dropped in the next scheduler turn, before any other task runs.
+            let _ = broker_task.await;
         }
         self.resume();
     }
 
-    /// Ends the broker as a loss of power does: what it wrote and did not flush is on the disk or not.
+    /// Kills the broker as a power loss does. Writes that were not flushed may be lost.
     pub async fn lose_power(&mut self) {
         self.disk.lose_power();
         self.kill().await;
     }
 
-    /// Ends the broker in the middle of something: after its disk was used so many times more. Returns
-    /// when it is dead.
+    /// Kills the broker after `disk_calls` more disk operations, to interrupt it mid-operation.
+    /// Returns once it is dead.
     pub async fn kill_after(&mut self, disk_calls: u64) {
         self.disk.end_after(disk_calls);
         while !self.disk.has_ended() {
@@ -134,12 +137,12 @@ impl Node {
         self.kill().await;
     }
 
-    /// From now on so many bytes more can be written, then the disk is full; `None` for no limit.
+    /// Makes the disk full after `bytes` more bytes are written. `None` removes the limit.
     pub fn limit_space(&self, bytes: Option<u64>) {
         self.disk.limit_space(bytes);
     }
 
-    /// From now on every flush fails, as on a dying disk, until [`Node::repair_disk`].
+    /// Makes every flush fail, as on a dying disk, until [`Node::repair_disk`].
     pub fn fail_flushes(&self) {
         self.disk.fail(Fault {
             call: Call::Sync,
@@ -149,57 +152,61 @@ impl Node {
         });
     }
 
-    /// From now on everything fails that is about this directory or below it, as when its disk is gone, until
+    /// Makes every operation in or below `directory` fail, as if its device had been removed, until
     /// [`Node::repair_disk`].
     pub fn fail_directory(&self, directory: &str) {
         self.disk.fail_below(directory.into());
     }
 
-    /// From now on flushes, cold reads and all else that is left to the disk's threads take so long each,
-    /// until [`Node::repair_disk`].
+    /// Gives each disk-thread job, such as a flush or a cold read, a latency within `range`, until
+    /// [`Node::repair_disk`].
     pub fn slow_disk(&self, range: RangeInclusive<Duration>) {
         *self.slow.lock().unwrap_or_else(PoisonError::into_inner) = Some(range);
     }
 
-    /// Nothing fails or is slow any more, and there is space. What a broker has given up it takes again at
-    /// its next start.
+    /// Removes all disk faults, the added latency and the space limit. Log directories that the
+    /// broker has taken offline return at its next start.
     pub fn repair_disk(&self) {
         *self.slow.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.disk.repair();
     }
 
-    /// Has the wall clock jump: from now on it is so many milliseconds ahead of all others, or behind.
-    /// Gives what it was before.
+    /// Sets the node's wall clock `ahead_ms` milliseconds ahead of the simulation's, or behind it
+    /// if negative. Returns the previous offset.
     pub fn set_clock(&self, ahead_ms: i64) -> i64 {
         self.clock_ahead_ms.swap(ahead_ms, Ordering::Relaxed)
     }
 
-    /// Every file on its disk, as a broker would find it now.
+    /// Returns the current contents of every file on the node's disk.
     pub fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         self.disk.files()
     }
 
-    /// Turns a bit of a file, as a failing medium does.
+    /// Flips one bit in the byte at `position` of a file, to simulate media corruption.
     #[cfg(test)]
     pub(super) fn flip_bit(&self, path: &std::path::Path, position: usize) {
         assert!(self.disk.flip_bit(path, position, 3), "no such file");
     }
 
-    /// Takes a directory off its disk.
     #[cfg(test)]
     pub(super) fn remove_directory(&self, path: &std::path::Path) {
         use milena_storage::disk::Disk;
-        self.disk.remove_dir_all(path).expect("a disk that works");
+        self.disk
+            .remove_dir_all(path)
+            .expect("remove the directory");
     }
 
-    /// Puts a file on its disk.
+    /// Writes a file to the node's disk, creating its parent directories.
     #[cfg(test)]
     pub(super) fn write_file(&self, path: &std::path::Path, bytes: &[u8]) {
         use milena_storage::disk::Disk;
         let directory = path.parent().expect("a path below the root");
-        self.disk.create_dir_all(directory).expect("a directory");
-        let written = self.disk.write_file_atomically(path, bytes);
-        written.expect("a disk that works");
+        self.disk
+            .create_dir_all(directory)
+            .expect("create the directory");
+        self.disk
+            .write_file_atomically(path, bytes)
+            .expect("write the file");
     }
 
     fn world(&self) -> World {
@@ -228,9 +235,11 @@ impl Node {
         }
     }
 
-    /// What is asked of the disk is mostly done within two milliseconds, and sometimes takes long.
+    /// Returns the latency model of disk jobs: usually at most 2 ms, but up to 100 ms for 2% of
+    /// them.
     fn pace(&self) -> Pace {
-        let (random, slow) = (Arc::clone(&self.random), Arc::clone(&self.slow));
+        let random = Arc::clone(&self.random);
+        let slow = Arc::clone(&self.slow);
         Arc::new(move || {
             let mut random = random.lock().unwrap_or_else(PoisonError::into_inner);
             let slow = slow.lock().unwrap_or_else(PoisonError::into_inner).clone();

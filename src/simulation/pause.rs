@@ -1,6 +1,7 @@
 //! Suspends all tasks of a simulated node, as SIGSTOP suspends a process.
 //!
-//! Invariant: wake-ups during a pause are not lost. Expired timers and received bytes are handled after it.
+//! Invariant: wake-ups during a pause are not lost. Expired timers and received bytes are handled
+//! after it.
 
 use std::future::poll_fn;
 use std::pin::pin;

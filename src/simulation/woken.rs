@@ -1,26 +1,27 @@
-//! A future that is polled when it was woken, and not whenever anything beside it was.
+//! A future wrapper that suppresses spurious polls.
 //!
-//! What drives a set of tasks is polled with each of them, thousands of times a simulated minute.
+//! The future that drives a task set is polled whenever any of its tasks is, thousands of times per
+//! simulated minute. Skipping those polls speeds up the simulation.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// See the module.
+/// Polls the inner future only after its own waker was called.
 pub(super) struct WhenWoken<F> {
     future: Pin<Box<F>>,
-    alarm: Arc<Alarm>,
+    flag: Arc<WakeFlag>,
     waker: Waker,
 }
 
-struct Alarm {
+struct WakeFlag {
     is_woken: AtomicBool,
-    /// Whoever polls this future.
+    /// The waker of the task that polls the wrapper.
     outer: Mutex<Option<Waker>>,
 }
 
-impl Wake for Alarm {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.is_woken.store(true, Ordering::Release);
         let outer = self.outer.lock().unwrap_or_else(PoisonError::into_inner);
@@ -30,14 +31,14 @@ impl Wake for Alarm {
 
 impl<F: Future> WhenWoken<F> {
     pub(super) fn new(future: F) -> WhenWoken<F> {
-        let alarm = Arc::new(Alarm {
+        let flag = Arc::new(WakeFlag {
             is_woken: AtomicBool::new(true),
             outer: Mutex::default(),
         });
         WhenWoken {
             future: Box::pin(future),
-            waker: Waker::from(Arc::clone(&alarm)),
-            alarm,
+            waker: Waker::from(Arc::clone(&flag)),
+            flag,
         }
     }
 }
@@ -48,7 +49,7 @@ impl<F: Future> Future for WhenWoken<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         {
             let outer = &mut *self
-                .alarm
+                .flag
                 .outer
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
@@ -57,7 +58,7 @@ impl<F: Future> Future for WhenWoken<F> {
                 None => *outer = Some(cx.waker().clone()),
             }
         }
-        if !self.alarm.is_woken.swap(false, Ordering::AcqRel) {
+        if !self.flag.is_woken.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
         }
         let this = &mut *self;

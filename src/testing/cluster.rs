@@ -1,4 +1,4 @@
-//! Several brokers for tests, of which one can be killed.
+//! An in-memory cluster for tests, whose brokers can be killed and restarted.
 
 use std::thread;
 use std::time::Duration;
@@ -6,29 +6,29 @@ use std::time::Duration;
 use super::{SETTINGS, block_on, find_coordinator};
 use crate::broker::{BrokerHandle, EmbeddedCluster, Environment};
 
-/// What suits tests of what a program does when a broker is gone: the others notice soon.
+/// Defaults for fail-over tests: a dead broker is fenced within a second.
 const CLUSTER_SETTINGS: &[(&str, &str)] = &[
     ("broker.heartbeat.interval.ms", "100"),
     ("broker.session.timeout.ms", "1000"),
 ];
-/// How often it is looked whether every broker knows of a topic.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+/// The interval at which [`TestCluster::topic`] polls the brokers' metadata.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A cluster in memory, with ports of its own, which stops when it is dropped.
+/// An in-memory cluster on ephemeral ports that stops when it is dropped.
 ///
 /// ```
 /// use milena::testing::TestCluster;
 ///
-/// // In a `#[test]` as well as in a `#[tokio::test]`:
+/// // Works in a `#[test]` and in a `#[tokio::test]`:
 /// let mut cluster = TestCluster::start(); // three brokers
-/// cluster.topic("letters", 1); // on each of them
+/// cluster.topic("letters", 1); // replicated to all three
 /// let address = cluster.bootstrap_servers(); // for the program under test
 /// assert_eq!(address.split(',').count(), 3);
 ///
 /// let leader = cluster.leader("letters", 0);
-/// cluster.kill(leader); // or `stop`, which is what a restart looks like
-/// // Here the program goes on with the others.
-/// cluster.start_again(leader); // with its data, on its port
+/// cluster.kill(leader); // or `stop` for a controlled shutdown
+/// // Here the program fails over to the other brokers.
+/// cluster.start_again(leader); // with the same data and port
 /// ```
 #[derive(Debug)]
 pub struct TestCluster(EmbeddedCluster);
@@ -37,61 +37,62 @@ impl TestCluster {
     /// Starts three brokers.
     ///
     /// # Panics
-    /// When the system gives them no ports or threads.
+    /// If a port cannot be bound or a thread cannot be spawned.
     pub fn start() -> TestCluster {
         TestCluster::with(3, &[])
     }
 
-    /// Starts so many brokers with these keys of `server.properties`.
+    /// Starts `brokers` brokers with the given `server.properties` settings.
     ///
     /// # Panics
-    /// When a value is refused, or the system gives them no ports or threads.
+    /// If a setting is invalid, a port cannot be bound or a thread cannot be spawned.
     pub fn with(brokers: usize, settings: &[(&str, &str)]) -> TestCluster {
         let settings = [SETTINGS, CLUSTER_SETTINGS, settings].concat();
         let cluster = EmbeddedCluster::spawn(brokers, &settings, Environment::in_memory);
         let cluster = block_on(cluster).unwrap_or_else(|error| panic!("{error}"));
         if let Some(broker) = cluster.running().next() {
-            // Where the settings forbid it, the first consumer asks once more.
+            // If the settings make this fail, the first consumer retries FindCoordinator itself.
             let _ = block_on(find_coordinator(broker));
         }
         TestCluster(cluster)
     }
 
-    /// Where clients reach it, for their `bootstrap.servers`.
+    /// Returns the value for a client's `bootstrap.servers`.
     pub fn bootstrap_servers(&self) -> &str {
         self.0.bootstrap_servers()
     }
 
-    /// Creates a topic, of which every running broker knows when this returns.
+    /// Creates a topic and waits until it is in the metadata of every running broker.
     ///
     /// # Panics
-    /// When there is one of this name, or it cannot be one.
+    /// If the topic already exists, the arguments are invalid or no broker is running.
     pub fn topic(&self, name: &str, partitions: i32) {
-        let broker = self.0.running().next().expect("a broker runs");
-        let created = block_on(broker.create_topic(name, partitions, &[]));
-        created.unwrap_or_else(|error| panic!("{error}"));
+        let broker = self.0.running().next().expect("no broker is running");
+        block_on(broker.create_topic(name, partitions, &[]))
+            .unwrap_or_else(|error| panic!("{error}"));
         while !self
             .0
             .running()
             .all(|other| other.image().topic(name).is_some())
         {
-            thread::sleep(LOOK_AGAIN);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// A broker by its `node.id`: 1, 2 or 3.
+    /// Returns the broker with the given `node.id`. Ids start at 1.
     ///
     /// # Panics
-    /// When it does not run.
+    /// If that broker is not running.
     pub fn broker(&self, id: i32) -> &BrokerHandle {
-        let broker = self.0.broker(id);
-        broker.unwrap_or_else(|| panic!("broker {id} does not run"))
+        self.0
+            .broker(id)
+            .unwrap_or_else(|| panic!("broker {id} is not running"))
     }
 
-    /// Which broker leads a partition.
+    /// Returns the id of the partition's leader.
     ///
     /// # Panics
-    /// When no running broker knows it.
+    /// If no running broker has the partition in its metadata.
     pub fn leader(&self, topic: &str, partition: i32) -> i32 {
         let leader = self.0.running().find_map(|broker| {
             let image = broker.image();
@@ -101,34 +102,33 @@ impl TestCluster {
         leader.unwrap_or_else(|| panic!("there is no partition {partition} of {topic}"))
     }
 
-    /// Ends a broker as `kill -9` does: its connections break, and it tells nobody.
+    /// Kills a broker as `kill -9` does: its connections break, without a controlled shutdown.
     pub fn kill(&mut self, id: i32) {
         block_on(self.0.kill_broker(id));
     }
 
-    /// Stops a broker as for an upgrade.
+    /// Stops a broker with a controlled shutdown, as in a rolling upgrade.
     ///
     /// # Panics
-    /// When it cannot close its logs.
+    /// If the broker cannot close its logs.
     pub fn stop(&mut self, id: i32) {
-        let stopped = block_on(self.0.stop_broker(id));
-        stopped.unwrap_or_else(|error| panic!("{error}"));
+        block_on(self.0.stop_broker(id)).unwrap_or_else(|error| panic!("{error}"));
     }
 
-    /// Starts a broker that was killed or stopped, with its data and on its port; returns when it serves.
+    /// Restarts a killed or stopped broker with the same data and port, and waits until it is
+    /// ready.
     ///
     /// # Panics
-    /// When it does not start.
+    /// If the broker fails to start.
     pub fn start_again(&mut self, id: i32) {
-        let started = block_on(self.0.start_broker(id));
-        started.unwrap_or_else(|error| panic!("{error}"));
+        block_on(self.0.start_broker(id)).unwrap_or_else(|error| panic!("{error}"));
     }
 }
 
 impl Drop for TestCluster {
-    /// Returns when threads and ports are given back.
+    /// Blocks until the threads have ended and the ports are released.
     fn drop(&mut self) {
-        // Nobody needs what it had in memory.
+        // The data was only in memory, so a failed shutdown does not matter.
         let _ = block_on(self.0.stop_all());
     }
 }

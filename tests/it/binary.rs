@@ -1,5 +1,5 @@
-//! The real binary under test: started on a free port of the loopback, spoken to over raw sockets,
-//! always ended. Used by `server` and `hostile`.
+//! Runs the `milena` binary for tests: starts it on a free loopback port, talks to it over raw
+//! sockets, and kills it when the test ends.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// A test that is stuck fails after this; nothing is expected to take a part of it.
+/// The time after which a stuck test fails. Far longer than any operation should take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-/// How often something is looked at until it is so.
-const GLANCE: Duration = Duration::from_millis(5);
+/// The interval at which [`until`] polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Waits until `look` finds something.
-pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    for _ in 0..TIMEOUT.as_millis() / GLANCE.as_millis() {
-        if let Some(found) = look() {
+/// Polls `check` until it returns a value. Panics after [`TIMEOUT`].
+pub(crate) fn until<T>(description: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    for _ in 0..TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
+        if let Some(found) = check() {
             return found;
         }
-        std::thread::sleep(GLANCE);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    panic!("{what}: not within {TIMEOUT:?}");
+    panic!("timed out after {TIMEOUT:?} waiting for: {description}");
 }
 
 /// A running `milena serve`.
@@ -31,11 +31,11 @@ pub(crate) struct Server {
     child: Child,
     errors: Option<std::thread::JoinHandle<String>>,
     first_line: mpsc::Receiver<String>,
-    /// What it printed when it was ready.
+    /// The line that the server printed when it became ready.
     pub(crate) ready: String,
 }
 
-/// The command with its data in `dir`, on ports of the system's choice.
+/// Builds a `milena serve` command with its data in `dir` and an ephemeral port.
 pub(crate) fn command(dir: &Path, overrides: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
     command.arg("serve").current_dir(dir).env_remove("RUST_LOG");
@@ -49,50 +49,50 @@ pub(crate) fn command(dir: &Path, overrides: &[&str]) -> Command {
     command
 }
 
-/// Runs a command that is expected to end by itself; gives its status and its standard error.
+/// Runs a command that should exit by itself. Returns its exit code and standard error.
 pub(crate) fn run(mut command: Command) -> (Option<i32>, String) {
     let child = command
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .expect("it starts");
+        .expect("spawn the command");
     let (sender, receiver) = mpsc::channel();
     let id = child.id();
     std::thread::spawn(move || sender.send(child.wait_with_output()));
     let Ok(output) = receiver.recv_timeout(TIMEOUT) else {
         signal(id, Signal::KILL);
-        panic!("it does not end");
+        panic!("the command did not exit");
     };
-    let output = output.expect("it ran");
+    let output = output.expect("wait for the command");
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     (output.status.code(), errors)
 }
 
 fn signal(id: u32, signal: Signal) {
     let id = i32::try_from(id).ok().and_then(Pid::from_raw);
-    kill_process(id.expect("an id"), signal).expect("it runs");
+    kill_process(id.expect("an id"), signal).expect("send the signal");
 }
 
 impl Server {
-    /// Starts one and waits for its ready line.
+    /// Starts a server and waits for its ready line.
     pub(crate) fn start(dir: &Path, overrides: &[&str]) -> Server {
         Server::of(command(dir, overrides))
     }
 
-    /// Runs this command, and waits for its ready line.
+    /// Spawns `command` and waits for its ready line.
     pub(crate) fn of(command: Command) -> Server {
         let mut server = Server::begin(command);
         server.wait_until_ready();
         server
     }
 
-    /// Runs this command, which may have to wait for others.
+    /// Spawns `command` without waiting, for a node that needs other nodes to become ready.
     pub(crate) fn begin(mut command: Command) -> Server {
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .expect("it starts");
+            .expect("spawn the server");
         let mut stderr = child.stderr.take().expect("piped");
         let errors = std::thread::spawn(move || {
             let mut text = Vec::new();
@@ -119,40 +119,46 @@ impl Server {
         if !self.ready.contains("is ready") {
             let _ = self.child.kill();
             let errors = self.errors.take().expect("taken once");
-            panic!("it is not ready: {}", errors.join().expect("read"));
+            panic!(
+                "the server did not become ready: {}",
+                errors.join().expect("read")
+            );
         }
     }
 
-    /// The address of its listener of this name.
+    /// Returns the address of the listener with the given name.
     pub(crate) fn address(&self, listener: &str) -> SocketAddr {
         let (_, rest) = self
             .ready
             .split_once(&format!("{listener}://"))
             .expect("named in the ready line");
-        let end = rest.find([',', '\n']).expect("not the last thing");
+        let end = rest
+            .find([',', '\n'])
+            .expect("a delimiter after the address");
         rest[..end].parse().expect("an address")
     }
 
-    /// A connection to its first listener.
+    /// Connects to the `PLAINTEXT` listener.
     pub(crate) fn connect(&self) -> Client {
         Client::connect(self.address("PLAINTEXT"))
     }
 
-    /// Sends a signal.
     pub(crate) fn signal(&self, which: Signal) {
         signal(self.child.id(), which);
     }
 
-    /// Waits for its end; gives its status and everything it logged.
+    /// Waits for the process to exit. Returns its status and its log.
     pub(crate) fn ended(mut self) -> (ExitStatus, String) {
-        let status = until("its end", || self.child.try_wait().expect("our child"));
-        // What one that was never ready logged has been told.
+        let status = until("the server to exit", || {
+            self.child.try_wait().expect("wait for the process")
+        });
+        // If startup failed, `wait_until_ready` has already consumed the log.
         let errors = self.errors.take().map(std::thread::JoinHandle::join);
-        let log = errors.map_or_else(String::new, |log| log.expect("read to its end"));
+        let log = errors.map_or_else(String::new, |log| log.expect("read the log"));
         (status, log)
     }
 
-    /// Stops it as a service manager does.
+    /// Stops the server with SIGTERM, asserts a clean exit and returns its log.
     pub(crate) fn stop(self) -> String {
         self.signal(Signal::TERM);
         let (status, log) = self.ended();
@@ -164,37 +170,39 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It has ended, or its test has failed.
+        // The process has already exited unless the test failed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// A raw connection.
+/// A blocking connection that sends hand-encoded requests.
 pub(crate) struct Client(pub(crate) TcpStream);
 
 impl Client {
     pub(crate) fn connect(address: SocketAddr) -> Client {
-        let stream = TcpStream::connect(address).expect("it listens");
+        let stream = TcpStream::connect(address).expect("connect");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
         stream.set_write_timeout(Some(TIMEOUT)).expect("a socket");
         Client(stream)
     }
 
-    /// Sends a request of a version without tagged fields in its header.
+    /// Sends a request in a version whose header has no tagged fields.
     pub(crate) fn send(&mut self, key: i16, version: i16, body: &[u8]) {
         let frame = request(key, version, body);
-        self.0.write_all(&frame).expect("it reads");
+        self.0.write_all(&frame).expect("write the request");
     }
 
-    /// The next answer, without its size and correlation id.
+    /// Reads the next response, without its size and correlation id.
     pub(crate) fn receive(&mut self) -> Vec<u8> {
         let mut size = [0; 4];
-        self.0.read_exact(&mut size).expect("an answer");
+        self.0
+            .read_exact(&mut size)
+            .expect("read the response size");
         let size = usize::try_from(i32::from_be_bytes(size)).expect("a size");
-        let mut answer = vec![0; size];
-        self.0.read_exact(&mut answer).expect("a whole answer");
-        answer.split_off(4)
+        let mut response = vec![0; size];
+        self.0.read_exact(&mut response).expect("read the response");
+        response.split_off(4)
     }
 
     pub(crate) fn ask(&mut self, key: i16, version: i16, body: &[u8]) -> Vec<u8> {
@@ -202,7 +210,7 @@ impl Client {
         self.receive()
     }
 
-    /// Whether the server closes the connection without another byte.
+    /// Returns whether the server closes the connection without sending another byte.
     pub(crate) fn is_closed(&mut self) -> bool {
         match self.0.read(&mut [0; 1]) {
             Ok(read) => read == 0,
@@ -211,7 +219,7 @@ impl Client {
     }
 }
 
-/// A frame with a header of version 1.
+/// Encodes a request frame with header version 1.
 pub(crate) fn request(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     frame.extend(key.to_be_bytes());
@@ -223,14 +231,16 @@ pub(crate) fn request(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     [size.as_slice(), &frame].concat()
 }
 
-/// A string with its two-byte length.
+/// Encodes a string with its two-byte length.
 pub(crate) fn text(value: &str) -> Vec<u8> {
     let length = i16::try_from(value.len()).expect("short").to_be_bytes();
     [length.as_slice(), value.as_bytes()].concat()
 }
 
-/// An array with its four-byte count.
+/// Encodes an array with its four-byte count.
 pub(crate) fn array(items: &[Vec<u8>]) -> Vec<u8> {
-    let count = i32::try_from(items.len()).expect("few").to_be_bytes();
+    let count = i32::try_from(items.len())
+        .expect("fits in i32")
+        .to_be_bytes();
     [count.to_vec(), items.concat()].concat()
 }

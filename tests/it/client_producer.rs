@@ -1,4 +1,4 @@
-//! The producer against brokers, in memory and over TCP, and with a leader that dies.
+//! Tests of the producer against brokers, in process and over TCP, and across a leader failure.
 
 use std::sync::mpsc;
 
@@ -7,13 +7,13 @@ use milena::client::{Client, ClientError, Delivery, Partitioner, Producer, Produ
 use milena::model::{Offset, Timestamp};
 use milena::testing::{TestBroker, TestCluster};
 
-/// All records of a partition that a leader has, up to this offset.
+/// Reads the records of a partition from its leader, up to offset `end`.
 async fn read(broker: &BrokerHandle, topic: &str, partition: i32, end: i64) -> Vec<ConsumerRecord> {
     let mut records = broker.partition(topic, partition).stream(Offset::ZERO);
     let mut all = Vec::new();
     while records.position() < Offset(end) {
-        let record = records.next().await.expect("it runs");
-        all.push(record.expect("it can be read"));
+        let record = records.next().await.expect("the broker is running");
+        all.push(record.expect("read the record"));
     }
     all
 }
@@ -29,13 +29,13 @@ fn producer(broker: &TestBroker, settings: &[(&str, &str)]) -> Producer {
 }
 
 #[tokio::test]
-async fn records_are_stored_where_their_futures_say_with_and_without_a_socket() {
+async fn deliveries_report_where_records_are_stored_in_process_and_over_tcp() {
     let broker = TestBroker::start();
     let inside = broker.client(&[]).expect("valid");
     let outside = Client::new(broker.bootstrap_servers()).expect("valid");
     for (client, topic) in [(inside, "inside"), (outside, "outside")] {
         let producer = client.producer(&[]).expect("valid");
-        // Nobody made the topic.
+        // The topic is created automatically.
         let letter = ProducerRecord::new("dear")
             .key("prague")
             .header("from", "franz");
@@ -57,7 +57,7 @@ async fn records_are_stored_where_their_futures_say_with_and_without_a_socket() 
     }
 }
 
-/// Everybody gets the first letter of the alphabet that he asks for.
+/// Maps a value that starts with `a` to partition 0, `b` to partition 1, and so on.
 struct ByFirstLetter;
 
 impl Partitioner for ByFirstLetter {
@@ -87,7 +87,10 @@ async fn keys_partitioners_and_senders_choose_partitions() {
     let own = client.producer_with(&[], ByFirstLetter).expect("valid");
     assert_eq!(partition_of(own.send("t", "cat")).await, 2);
     assert_eq!(partition_of(own.send(("t", 4), "cat")).await, 4);
-    let error = own.send("t", "zebra").await.expect_err("there are six");
+    let error = own
+        .send("t", "zebra")
+        .await
+        .expect_err("the topic has six partitions");
     assert!(error.to_string().contains("partition 25 of t"), "{error}");
 }
 
@@ -108,7 +111,7 @@ async fn records_without_a_key_fill_batches_in_all_partitions() {
 }
 
 #[tokio::test]
-async fn every_compression_and_every_acks_store_what_was_sent() {
+async fn records_round_trip_with_every_codec_and_acks_setting() {
     let broker = TestBroker::start();
     broker.topic("t", 1);
     let mut end = 0;
@@ -116,75 +119,90 @@ async fn every_compression_and_every_acks_store_what_was_sent() {
         for acks in ["all", "1", "0"] {
             let settings = [("compression.type", codec), ("acks", acks)];
             let producer = producer(&broker, &settings);
-            let told = producer.send("t", codec.repeat(50)).await.expect("stored");
+            let metadata = producer.send("t", codec.repeat(50)).await.expect("stored");
             let expected = if acks == "0" {
                 Offset::NONE
             } else {
                 Offset(end)
             };
-            assert_eq!(told.offset, expected);
+            assert_eq!(metadata.offset, expected);
             producer.close().await.expect("stored");
             end += 1;
             let all = read(&broker, "t", 0, end).await;
-            assert_eq!(text(all.last().expect("it is there")), codec.repeat(50));
+            assert_eq!(text(all.last().expect("a record")), codec.repeat(50));
         }
     }
 }
 
 #[tokio::test]
-async fn callbacks_hear_what_futures_hear() {
+async fn callbacks_receive_the_delivery_results_in_order() {
     let broker = TestBroker::start();
     let producer = producer(&broker, &[]);
-    let (tell, told) = mpsc::channel();
+    let (results_tx, results_rx) = mpsc::channel();
     for value in ["a", "b"] {
-        let tell = tell.clone();
+        let results_tx = results_tx.clone();
         producer.send_with("t", value, move |result| {
-            tell.send(result.map(|stored| stored.offset))
-                .expect("heard");
+            results_tx
+                .send(result.map(|stored| stored.offset))
+                .expect("the receiver is alive");
         });
     }
     producer.flush().await.expect("stored");
-    let heard: Vec<_> = told.try_iter().collect();
-    assert_eq!(heard, [Ok(Offset(0)), Ok(Offset(1))]);
+    let received: Vec<_> = results_rx.try_iter().collect();
+    assert_eq!(received, [Ok(Offset(0)), Ok(Offset(1))]);
 }
 
 #[tokio::test]
-async fn a_callback_that_panics_takes_nothing_from_other_records() {
+async fn a_panicking_callback_does_not_affect_other_records() {
     let broker = TestBroker::start();
     let producer = producer(&broker, &[]);
-    let (tell, told) = mpsc::channel();
-    producer.send_with("t", "a", |_| panic!("a fault of the program's"));
-    producer.send_with("t", "b", move |result| tell.send(result).expect("heard"));
+    let (results_tx, results_rx) = mpsc::channel();
+    producer.send_with("t", "a", |_| panic!("a bug in the application's callback"));
+    producer.send_with("t", "b", move |result| {
+        results_tx.send(result).expect("the receiver is alive")
+    });
     producer.flush().await.expect("stored");
-    let heard = told.try_recv().expect("it was called");
-    assert_eq!(heard.expect("stored").offset, Offset(1));
+    let received = results_rx.try_recv().expect("the callback ran");
+    assert_eq!(received.expect("stored").offset, Offset(1));
     let next = producer.send("t", "c").await.expect("stored");
     assert_eq!(next.offset, Offset(2));
 }
 
 #[tokio::test]
-async fn what_cannot_be_sent_is_told_with_the_reason() {
+async fn send_errors_name_their_cause() {
     let broker = TestBroker::with(&[("auto.create.topics.enable", "false")]);
     broker.topic("t", 1);
     let settings = [("max.block.ms", "300"), ("max.request.size", "2000")];
     let producer = producer(&broker, &settings);
     let error = producer.send("nowhere", "a").await.expect_err("no topic");
-    assert!(error.is_retriable(), "somebody may make it");
+    assert!(error.is_retriable(), "the topic may be created later");
     assert!(error.to_string().contains("nowhere"), "{error}");
-    let error = producer.send("not a topic", "a").await.expect_err("a name");
+    let error = producer
+        .send("not a topic", "a")
+        .await
+        .expect_err("invalid topic name");
     assert!(!error.is_retriable(), "{error}");
-    let error = producer.send("t", vec![0; 3_000]).await.expect_err("large");
+    let error = producer
+        .send("t", vec![0; 3_000])
+        .await
+        .expect_err("the record is too large");
     assert!(matches!(error, ClientError::Invalid(_)), "{error}");
     assert!(error.to_string().contains("max.request.size"), "{error}");
-    producer.flush().await.expect_err("it tells as well");
-    producer.flush().await.expect("once");
+    producer
+        .flush()
+        .await
+        .expect_err("flush reports the earlier failures");
+    producer
+        .flush()
+        .await
+        .expect("failures are reported only once");
     let other = producer.clone();
-    producer.close().await.expect("nothing is left");
+    producer.close().await.expect("close the producer");
     assert_eq!(other.send("t", "late").await, Err(ClientError::Closed));
 }
 
 #[tokio::test]
-async fn more_than_the_buffer_holds_waits_in_futures_and_goes_with_them() {
+async fn records_beyond_buffer_memory_wait_in_their_futures_and_fail_if_those_are_dropped() {
     let broker = TestBroker::start();
     broker.topic("t", 1);
     let settings = [("buffer.memory", "40000"), ("batch.size", "10000")];
@@ -195,10 +213,10 @@ async fn more_than_the_buffer_holds_waits_in_futures_and_goes_with_them() {
     }
     producer.flush().await.expect("all are stored");
     for _ in 0..2_000 {
-        producer.ready().await.expect("in time");
+        producer.ready().await.expect("buffer space in time");
         drop(producer.send("t", vec![b'x'; 100]));
     }
-    producer.flush().await.expect("there was always room");
+    producer.flush().await.expect("no record was dropped");
     for _ in 0..2_000 {
         drop(producer.send("t", vec![b'x'; 100]));
     }
@@ -207,13 +225,14 @@ async fn more_than_the_buffer_holds_waits_in_futures_and_goes_with_them() {
 }
 
 #[tokio::test]
-async fn a_leader_that_dies_costs_no_record_doubles_none_and_keeps_their_order() {
+async fn a_leader_failure_causes_no_loss_duplicates_or_reordering() {
     let mut cluster = TestCluster::start();
     cluster.topic("t", 2);
     let client = Client::new(cluster.bootstrap_servers()).expect("valid");
     let settings = [("batch.size", "500"), ("linger.ms", "1")];
     let producer = client.producer(&settings).expect("valid");
-    let (mut sent, mut killed) = (Vec::new(), 0);
+    let mut sent = Vec::new();
+    let mut killed = 0;
     for round in 0..60 {
         for number in round * 100..(round + 1) * 100 {
             sent.push(producer.send(("t", number % 2), number.to_string()));
@@ -226,9 +245,8 @@ async fn a_leader_that_dies_costs_no_record_doubles_none_and_keeps_their_order()
             40 => cluster.start_again(killed),
             _ => {}
         }
-        // Some of each round are told before the next begins.
-        let first = sent.swap_remove(0);
-        first.await.expect("stored");
+        // Wait for one delivery per round, so that the rounds do not all queue up at once.
+        sent.swap_remove(0).await.expect("stored");
     }
     producer.close().await.expect("all are stored");
     for partition in 0..2 {

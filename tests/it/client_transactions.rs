@@ -1,5 +1,5 @@
-//! Transactions of the producer in Rust, by both generations of the protocol, and with a store of the
-//! program's own that decides them.
+//! Tests of the Rust producer's transactions under transaction versions 1 and 2, and of two-phase
+//! commit with an external store.
 
 use milena::broker::BrokerHandle;
 use milena::client::{
@@ -20,32 +20,39 @@ use milena::record::{EndTransactionMarker, Scratch, batches, records};
 use milena::testing::{TestBroker, TestCluster};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Values, and how their transactions ended, in the order of the log.
+/// Returns the values and transaction markers of partition 0, in log order.
 async fn history(broker: &BrokerHandle, topic: &str) -> Vec<String> {
-    let read = broker.partition(topic, 0).read(Offset::ZERO, 1 << 20).await;
-    let (bytes, mut scratch) = (read.expect("it is there").bytes, Scratch::new());
+    let bytes = broker
+        .partition(topic, 0)
+        .read(Offset::ZERO, 1 << 20)
+        .await
+        .expect("read the partition")
+        .bytes;
+    let mut scratch = Scratch::new();
     let mut found = Vec::new();
     for batch in batches(&bytes) {
-        let (header, batch) = batch.expect("whole batches");
+        let (header, batch) = batch.expect("complete batches");
         let mut all = records(&header, batch, 1 << 20, &mut scratch).expect("readable");
         while let Some(record) = all.next().expect("readable") {
-            found.push(match header.is_control() {
-                true => match EndTransactionMarker::parse(&record)
-                    .expect("a marker")
-                    .committed
-                {
-                    true => "committed".to_owned(),
-                    false => "aborted".to_owned(),
-                },
-                false => String::from_utf8_lossy(record.value.expect("a value")).into_owned(),
+            found.push(if header.is_control() {
+                let marker = EndTransactionMarker::parse(&record).expect("a marker");
+                let outcome = if marker.committed {
+                    "committed"
+                } else {
+                    "aborted"
+                };
+                outcome.to_owned()
+            } else {
+                String::from_utf8_lossy(record.value.expect("a value")).into_owned()
             });
         }
     }
     found
 }
 
-/// Waits until the markers are there, which come after the answer.
-async fn ended(broker: &BrokerHandle, topic: &str, expected: &[&str]) {
+/// Asserts the contents of the log, after waiting for the markers, which follow the EndTxn
+/// response.
+async fn assert_log(broker: &BrokerHandle, topic: &str, expected: &[&str]) {
     let mut found = history(broker, topic).await;
     while found.len() < expected.len() {
         tokio::task::yield_now().await;
@@ -54,18 +61,25 @@ async fn ended(broker: &BrokerHandle, topic: &str, expected: &[&str]) {
     assert_eq!(found, expected);
 }
 
-async fn ask<R: Request, A: Answer>(broker: &BrokerHandle, version: i16, request: R) -> A {
-    let mut connection = broker.connect().expect("it runs");
+async fn call<R: Request, A: Answer>(broker: &BrokerHandle, version: i16, request: R) -> A {
+    let mut connection = broker.connect().expect("connect");
     let request = encode_request(1, version, None, &request).expect("encodes");
-    connection.write_all(&request).await.expect("it is read");
-    let size = connection.read_u32().await.expect("an answer");
-    let mut answer = vec![0; size as usize];
-    connection.read_exact(&mut answer).await.expect("all of it");
-    decode_response(answer.into(), version).expect("readable").1
+    connection
+        .write_all(&request)
+        .await
+        .expect("write the request");
+    let size = connection.read_u32().await.expect("read the response size");
+    let mut response = vec![0; size as usize];
+    connection
+        .read_exact(&mut response)
+        .await
+        .expect("read the response");
+    decode_response(response.into(), version)
+        .expect("readable")
+        .1
 }
 
-/// What a group has committed of the first partition of a topic, once no transaction is open there; -1 for
-/// nothing.
+/// Returns a group's stable committed offset for partition 0 of a topic, or -1 if there is none.
 async fn committed(broker: &BrokerHandle, group: &str, topic: &str) -> i64 {
     let topic = message!(OffsetFetchRequestTopics {
         name: topic.into(),
@@ -80,8 +94,8 @@ async fn committed(broker: &BrokerHandle, group: &str, topic: &str) -> i64 {
         require_stable: true,
     });
     loop {
-        let answer: OffsetFetchResponse = ask(broker, 8, request.clone()).await;
-        let partition = &answer.groups[0].topics[0].partitions[0];
+        let response: OffsetFetchResponse = call(broker, 8, request.clone()).await;
+        let partition = &response.groups[0].topics[0].partitions[0];
         if partition.error_code == 0 {
             return partition.committed_offset;
         }
@@ -94,12 +108,12 @@ fn transactional(broker: &TestBroker, id: &str, settings: &[(&str, &str)]) -> Pr
     client.producer(&settings).expect("valid")
 }
 
-/// A cluster whose clients go by the older rules, as one that an earlier release began.
-async fn with_older_rules() -> TestBroker {
-    by_older_rules(TestBroker::start()).await
+/// Starts a broker with `transaction.version=0`, like a cluster created by an earlier release.
+async fn start_with_transactions_v1() -> TestBroker {
+    downgrade_transaction_version(TestBroker::start()).await
 }
 
-async fn by_older_rules(broker: TestBroker) -> TestBroker {
+async fn downgrade_transaction_version(broker: TestBroker) -> TestBroker {
     let update = message!(FeatureUpdateKey {
         feature: "transaction.version".into(),
         max_version_level: 0,
@@ -109,14 +123,14 @@ async fn by_older_rules(broker: TestBroker) -> TestBroker {
         timeout_ms: 10_000,
         feature_updates: vec![update],
     });
-    let answer: UpdateFeaturesResponse = ask(&broker, 1, request).await;
-    assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+    let response: UpdateFeaturesResponse = call(&broker, 1, request).await;
+    assert_eq!(response.error_code, 0, "{:?}", response.error_message);
     broker
 }
 
 #[tokio::test]
 async fn records_and_offsets_are_committed_together_or_not_at_all_by_both_protocols() {
-    for broker in [TestBroker::start(), with_older_rules().await] {
+    for broker in [TestBroker::start(), start_with_transactions_v1().await] {
         for topic in ["letters", "answers", "copies"] {
             broker.topic(topic, 1);
         }
@@ -124,23 +138,24 @@ async fn records_and_offsets_are_committed_together_or_not_at_all_by_both_protoc
         producer.init_transactions().await.expect("initialised");
         let group = ConsumerGroupMetadata::new("readers");
         for (round, commits) in [(1, true), (2, false), (3, true)] {
-            producer.begin_transaction().expect("nothing is open");
+            producer.begin_transaction().expect("begin the transaction");
             let value = format!("answer {round}");
             let sent = ["answers", "copies"].map(|topic| producer.send(topic, value.as_str()));
             let read = (
                 TopicPartition::new("letters", 0),
                 OffsetAndMetadata::from(Offset(round)),
             );
-            let added = producer.send_offsets_to_transaction([read], &group).await;
-            added.expect("the group has nobody else");
-            match commits {
-                true => producer.commit_transaction().await.expect("committed"),
-                false => {
-                    for delivery in sent {
-                        delivery.await.expect("stored, and then aborted");
-                    }
-                    producer.abort_transaction().await.expect("aborted");
+            producer
+                .send_offsets_to_transaction([read], &group)
+                .await
+                .expect("the group has no members");
+            if commits {
+                producer.commit_transaction().await.expect("committed");
+            } else {
+                for delivery in sent {
+                    delivery.await.expect("stored, and then aborted");
                 }
+                producer.abort_transaction().await.expect("aborted");
             }
             let expected = if commits { round } else { round - 1 };
             assert_eq!(committed(&broker, "readers", "letters").await, expected);
@@ -154,157 +169,179 @@ async fn records_and_offsets_are_committed_together_or_not_at_all_by_both_protoc
             "committed",
         ];
         for topic in ["answers", "copies"] {
-            ended(&broker, topic, &expected).await;
+            assert_log(&broker, topic, &expected).await;
         }
-        producer.begin_transaction().expect("nothing is open");
-        let nothing = producer.send_offsets_to_transaction([], &group).await;
-        nothing.expect("no offsets are fine");
-        producer.commit_transaction().await.expect("of nothing");
+        producer.begin_transaction().expect("begin the transaction");
+        producer
+            .send_offsets_to_transaction([], &group)
+            .await
+            .expect("no offsets are fine");
+        producer
+            .commit_transaction()
+            .await
+            .expect("commit an empty transaction");
     }
 }
 
 #[tokio::test]
-async fn a_producer_that_was_followed_by_another_is_told_so() {
-    for broker in [TestBroker::start(), with_older_rules().await] {
+async fn a_zombie_producer_is_fenced() {
+    for broker in [TestBroker::start(), start_with_transactions_v1().await] {
         broker.topic("t", 1);
         let zombie = transactional(&broker, "id", &[]);
         zombie.init_transactions().await.expect("initialised");
-        zombie.begin_transaction().expect("nothing is open");
+        zombie.begin_transaction().expect("begin the transaction");
         zombie.send("t", "left open").await.expect("stored");
         let next = transactional(&broker, "id", &[]);
         next.init_transactions().await.expect("initialised");
-        ended(&broker, "t", &["left open", "aborted"]).await;
+        assert_log(&broker, "t", &["left open", "aborted"]).await;
         let error = zombie.commit_transaction().await.expect_err("fenced");
         assert!(matches!(error, ClientError::Fenced(_)), "{error}");
-        let error = zombie.abort_transaction().await.expect_err("for good");
+        let error = zombie
+            .abort_transaction()
+            .await
+            .expect_err("fencing is permanent");
         assert!(matches!(error, ClientError::Fenced(_)), "{error}");
-        next.begin_transaction().expect("nothing is open");
+        next.begin_transaction().expect("begin the transaction");
         next.send("t", "next").await.expect("stored");
         next.commit_transaction().await.expect("committed");
-        ended(&broker, "t", &["left open", "aborted", "next", "committed"]).await;
+        assert_log(&broker, "t", &["left open", "aborted", "next", "committed"]).await;
     }
 }
 
 #[tokio::test]
 async fn a_transaction_with_a_record_that_failed_can_only_be_aborted() {
-    for broker in [TestBroker::start(), with_older_rules().await] {
-        let created = broker.create_topic("t", 1, &[("max.message.bytes", "1000")]);
-        created.await.expect("new");
+    for broker in [TestBroker::start(), start_with_transactions_v1().await] {
+        broker
+            .create_topic("t", 1, &[("max.message.bytes", "1000")])
+            .await
+            .expect("create the topic");
         let producer = transactional(&broker, "id", &[]);
         let error = producer.send("t", "early").await.expect_err("not yet");
         assert!(error.to_string().contains("init_transactions"), "{error}");
         producer.init_transactions().await.expect("initialised");
         for _ in 0..2 {
-            producer.begin_transaction().expect("nothing is open");
+            producer.begin_transaction().expect("begin the transaction");
             producer.send("t", "small").await.expect("stored");
-            let large = producer.send("t", vec![b'x'; 2_000]).await;
-            large.expect_err("the topic takes no such record");
+            producer
+                .send("t", vec![b'x'; 2_000])
+                .await
+                .expect_err("the record is too large");
             let error = producer.commit_transaction().await.expect_err("incomplete");
             assert!(matches!(error, ClientError::MustAbort(_)), "{error}");
             producer.abort_transaction().await.expect("aborted");
         }
-        producer.begin_transaction().expect("nothing is open");
+        producer.begin_transaction().expect("begin the transaction");
         drop(producer.send("t", "whole"));
         producer.commit_transaction().await.expect("committed");
         let expected = ["small", "aborted", "small", "aborted", "whole", "committed"];
-        ended(&broker, "t", &expected).await;
+        assert_log(&broker, "t", &expected).await;
     }
 }
 
 #[tokio::test]
-async fn a_record_that_never_had_a_batch_is_missed_by_the_commit_as_well() {
-    for broker in [TestBroker::start(), with_older_rules().await] {
+async fn a_record_rejected_before_batching_also_fails_the_commit() {
+    for broker in [TestBroker::start(), start_with_transactions_v1().await] {
         broker.topic("t", 1);
         let producer = transactional(&broker, "id", &[("max.request.size", "2000")]);
         producer.init_transactions().await.expect("initialised");
         for (topic, bytes) in [("t", 3_000), ("not a topic", 1)] {
-            producer.begin_transaction().expect("nothing is open");
+            producer.begin_transaction().expect("begin the transaction");
             producer.send("t", "small").await.expect("stored");
             drop(producer.send(topic, vec![b'x'; bytes]));
-            // It is told here, and counts all the same.
+            // Reporting the failure here does not clear it for the commit.
             producer.flush().await.expect_err("one has failed");
             let error = producer.commit_transaction().await.expect_err("incomplete");
             assert!(matches!(error, ClientError::MustAbort(_)), "{error}");
             producer.abort_transaction().await.expect("aborted");
         }
-        let early = producer.send("t", "early").await;
-        early.expect_err("it belongs to no transaction");
-        producer.begin_transaction().expect("nothing is open");
+        producer
+            .send("t", "early")
+            .await
+            .expect_err("no transaction is open");
+        producer.begin_transaction().expect("begin the transaction");
         drop(producer.send("t", "whole"));
         producer.commit_transaction().await.expect("committed");
         let expected = ["small", "aborted", "small", "aborted", "whole", "committed"];
-        ended(&broker, "t", &expected).await;
+        assert_log(&broker, "t", &expected).await;
     }
 }
 
 #[tokio::test]
-async fn a_transaction_that_its_coordinator_never_heard_of_can_be_aborted() {
+async fn a_transaction_unknown_to_its_coordinator_can_be_aborted() {
     let broker = TestBroker::with(&[("auto.create.topics.enable", "false")]);
-    let broker = by_older_rules(broker).await;
+    let broker = downgrade_transaction_version(broker).await;
     broker.topic("t", 1);
     broker.topic("other", 1);
     let producer = transactional(&broker, "id", &[("max.block.ms", "2000")]);
     producer.init_transactions().await.expect("initialised");
-    producer.begin_transaction().expect("nothing is open");
+    producer.begin_transaction().expect("begin the transaction");
     drop(producer.send("t", "first"));
     producer.commit_transaction().await.expect("committed");
-    ended(&broker, "t", &["first", "committed"]).await;
-    broker.delete_topic("t").await.expect("it is there");
-    producer.begin_transaction().expect("nothing is open");
-    let sent = producer.send("t", "second").await;
-    sent.expect_err("the coordinator refuses the partition");
+    assert_log(&broker, "t", &["first", "committed"]).await;
+    broker.delete_topic("t").await.expect("delete the topic");
+    producer.begin_transaction().expect("begin the transaction");
+    producer
+        .send("t", "second")
+        .await
+        .expect_err("the coordinator refuses the partition");
     producer.abort_transaction().await.expect("aborted");
-    producer.begin_transaction().expect("nothing is open");
+    producer.begin_transaction().expect("begin the transaction");
     drop(producer.send("other", "third"));
     producer.commit_transaction().await.expect("committed");
-    ended(&broker, "other", &["third", "committed"]).await;
+    assert_log(&broker, "other", &["third", "committed"]).await;
 }
 
-const IN_TWO_PHASES: (&str, &str) = ("transaction.two.phase.commit.enable", "true");
+const TWO_PHASE_COMMIT: (&str, &str) = ("transaction.two.phase.commit.enable", "true");
 
-/// Prepares one record and ends without a word, as a crash does.
+/// Prepares a transaction with one record and drops the producer, as a crash would.
 async fn crash_when_prepared(broker: &TestBroker, value: &str) -> PreparedTxnState {
-    let producer = transactional(broker, "id", &[IN_TWO_PHASES]);
+    let producer = transactional(broker, "id", &[TWO_PHASE_COMMIT]);
     producer.init_transactions().await.expect("initialised");
-    producer.begin_transaction().expect("nothing is open");
+    producer.begin_transaction().expect("begin the transaction");
     drop(producer.send("t", value));
     let prepared = producer.prepare_transaction().await.expect("stored");
     let error = producer
         .send("t", "late")
         .await
-        .expect_err("it is prepared");
+        .expect_err("the transaction is prepared");
     assert!(matches!(error, ClientError::Invalid(_)), "{error}");
     prepared
 }
 
 #[tokio::test]
-async fn after_a_crash_the_programs_own_store_decides_what_was_prepared() {
-    let broker = TestBroker::with(&[IN_TWO_PHASES]);
+async fn the_external_store_decides_a_prepared_transaction_after_a_crash() {
+    let broker = TestBroker::with(&[TWO_PHASE_COMMIT]);
     broker.topic("t", 1);
     let stored = crash_when_prepared(&broker, "kept").await;
     let recover = async |stored| {
-        let producer = transactional(&broker, "id", &[IN_TWO_PHASES]);
-        let kept = producer.init_transactions_keeping_prepared().await;
-        kept.expect("initialised");
-        let completed = producer.complete_transaction(stored).await;
-        completed.expect("decided");
+        let producer = transactional(&broker, "id", &[TWO_PHASE_COMMIT]);
+        producer
+            .init_transactions_keeping_prepared()
+            .await
+            .expect("initialised");
+        producer
+            .complete_transaction(stored)
+            .await
+            .expect("complete the transaction");
         producer
     };
-    // The first that recovers crashes, too.
-    let first = transactional(&broker, "id", &[IN_TWO_PHASES]);
-    let kept = first.init_transactions_keeping_prepared().await;
-    kept.expect("initialised");
+    // The first producer that recovers also crashes.
+    let first = transactional(&broker, "id", &[TWO_PHASE_COMMIT]);
+    first
+        .init_transactions_keeping_prepared()
+        .await
+        .expect("initialised");
     recover(Some(stored)).await;
-    ended(&broker, "t", &["kept", "committed"]).await;
+    assert_log(&broker, "t", &["kept", "committed"]).await;
     let error = first.complete_transaction(None).await.expect_err("fenced");
     assert!(matches!(error, ClientError::Fenced(_)), "{error}");
 
-    // The store has the one before, because this one was never written into it.
+    // The store still names the previous transaction, because this one never reached it.
     crash_when_prepared(&broker, "given up").await;
     let producer = recover(Some(stored)).await;
-    ended(&broker, "t", &["kept", "committed", "given up", "aborted"]).await;
+    assert_log(&broker, "t", &["kept", "committed", "given up", "aborted"]).await;
 
-    producer.begin_transaction().expect("nothing is open");
+    producer.begin_transaction().expect("begin the transaction");
     drop(producer.send("t", "next"));
     let prepared = producer.prepare_transaction().await.expect("stored");
     let text = prepared.to_string();
@@ -314,53 +351,57 @@ async fn after_a_crash_the_programs_own_store_decides_what_was_prepared() {
 }
 
 #[tokio::test]
-async fn no_two_transactions_are_prepared_under_one_name() {
-    let broker = TestBroker::with(&[IN_TWO_PHASES]);
+async fn every_prepared_transaction_has_a_distinct_state() {
+    let broker = TestBroker::with(&[TWO_PHASE_COMMIT]);
     broker.topic("t", 1);
-    let producer = transactional(&broker, "id", &[IN_TWO_PHASES]);
+    let producer = transactional(&broker, "id", &[TWO_PHASE_COMMIT]);
     producer.init_transactions().await.expect("initialised");
     let mut names = Vec::new();
     for _ in 0..2 {
-        producer.begin_transaction().expect("nothing is open");
-        let empty = producer.prepare_transaction().await.expect("of nothing");
+        producer.begin_transaction().expect("begin the transaction");
+        let empty = producer
+            .prepare_transaction()
+            .await
+            .expect("prepare an empty transaction");
         names.push(empty.to_string());
         producer.commit_transaction().await.expect("committed");
     }
-    producer.begin_transaction().expect("nothing is open");
+    producer.begin_transaction().expect("begin the transaction");
     drop(producer.send("t", "a"));
     let prepared = producer.prepare_transaction().await.expect("stored");
     assert!(!names.contains(&prepared.to_string()), "{names:?}");
     assert_ne!(names[0], names[1]);
     producer.commit_transaction().await.expect("committed");
-    ended(&broker, "t", &["a", "committed"]).await;
+    assert_log(&broker, "t", &["a", "committed"]).await;
 }
 
 #[tokio::test]
-async fn two_phases_are_refused_where_brokers_do_not_have_them() {
+async fn two_phase_commit_is_rejected_unless_it_is_enabled() {
     let broker = TestBroker::start();
-    let producer = transactional(&broker, "id", &[IN_TWO_PHASES]);
+    let producer = transactional(&broker, "id", &[TWO_PHASE_COMMIT]);
     let error = producer.init_transactions().await.expect_err("not enabled");
     assert!(error.to_string().contains("UNSUPPORTED_VERSION"), "{error}");
     let plain = transactional(&broker, "id", &[]);
     plain.init_transactions().await.expect("initialised");
-    plain.begin_transaction().expect("nothing is open");
+    plain.begin_transaction().expect("begin the transaction");
     plain
         .prepare_transaction()
         .await
-        .expect_err("not asked for");
+        .expect_err("the producer has not enabled two-phase commit");
 }
 
 #[tokio::test]
-async fn transactions_go_on_when_their_leader_and_coordinator_die() {
+async fn transactions_survive_the_loss_of_their_leader_and_coordinator() {
     let mut cluster = TestCluster::start();
     cluster.topic("t", 1);
     let client = milena::client::Client::new(cluster.bootstrap_servers()).expect("valid");
     let settings = [("transactional.id", "id"), ("linger.ms", "0")];
     let producer = client.producer(&settings).expect("valid");
     producer.init_transactions().await.expect("initialised");
-    let (mut expected, mut killed) = (Vec::new(), 0);
+    let mut expected = Vec::new();
+    let mut killed = 0;
     for round in 0..30 {
-        producer.begin_transaction().expect("nothing is open");
+        producer.begin_transaction().expect("begin the transaction");
         drop(producer.send("t", format!("a {round}")));
         drop(producer.send("t", format!("b {round}")));
         match round {
@@ -395,14 +436,14 @@ async fn transactions_go_on_when_their_leader_and_coordinator_die() {
     assert_eq!(found, expected);
 }
 
-/// A history without what was aborted, and without markers that a new coordinator has written again.
+/// Removes aborted transactions, and duplicate markers written by a new coordinator.
 fn kept(history: Vec<String>) -> Vec<String> {
     let mut kept: Vec<String> = Vec::new();
     for entry in history {
         match entry.as_str() {
             "aborted" => {
-                let ended = kept.iter().rposition(|it| it == "committed");
-                kept.truncate(ended.map_or(0, |at| at + 1));
+                let last_commit = kept.iter().rposition(|it| it == "committed");
+                kept.truncate(last_commit.map_or(0, |at| at + 1));
             }
             "committed" if kept.last().is_none_or(|last| last == "committed") => {}
             _ => kept.push(entry),

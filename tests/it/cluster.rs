@@ -1,10 +1,12 @@
-//! Three real processes that are one cluster, disturbed again and again under the load of clients that want
-//! acks=all: killed, stopped, paused for longer than their session, parted from each other, without space.
-//! Nothing acknowledged is lost, nothing an idempotent producer sends again is there twice, all three replicas
-//! have the same records in the end, and a group goes on where it was. What clients did and saw is judged by
-//! `history`.
+//! Injects faults into a cluster of three real processes under `acks=all` load: kills, stops,
+//! pauses longer than the session timeout, network partitions and a full disk.
 //!
-//! `MILENA_FAULTS` says how often it is disturbed, `MILENA_SEED_FROM` how; without them three times.
+//! No acknowledged record may be lost, no retry of an idempotent producer may cause a duplicate,
+//! all three replicas must end up equal, and a group must resume at its committed offsets.
+//! `history` checks the clients' operations.
+//!
+//! `MILENA_FAULTS` sets the number of random faults and `MILENA_SEED_FROM` their seed. By default
+//! three fixed faults run.
 
 mod client;
 mod load;
@@ -27,21 +29,21 @@ use crate::binary::until;
 use crate::history::{Outcome, broken_promises};
 use crate::kill::PARTITIONS;
 
-/// What happens to a cluster.
+/// A fault that the test injects and then repairs.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
-    /// One broker is killed; the others go on.
+    /// One broker is killed.
     Kill(Node),
-    /// One broker stops cleanly; the others go on.
+    /// One broker stops cleanly.
     Stop(Node),
-    /// One broker stands still until others lead, and wakes as one that believes it leads.
+    /// One broker is suspended until it is fenced, and resumes as a stale leader.
     Pause(Node),
-    /// One broker hears nobody, and nobody hears it. Clients reach all of them.
+    /// One broker is cut off from the others. Clients still reach all brokers.
     Isolate(Node),
-    /// Two brokers do not hear each other; the third one hears both.
+    /// Two brokers are cut off from each other. The third reaches both.
     Part(Node, Node),
-    /// One broker misses what the others write, and then they are killed: it must not lead before one of
-    /// them is back.
+    /// One broker misses some writes, and then the others are killed. It must not become leader
+    /// before one of them is back.
     Outdate(Node),
     /// One broker gets an empty disk.
     Wipe(Node),
@@ -51,11 +53,11 @@ enum Fault {
     KillAll,
 }
 
-/// The faults that every `cargo test` has.
-const FEW: [Fault; 3] = [Fault::Pause(0), Fault::Isolate(1), Fault::Kill(2)];
+/// The faults that a plain `cargo test` injects.
+const DEFAULT_FAULTS: [Fault; 3] = [Fault::Pause(0), Fault::Isolate(1), Fault::Kill(2)];
 
 impl Fault {
-    fn drawn(random: &mut u64) -> Fault {
+    fn draw(random: &mut u64) -> Fault {
         let mut below = |bound| below(random, bound);
         let one = below(NODES);
         match below(16) {
@@ -71,8 +73,8 @@ impl Fault {
         }
     }
 
-    /// Disturbs, and mends it again.
-    fn happen(self, nodes: &mut Nodes, load: &Load) {
+    /// Injects the fault and repairs it.
+    fn inject(self, nodes: &mut Nodes, load: &Load) {
         match self {
             Fault::Kill(node) | Fault::Stop(node) => {
                 let is_kill = matches!(self, Fault::Kill(_));
@@ -135,10 +137,10 @@ fn others(node: Node) -> impl Iterator<Item = Node> {
     (0..NODES).filter(move |other| *other != node)
 }
 
-/// Waits until the others know that a broker is gone.
+/// Waits until another broker no longer lists `node` in its metadata.
 fn wait_until_fenced(load: &Load, node: Node) {
     let mut client = Client::new(load.addresses);
-    until("the end of its session", || {
+    until("the broker to be fenced", || {
         let brokers = client.brokers((node + 1) % NODES).ok()?;
         (!brokers.contains(&node)).then_some(())
     });
@@ -151,8 +153,8 @@ fn faults() -> Vec<Fault> {
     };
     let mut random = number("MILENA_SEED_FROM").unwrap_or(1);
     match number("MILENA_FAULTS") {
-        None => FEW.to_vec(),
-        Some(count) => (0..count).map(|_| Fault::drawn(&mut random)).collect(),
+        None => DEFAULT_FAULTS.to_vec(),
+        Some(count) => (0..count).map(|_| Fault::draw(&mut random)).collect(),
     }
 }
 
@@ -177,7 +179,7 @@ impl Trial {
         }
     }
 
-    /// Ends the load, and judges what became of it.
+    /// Stops the load and checks the history and the replicas.
     fn end(mut self) {
         let load = self.load;
         load.end(self.clients);
@@ -190,10 +192,14 @@ impl Trial {
             }
         }
         members::judge(&load);
-        let history = load.history.lock().expect("no client panics with it");
-        let wrong = broken_promises(&history);
-        let told = &wrong[..wrong.len().min(20)];
-        assert!(wrong.is_empty(), "{} things: {told:?}", wrong.len());
+        let history = load.history.lock().expect("lock is not poisoned");
+        let anomalies = broken_promises(&history);
+        let first = &anomalies[..anomalies.len().min(20)];
+        assert!(
+            anomalies.is_empty(),
+            "{} anomalies: {first:?}",
+            anomalies.len()
+        );
         let acknowledged = history.iter().filter(|op| op.outcome == Outcome::Ok);
         assert!(acknowledged.count() > 100, "there was no load");
         self.nodes.end(&[0, 1, 2], Signal::TERM);
@@ -201,20 +207,20 @@ impl Trial {
 }
 
 #[test]
-fn three_processes_that_are_one_cluster_lose_nothing() {
+fn three_processes_lose_no_records_under_faults() {
     let mut trial = Trial::begin(Nodes::start_new(&[]));
     for fault in faults() {
-        let began = UNIX_EPOCH.elapsed().expect("a clock that was set");
-        fault.happen(&mut trial.nodes, &trial.load);
+        let began = UNIX_EPOCH.elapsed().expect("the clock is after 1970");
+        fault.inject(&mut trial.nodes, &trial.load);
         trial.load.wait_for_work();
-        let over = UNIX_EPOCH.elapsed().expect("a clock that was set");
+        let over = UNIX_EPOCH.elapsed().expect("the clock is after 1970");
         eprintln!("{fault:?}: {:?}", over.saturating_sub(began));
     }
     trial.end();
 }
 
 #[test]
-fn a_broker_without_space_holds_nobody_up() {
+fn a_broker_with_a_full_disk_does_not_block_the_cluster() {
     let Some(nodes) = Nodes::start_with_small_disk(64, &[]) else {
         return eprintln!("this machine allows no mounts in namespaces");
     };

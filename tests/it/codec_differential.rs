@@ -1,5 +1,6 @@
-//! The codec we use against an independent one, kafka-protocol: what ours accepts, both must write
-//! back as the same bytes. Bodies grow from the default message by damage that stays readable.
+//! Differential test of our codec against the independent `kafka-protocol` crate. Both must
+//! re-encode every body that ours accepts to the same bytes. The bodies are mutations of the
+//! default message that still decode.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -12,12 +13,12 @@ use milena::protocol::{
     decode_body, decode_response, encode_request, encode_response, parse_request,
 };
 
-/// Damaged bodies per message and version.
+/// The number of mutated bodies per message and version.
 const ROUNDS: usize = 250;
-/// Readable bodies kept for further damage.
+/// The number of decodable bodies that are kept for further mutation.
 const KEPT_MAX: usize = 32;
 
-/// Served versions that are newer than kafka-protocol 0.18, which was made from Kafka 4.1.
+/// Supported versions that are newer than kafka-protocol 0.18, which was generated from Kafka 4.1.
 const NOT_IN_THE_OTHER: &[(&str, i16)] = &[
     ("ListOffsetsRequest", 11),
     ("OffsetCommitRequest", 10),
@@ -53,8 +54,9 @@ impl Random {
             match self.below(6) {
                 0 => body.insert(at, self.below(6) as u8),
                 1 => {
-                    let more = (0..self.below(24)).map(|_| b'a' + self.below(3) as u8);
-                    let more: Vec<u8> = more.collect();
+                    let more: Vec<u8> = (0..self.below(24))
+                        .map(|_| b'a' + self.below(3) as u8)
+                        .collect();
                     body.splice(at..at, more);
                 }
                 2 => {
@@ -73,7 +75,8 @@ impl Random {
     }
 }
 
-/// Both codecs' view of one message: `ours` answers what we write back, if we can read the body.
+/// Compares the codecs on mutations of `start` and returns the number of comparisons. `ours`
+/// re-encodes a body with our codec, or returns `None` if it cannot decode it.
 fn compare<T: Decodable + Encodable + Debug>(
     name: &str,
     version: i16,
@@ -89,7 +92,7 @@ fn compare<T: Decodable + Encodable + Debug>(
         let Some(written) = ours(body.clone()) else {
             continue;
         };
-        // Bytes behind the message are ignored, so a shorter one was written back: nothing to compare.
+        // Trailing bytes are ignored, so a shorter re-encoding cannot be compared.
         if written.len() < body.len() {
             continue;
         }
@@ -98,7 +101,7 @@ fn compare<T: Decodable + Encodable + Debug>(
         let mut back = BytesMut::new();
         theirs
             .encode(&mut back, version)
-            .expect("what was read can be written");
+            .expect("a decoded message encodes");
         assert_eq!(
             written,
             back.freeze(),
@@ -112,12 +115,17 @@ fn compare<T: Decodable + Encodable + Debug>(
     compared
 }
 
-/// The served versions that both codecs know.
+/// Returns the supported versions that both codecs know.
 fn versions<O: ours::Request, T: Message>(served: RangeInclusive<i16>) -> RangeInclusive<i16> {
     let (min, max) = served.into_inner();
     let known = max.min(T::VERSIONS.max);
     let is_newer = NOT_IN_THE_OTHER.contains(&(O::NAME, max));
-    assert_eq!(is_newer, known < max, "{}: it knows {known}", O::NAME);
+    assert_eq!(
+        is_newer,
+        known < max,
+        "{}: kafka-protocol supports up to {known}",
+        O::NAME
+    );
     min..=known
 }
 
@@ -127,8 +135,8 @@ where
     T: Decodable + Encodable + Debug,
 {
     let write = |request: &O| {
-        let frame = encode_request(0, version, None, request).expect("it was just read");
-        parse_request(frame.slice(4..)).expect("we wrote it").body
+        let frame = encode_request(0, version, None, request).expect("a decoded message encodes");
+        parse_request(frame.slice(4..)).expect("a valid frame").body
     };
     let start = write(&O::default());
     compare::<T>(O::NAME, version, start, |body| {
@@ -141,12 +149,12 @@ where
     O: ours::Answer + Default + Debug,
     T: HeaderVersion + Decodable + Encodable + Debug,
 {
-    let write = |answer: &O| {
-        let frame = encode_response(0, version, answer).expect("it was just read");
+    let write = |response: &O| {
+        let frame = encode_response(0, version, response).expect("a decoded message encodes");
         let frame = Bytes::from(frame.read_to_bytes().expect("no files"));
         let read = decode_response::<O>(frame.slice(4..), version);
         assert!(read.is_ok(), "{} {version}: {read:?}", O::NAME);
-        // Which head an answer has is the other codec's word, and so is tested as well.
+        // Take the response header version from the other codec, which tests ours as well.
         let tags = usize::from(T::header_version(version) > 0);
         frame.slice(8 + tags..)
     };

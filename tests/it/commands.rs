@@ -1,5 +1,4 @@
-//! The commands that are clients, as people type them: the binary against a broker, its output compared as
-//! text.
+//! Runs the client commands of the binary against a broker and compares their output as text.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -9,7 +8,7 @@ use tempfile::{TempDir, tempdir};
 
 use crate::binary::Server;
 
-/// A broker, and the commands that ask it.
+/// A broker process against which commands are run.
 pub(crate) struct Cluster {
     server: Server,
     dir: TempDir,
@@ -26,12 +25,12 @@ impl Cluster {
         Cluster { server, dir }
     }
 
-    /// Where the broker is.
+    /// Returns the broker's address.
     pub(crate) fn address(&self) -> String {
         self.server.address("PLAINTEXT").to_string()
     }
 
-    /// Runs a command line; gives its status, its output and its errors.
+    /// Runs a command line. Returns its exit code, standard output and standard error.
     pub(crate) fn run(&self, line: &str) -> (Option<i32>, String, String) {
         let address = self.server.address("PLAINTEXT").to_string();
         let output = Command::new(env!("CARGO_BIN_EXE_milena"))
@@ -39,7 +38,7 @@ impl Cluster {
             .args(["--bootstrap-server", &address])
             .current_dir(self.dir.path())
             .output()
-            .expect("it runs");
+            .expect("run the command");
         let text = |bytes: Vec<u8>| {
             let text = String::from_utf8(bytes).expect("text");
             text.replace(&address, "BROKER")
@@ -48,7 +47,7 @@ impl Cluster {
         (status, text(output.stdout), text(output.stderr))
     }
 
-    /// Gives a command lines to read; it must do its work.
+    /// Runs a command with `input` on its standard input and asserts that it succeeds.
     pub(crate) fn feed(&self, line: &str, input: &str) {
         let address = self.server.address("PLAINTEXT").to_string();
         let mut child = Command::new(env!("CARGO_BIN_EXE_milena"))
@@ -56,23 +55,26 @@ impl Cluster {
             .args(["--bootstrap-server", &address])
             .stdin(Stdio::piped())
             .spawn()
-            .expect("it runs");
+            .expect("run the command");
         let mut stdin = child.stdin.take().expect("piped");
-        stdin.write_all(input.as_bytes()).expect("it reads");
+        stdin.write_all(input.as_bytes()).expect("write the input");
         drop(stdin);
-        assert!(child.wait().expect("our child").success(), "{line}");
+        assert!(
+            child.wait().expect("wait for the process").success(),
+            "{line}"
+        );
     }
 
-    /// What a command prints that must do its work.
+    /// Runs a command, asserts that it succeeds and returns its output.
     pub(crate) fn output(&self, line: &str) -> String {
         let (status, output, errors) = self.run(line);
         assert_eq!(status, Some(0), "{line}: {errors}");
         output
     }
 
-    /// Compares what command lines print, and how they end.
+    /// Compares the output and exit codes of the command lines with `expected`.
     fn check(&self, lines: &[&str], expected: &Expect) {
-        let told = lines.iter().map(|line| {
+        let transcript = lines.iter().map(|line| {
             let (status, output, errors) = self.run(line);
             let status = match status {
                 Some(0) => String::new(),
@@ -80,20 +82,20 @@ impl Cluster {
             };
             format!("$ milena {line}\n{output}{errors}{status}")
         });
-        expected.assert_eq(&told.collect::<String>());
+        expected.assert_eq(&transcript.collect::<String>());
     }
 }
 
 #[test]
-fn topics_are_made_described_changed_and_deleted() {
+fn topics_are_created_described_altered_and_deleted() {
     let cluster = Cluster::start();
     let described = "topics --describe --topic letters";
-    let made = "topics --create --topic letters --partitions 3 --config retention.ms=60000";
+    let created = "topics --create --topic letters --partitions 3 --config retention.ms=60000";
     cluster.check(
         &[
-            made,
-            made,
-            &format!("{made} --if-not-exists"),
+            created,
+            created,
+            &format!("{created} --if-not-exists"),
             "topics --alter --topic letters --partitions 4",
             "topics --alter --topic letters --partitions 2",
             "topics --describe --topic leters",
@@ -111,7 +113,7 @@ fn topics_are_made_described_changed_and_deleted() {
             milena: letters: The topic letters currently has 4 partition(s); 2 would not be an increase. (InvalidPartitions)
             [status 1]
             $ milena topics --describe --topic leters
-            milena: there is no topic `leters`; did you mean `letters`?
+            milena: topic `leters` does not exist; did you mean `letters`?
             [status 1]
             $ milena topics
             letters
@@ -136,7 +138,7 @@ fn topics_are_made_described_changed_and_deleted() {
 }
 
 #[test]
-fn lines_become_records_and_records_lines() {
+fn produce_and_consume_convert_between_lines_and_records() {
     let cluster = Cluster::start_with("group.initial.rebalance.delay.ms=0");
     cluster.output("topics --create --topic letters");
     let keyed = "produce --topic letters --reader-property parse.key=true --reader-property key.separator=:";
@@ -166,7 +168,7 @@ fn lines_become_records_and_records_lines() {
             F.
             Processed a total of 1 messages
             $ milena consume --topic leters
-            milena: there is no topic `leters`; did you mean `letters`?
+            milena: topic `leters` does not exist; did you mean `letters`?
             [status 1]
         "#]],
     );
@@ -214,14 +216,14 @@ fn configurations_are_shown_and_changed() {
             Default configs for brokers in the cluster are:
               message.max.bytes=2000000 sensitive=false synonyms={DYNAMIC_DEFAULT_BROKER_CONFIG:message.max.bytes=2000000}
             $ milena configs --describe --topic leters
-            milena: there is no topic `leters`; did you mean `letters`?
+            milena: topic `leters` does not exist; did you mean `letters`?
             [status 1]
         "#]],
     );
 }
 
 #[test]
-fn groups_go_on_where_they_are_told_to() {
+fn groups_are_listed_described_reset_and_deleted() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic letters --partitions 2");
     cluster.check(
@@ -243,14 +245,14 @@ fn groups_go_on_where_they_are_told_to() {
             GROUP           TOPIC           PARTITION  NEW-OFFSET
             readers         letters         0          0
             readers         letters         1          0
-            nothing was changed: add --execute to do it
+            dry run: nothing was changed; add --execute to commit these offsets
             $ milena groups --reset-offsets --group readers --topic letters --to-offset 7 --execute
 
             GROUP           TOPIC           PARTITION  NEW-OFFSET
             readers         letters         0          0
             readers         letters         1          0
-            note: letters-0 has 0 to 0, not 7
-            note: letters-1 has 0 to 0, not 7
+            note: offset 7 is outside the range of letters-0 (0 to 0); using 0
+            note: offset 7 is outside the range of letters-1 (0 to 0); using 0
             $ milena groups --list --state --type
             GROUP                     TYPE                 STATE
             readers                   Classic              Empty
@@ -307,7 +309,7 @@ fn offsets_are_listed_and_records_deleted() {
             letters:1:0
             letters:2:0
             $ milena offsets --topic parcels
-            milena: there are no such partitions
+            milena: no partitions match
             [status 1]
             $ milena delete-records --topic letters --partition 1
             Executing records delete operation
@@ -323,7 +325,7 @@ fn offsets_are_listed_and_records_deleted() {
 }
 
 #[test]
-fn a_cluster_is_looked_at() {
+fn cluster_inspection_commands_print_the_expected_output() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic letters");
     cluster.check(
@@ -364,7 +366,7 @@ fn a_cluster_is_looked_at() {
             $ milena shell cat /brokers/topics/letters/partitions/0
             {"isr":[1],"leader":1,"leaderEpoch":0,"replicas":[1]}
             $ milena shell cat /brokers/ids/2
-            milena: there is no /brokers/ids/2
+            milena: /brokers/ids/2 does not exist
             [status 1]
         "#]],
     );
@@ -391,7 +393,7 @@ fn a_cluster_is_looked_at() {
 }
 
 #[test]
-fn json_is_for_programs() {
+fn topics_are_described_as_json() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic letters");
     let described = cluster.output("topics --describe --output json");
@@ -401,12 +403,12 @@ fn json_is_for_programs() {
 }
 
 #[test]
-fn who_mistypes_is_told_what_to_write() {
-    let told = |line: &str| {
+fn mistyped_commands_and_removed_options_get_a_hint() {
+    let transcript = |line: &str| {
         let output = Command::new(env!("CARGO_BIN_EXE_milena"))
             .args(line.split_whitespace())
             .output()
-            .expect("it runs");
+            .expect("run the command");
         let errors = String::from_utf8(output.stderr).expect("text");
         format!(
             "$ milena {line}\n{errors}[status {}]\n",
@@ -418,22 +420,22 @@ fn who_mistypes_is_told_what_to_write() {
         "topics --list --zookeeper localhost:2181",
         "topics --create --broker-list localhost:9092",
     ];
-    let told: String = lines.into_iter().map(told).collect();
+    let transcript: String = lines.into_iter().map(transcript).collect();
     expect![[r#"
         $ milena topcis --list
-        milena: topcis is no command; did you mean milena topics?
+        milena: unknown command topcis; did you mean milena topics?
         [status 1]
         $ milena topics --list --zookeeper localhost:2181
-        milena: --zookeeper: there is no ZooKeeper any more: write --bootstrap-server HOST:9092, the address of a broker
+        milena: --zookeeper: ZooKeeper is not used; pass a broker address with --bootstrap-server HOST:9092
         [status 1]
         $ milena topics --create --broker-list localhost:9092
-        milena: --broker-list: write --bootstrap-server, with the same addresses
+        milena: --broker-list: use --bootstrap-server with the same addresses
         [status 1]
-    "#]].assert_eq(&told);
+    "#]].assert_eq(&transcript);
 }
 
 #[test]
-fn a_link_with_the_name_of_kafkas_script_does_the_same() {
+fn a_symlink_named_like_a_kafka_script_runs_that_command() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic letters");
     let link = cluster.dir.path().join("kafka-topics.sh");
@@ -442,6 +444,6 @@ fn a_link_with_the_name_of_kafkas_script_does_the_same() {
     let output = Command::new(link)
         .args(["--list", "--bootstrap-server", &address])
         .output()
-        .expect("it runs");
+        .expect("run the command");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "letters\n");
 }

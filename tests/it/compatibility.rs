@@ -1,4 +1,4 @@
-//! The requests in docs/compatibility.md are those that are served.
+//! Checks that docs/compatibility.md lists exactly the supported requests.
 
 use milena::api::table::{API_TABLE, Row};
 

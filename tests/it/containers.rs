@@ -1,12 +1,13 @@
-//! The container image without a container engine: the binary and the entry point, run with the `ENV` of the
-//! Containerfile and the variables of typical compose files.
+//! The container image without a container engine: the binary and the entry point, run with the
+//! `ENV` of the Containerfile and the variables of typical compose files.
 
 use std::path::Path;
 
 use crate::binary::Server;
 use crate::workspace::{MILENA, Outcome, Workspace};
 
-/// Returns a workspace with the image's variables. Its absolute paths are made relative to the workspace.
+/// Returns a workspace with the image's variables. Its absolute paths are made relative to the
+/// workspace.
 fn image(variables: &str) -> Workspace {
     let mut workspace = Workspace::new();
     let containerfile = include_str!("../../Containerfile").replace("\\\n", " ");

@@ -1,5 +1,5 @@
-//! A broker with several log directories, each on a device of its own that fails, fills up, hangs
-//! or is gone when a test says so.
+//! Tests of a broker with several log directories, each on its own simulated device that can fail,
+//! fill up, hang or disappear.
 
 mod missing;
 
@@ -30,11 +30,13 @@ struct Machine {
 }
 
 impl Machine {
-    /// `/m` for the metadata and two devices for data.
+    /// Mounts `/m` for the metadata, and `/a` and `/b` for data.
     fn new() -> Machine {
         let memories: Vec<MemoryDisk> = (0..3).map(|_| MemoryDisk::new()).collect();
         let device = |at: usize| FaultyDisk::new(Arc::new(memories[at].clone()));
-        let (metadata, a, b) = (device(0), device(1), device(2));
+        let metadata = device(0);
+        let a = device(1);
+        let b = device(2);
         let disk = MountedDisk::new(vec![
             ("/m", Arc::new(metadata.clone()) as Arc<dyn Disk>),
             ("/a", Arc::new(a.clone())),
@@ -61,21 +63,27 @@ impl Machine {
             disk: Arc::new(self.disk.clone()),
             ..Environment::system()
         };
-        let started = Broker::spawn(config, environment).await;
-        started.map_err(|error| error.to_string())
+        Broker::spawn(config, environment)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     async fn start(&self, log_dirs: &str) -> BrokerHandle {
-        self.try_start(log_dirs).await.expect("it starts")
+        self.try_start(log_dirs).await.expect("start the broker")
     }
 }
 
-/// The directories of partitions, but for those that wait for their end.
+/// Lists the partition directories in `at`, except those scheduled for deletion.
 fn partitions(machine: &Machine, at: &str) -> Vec<String> {
-    let entries = machine.disk.list(Path::new(at)).expect("it is there");
-    let directories = entries.into_iter().filter(|entry| entry.is_directory);
-    let names = directories.map(|entry| entry.name);
-    names.filter(|name| !name.ends_with("-delete")).collect()
+    machine
+        .disk
+        .list(Path::new(at))
+        .expect("list the directory")
+        .into_iter()
+        .filter(|entry| entry.is_directory)
+        .map(|entry| entry.name)
+        .filter(|name| !name.ends_with("-delete"))
+        .collect()
 }
 
 async fn write(
@@ -91,19 +99,22 @@ async fn write(
         .map_err(|error| error.to_string())
 }
 
-/// Every record's value.
+/// Reads the values of all records of a partition.
 async fn read(broker: &BrokerHandle, topic: &str, index: i32) -> Result<Vec<String>, String> {
     let partition = broker.partition(topic, index);
-    let (mut found, mut offset) = (Vec::new(), Offset(0));
+    let mut found = Vec::new();
+    let mut offset = Offset(0);
     loop {
-        let read = partition.read(offset, 1 << 20).await;
-        let read = read.map_err(|error| error.to_string())?;
+        let read = partition
+            .read(offset, 1 << 20)
+            .await
+            .map_err(|error| error.to_string())?;
         if read.is_empty() {
             return Ok(found);
         }
         offset = read.next_offset;
-        for record in read.records().expect("whole batches") {
-            assert_eq!(record.offset.0, found.len() as i64, "no gap and no copy");
+        for record in read.records().expect("complete batches") {
+            assert_eq!(record.offset.0, found.len() as i64, "no gaps or duplicates");
             let value = record.value.unwrap_or_default();
             found.push(String::from_utf8_lossy(&value).into_owned());
         }
@@ -121,38 +132,47 @@ async fn fill(broker: &BrokerHandle, topic: &str, partition: i32, from: usize, t
     }
 }
 
-async fn ask(broker: &BrokerHandle, api: i16, version: i16, body: &[u8]) -> Vec<u8> {
+async fn call(broker: &BrokerHandle, api: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut connection = broker.connect().expect("a connection");
-    let asked = connection.write_all(&request(api, version, body)).await;
-    asked.expect("it is read");
-    let size = connection.read_u32().await.expect("an answer");
-    let mut answer = vec![0; size as usize];
-    connection.read_exact(&mut answer).await.expect("all of it");
-    answer.split_off(4)
+    connection
+        .write_all(&request(api, version, body))
+        .await
+        .expect("write the request");
+    let size = connection.read_u32().await.expect("read the response size");
+    let mut response = vec![0; size as usize];
+    connection
+        .read_exact(&mut response)
+        .await
+        .expect("read the response");
+    response.split_off(4)
 }
 
-/// Asks for one partition to be moved; the error.
+/// Sends AlterReplicaLogDirs for one partition and returns the error code.
 async fn alter(broker: &BrokerHandle, topic: &str, partition: i32, to: &str) -> i16 {
     let topic = [text(topic), array(&[partition.to_be_bytes().to_vec()])].concat();
     let body = array(&[[text(to), array(&[topic])].concat()]);
-    let answer = ask(broker, ALTER_REPLICA_LOG_DIRS, 1, &body).await;
-    i16::from_be_bytes(answer[answer.len() - 2..].try_into().expect("two bytes"))
+    let response = call(broker, ALTER_REPLICA_LOG_DIRS, 1, &body).await;
+    i16::from_be_bytes(
+        response[response.len() - 2..]
+            .try_into()
+            .expect("two bytes"),
+    )
 }
 
 async fn delete(broker: &BrokerHandle, topic: &str) {
     let body = [array(&[text(topic)]), 10_000i32.to_be_bytes().to_vec()].concat();
-    let answer = ask(broker, DELETE_TOPICS, 1, &body).await;
-    assert_eq!(answer[answer.len() - 2..], [0, 0]);
+    let response = call(broker, DELETE_TOPICS, 1, &body).await;
+    assert_eq!(response[response.len() - 2..], [0, 0]);
 }
 
-/// Reads an answer.
+/// A cursor over a response body.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
     fn take<const N: usize>(&mut self) -> [u8; N] {
         let (head, tail) = self.0.split_at(N);
         self.0 = tail;
-        head.try_into().expect("as many")
+        head.try_into().expect("N bytes")
     }
 
     fn int(&mut self) -> i32 {
@@ -167,10 +187,11 @@ impl Reader<'_> {
     }
 }
 
-/// A line for each directory: path, error, partitions with lag, copies with a plus.
+/// Returns one line per log directory: its path and its error or partitions, each with its lag. A
+/// `+` marks a future replica.
 async fn describe(broker: &BrokerHandle) -> Vec<String> {
-    let answer = ask(broker, DESCRIBE_LOG_DIRS, 1, &(-1i32).to_be_bytes()).await;
-    let mut reader = Reader(&answer);
+    let response = call(broker, DESCRIBE_LOG_DIRS, 1, &(-1i32).to_be_bytes()).await;
+    let mut reader = Reader(&response);
     reader.int();
     let mut lines = Vec::new();
     for _ in 0..reader.int() {
@@ -195,19 +216,19 @@ async fn describe(broker: &BrokerHandle) -> Vec<String> {
     lines
 }
 
-/// Waits until the directories are described so.
-async fn until_described(broker: &BrokerHandle, wanted: &[&str]) {
+/// Waits until [`describe`] returns `wanted`.
+async fn wait_for_description(broker: &BrokerHandle, wanted: &[&str]) {
     for _ in 0..2000 {
         if describe(broker).await == wanted {
             return;
         }
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    panic!("{:?} and not {wanted:?}", describe(broker).await);
+    panic!("expected {wanted:?}, got {:?}", describe(broker).await);
 }
 
-/// In which directory the metadata has a partition, and who leads it, once it is so.
-async fn until_recorded(
+/// Waits until the metadata has `leader` and a directory for the partition. Returns the directory.
+async fn wait_for_assignment(
     broker: &BrokerHandle,
     topic: &str,
     index: i32,
@@ -231,19 +252,22 @@ async fn set(broker: &BrokerHandle, key: &str, value: &str) -> i16 {
         array(&[[text(key), vec![0], text(value)].concat()]),
     ];
     let body = [array(&[resource.concat()]), vec![0]].concat();
-    let answer = ask(broker, INCREMENTAL_ALTER_CONFIGS, 0, &body).await;
-    i16::from_be_bytes(answer[8..10].try_into().expect("two bytes"))
+    let response = call(broker, INCREMENTAL_ALTER_CONFIGS, 0, &body).await;
+    i16::from_be_bytes(response[8..10].try_into().expect("two bytes"))
 }
 
 #[tokio::test]
-async fn new_partitions_go_to_the_emptiest_directory_and_the_metadata_says_where() {
+async fn new_partitions_go_to_the_emptiest_directory_which_is_recorded_in_the_metadata() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
-    broker.create_topic("t", 4, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 4, &[])
+        .await
+        .expect("create the topic");
     let mut directories = Vec::new();
     for index in 0..4 {
         fill(&broker, "t", index, 0, 1).await;
-        directories.push(until_recorded(&broker, "t", index, 1).await);
+        directories.push(wait_for_assignment(&broker, "t", index, 1).await);
     }
     assert_eq!(
         describe(&broker).await,
@@ -254,9 +278,12 @@ async fn new_partitions_go_to_the_emptiest_directory_and_the_metadata_says_where
         (directories[2], directories[3])
     );
     assert_ne!(directories[0], directories[1]);
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let broker = machine.start("/a,/b,/b/more").await;
-    broker.create_topic("u", 2, &[]).await.expect("it is new");
+    broker
+        .create_topic("u", 2, &[])
+        .await
+        .expect("create the topic");
     fill(&broker, "u", 0, 0, 1).await;
     fill(&broker, "u", 1, 0, 1).await;
     assert_eq!(
@@ -264,73 +291,88 @@ async fn new_partitions_go_to_the_emptiest_directory_and_the_metadata_says_where
         ["u-0", "u-1"],
         "a new directory is empty"
     );
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
 async fn a_partition_whose_directory_is_missing_waits_for_it() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
-    broker.create_topic("t", 2, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 2, &[])
+        .await
+        .expect("create the topic");
     for index in 0..2 {
         fill(&broker, "t", index, 0, 3).await;
-        until_recorded(&broker, "t", index, 1).await;
+        wait_for_assignment(&broker, "t", index, 1).await;
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     for _ in 0..2 {
         let broker = machine.start("/a").await;
-        until_recorded(&broker, "t", 1, -1).await;
+        wait_for_assignment(&broker, "t", 1, -1).await;
         assert_eq!(read(&broker, "t", 0).await, Ok(values(3)));
         let refused = write(&broker, "t", 1, "lost?").await;
         assert!(refused.is_err(), "{refused:?}");
         assert!(read(&broker, "t", 1).await.is_err());
         assert_eq!(alter(&broker, "t", 1, "/a").await, 56);
-        broker.stop().await.expect("it stops");
-        assert_eq!(partitions(&machine, "/a"), ["t-0"], "nothing is made anew");
+        broker.stop().await.expect("stop the broker");
+        assert_eq!(
+            partitions(&machine, "/a"),
+            ["t-0"],
+            "the log is not recreated"
+        );
     }
     let broker = machine.start("/a,/b").await;
-    until_recorded(&broker, "t", 1, 1).await;
+    wait_for_assignment(&broker, "t", 1, 1).await;
     assert_eq!(read(&broker, "t", 1).await, Ok(values(3)));
     fill(&broker, "t", 1, 3, 5).await;
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn a_partition_whose_directory_is_gone_for_good_begins_anew() {
+async fn a_partition_whose_directory_is_marked_as_gone_is_recreated_empty() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
-    broker.create_topic("t", 2, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 2, &[])
+        .await
+        .expect("create the topic");
     for index in 0..2 {
         fill(&broker, "t", index, 0, 3).await;
-        until_recorded(&broker, "t", index, 1).await;
+        wait_for_assignment(&broker, "t", index, 1).await;
     }
-    broker.stop().await.expect("it stops");
-    // The disk was replaced, and somebody says so.
+    broker.stop().await.expect("stop the broker");
+    // The disk was replaced. The operator confirms that further below.
     machine
         .disk
         .remove_dir_all(Path::new("/b"))
-        .expect("it is there");
+        .expect("remove the directory");
     let broker = machine.start("/a,/b").await;
     assert!(
         read(&broker, "t", 1).await.is_err(),
-        "it may be mounted yet"
+        "the disk may merely be unmounted"
     );
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let list = Path::new("/m/milena-log-dirs");
-    let lines = machine.disk.read_file(list, 1 << 10).expect("it is there");
+    let lines = machine
+        .disk
+        .read_file(list, 1 << 10)
+        .expect("the file exists");
     let lines = String::from_utf8(lines).expect("text");
     let lines = lines.replace(" /b\n", " gone\n");
-    let written = machine.disk.write_file_atomically(list, lines.as_bytes());
-    written.expect("it is text");
+    machine
+        .disk
+        .write_file_atomically(list, lines.as_bytes())
+        .expect("write the list");
     let broker = machine.start("/a,/b").await;
-    until_recorded(&broker, "t", 1, 1).await;
+    wait_for_assignment(&broker, "t", 1, 1).await;
     assert_eq!(read(&broker, "t", 0).await, Ok(values(3)));
     assert_eq!(read(&broker, "t", 1).await, Ok(Vec::new()));
     fill(&broker, "t", 1, 0, 2).await;
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let broker = machine.start("/a,/b").await;
     assert_eq!(read(&broker, "t", 1).await, Ok(values(2)));
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
@@ -341,9 +383,9 @@ async fn a_partition_moves_while_it_is_written_to_and_read() {
     broker
         .create_topic("t", 1, &small)
         .await
-        .expect("it is new");
+        .expect("create the topic");
     fill(&broker, "t", 0, 0, 200).await;
-    let before = until_recorded(&broker, "t", 0, 1).await;
+    let before = wait_for_assignment(&broker, "t", 0, 1).await;
     let mut written = 200;
     for (to, described) in [
         ("/b", ["/a:", "/b: t-0=0"]),
@@ -354,23 +396,26 @@ async fn a_partition_moves_while_it_is_written_to_and_read() {
         fill(&broker, "t", 0, written, written + 100).await;
         written += 100;
         assert_eq!(read(&broker, "t", 0).await, Ok(values(written)));
-        until_described(&broker, &described).await;
+        wait_for_description(&broker, &described).await;
     }
     fill(&broker, "t", 0, written, written + 10).await;
     assert_eq!(read(&broker, "t", 0).await, Ok(values(written + 10)));
-    assert_ne!(until_recorded(&broker, "t", 0, 1).await, before);
-    broker.stop().await.expect("it stops");
+    assert_ne!(wait_for_assignment(&broker, "t", 0, 1).await, before);
+    broker.stop().await.expect("stop the broker");
     assert_eq!(partitions(&machine, "/b"), ["t-0"]);
     let broker = machine.start("/a,/b").await;
     assert_eq!(read(&broker, "t", 0).await, Ok(values(written + 10)));
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn what_cannot_be_moved_is_refused_in_kafkas_words_and_a_requested_directory_is_remembered() {
+async fn invalid_moves_return_kafkas_error_codes_and_a_requested_directory_is_remembered() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
-    broker.create_topic("t", 1, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("create the topic");
     let long = "l".repeat(220);
     assert_eq!(alter(&broker, "t", 0, "/nowhere").await, 57);
     assert_eq!(alter(&broker, "t", 7, "/b").await, 3);
@@ -381,66 +426,69 @@ async fn what_cannot_be_moved_is_refused_in_kafkas_words_and_a_requested_directo
     broker
         .create_topic("coming", 1, &[])
         .await
-        .expect("it is new");
+        .expect("create the topic");
     assert_eq!(describe(&broker).await, ["/a: coming-0=0 t-0=0", "/b:"]);
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn a_throttled_move_shows_how_far_it_is_and_can_be_called_off() {
+async fn a_throttled_move_reports_its_lag_and_can_be_cancelled() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
-    broker.create_topic("t", 1, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("create the topic");
     fill(&broker, "t", 0, 0, 50).await;
     let rate = "replica.alter.log.dirs.io.max.bytes.per.second";
     assert_eq!(set(&broker, rate, "0").await, 0);
     assert_eq!(alter(&broker, "t", 0, "/b").await, 0);
-    until_described(&broker, &["/a: t-0=0", "/b: +t-0=50"]).await;
+    wait_for_description(&broker, &["/a: t-0=0", "/b: +t-0=50"]).await;
     let copy = partitions(&machine, "/b").pop().expect("a copy");
     assert!(
         copy.starts_with("t-0.") && copy.ends_with("-future"),
         "{copy}"
     );
     assert_eq!(alter(&broker, "t", 0, "/a").await, 0);
-    until_described(&broker, &["/a: t-0=0", "/b:"]).await;
+    wait_for_description(&broker, &["/a: t-0=0", "/b:"]).await;
     assert_eq!(alter(&broker, "t", 0, "/b").await, 0);
     assert_eq!(set(&broker, rate, "1000000000").await, 0);
-    until_described(&broker, &["/a:", "/b: t-0=0"]).await;
+    wait_for_description(&broker, &["/a:", "/b: t-0=0"]).await;
     assert_eq!(read(&broker, "t", 0).await, Ok(values(50)));
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     assert_eq!(partitions(&machine, "/b"), ["t-0"]);
 }
 
 #[tokio::test]
-async fn a_move_that_a_stop_interrupts_goes_on_and_a_deleted_topic_takes_its_copy_along() {
+async fn a_move_resumes_after_a_restart_and_deleting_the_topic_deletes_the_future_replica() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
     for topic in ["kept", "gone"] {
         broker
             .create_topic(topic, 1, &[("file.delete.delay.ms", "0")])
             .await
-            .expect("it is new");
+            .expect("create the topic");
         fill(&broker, topic, 0, 0, 20).await;
-        until_recorded(&broker, topic, 0, 1).await;
+        wait_for_assignment(&broker, topic, 0, 1).await;
     }
     let rate = "replica.alter.log.dirs.io.max.bytes.per.second";
     assert_eq!(set(&broker, rate, "0").await, 0);
     assert_eq!(alter(&broker, "kept", 0, "/b").await, 0);
     assert_eq!(alter(&broker, "gone", 0, "/a").await, 0);
-    until_described(
+    wait_for_description(
         &broker,
         &["/a: +gone-0=20 kept-0=0", "/b: gone-0=0 +kept-0=20"],
     )
     .await;
     delete(&broker, "gone").await;
-    until_described(&broker, &["/a: kept-0=0", "/b: +kept-0=20"]).await;
-    broker.stop().await.expect("it stops");
+    wait_for_description(&broker, &["/a: kept-0=0", "/b: +kept-0=20"]).await;
+    broker.stop().await.expect("stop the broker");
     let broker = machine.start("/a,/b").await;
-    until_described(&broker, &["/a: kept-0=0", "/b: +kept-0=20"]).await;
+    wait_for_description(&broker, &["/a: kept-0=0", "/b: +kept-0=20"]).await;
     assert_eq!(set(&broker, rate, "1000000000").await, 0);
-    until_described(&broker, &["/a:", "/b: kept-0=0"]).await;
+    wait_for_description(&broker, &["/a:", "/b: kept-0=0"]).await;
     assert_eq!(read(&broker, "kept", 0).await, Ok(values(20)));
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     assert_eq!(partitions(&machine, "/b"), ["kept-0"]);
 }
 
@@ -450,7 +498,10 @@ async fn a_cordoned_directory_takes_no_new_partitions_and_no_moves() {
     let broker = machine.start("/a,/b").await;
     assert_eq!(set(&broker, "cordoned.log.dirs", "/c").await, 42);
     assert_eq!(set(&broker, "cordoned.log.dirs", "/a").await, 0);
-    broker.create_topic("t", 3, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 3, &[])
+        .await
+        .expect("create the topic");
     assert_eq!(describe(&broker).await, ["/a:", "/b: t-0=0 t-1=0 t-2=0"]);
     assert_eq!(alter(&broker, "t", 0, "/a").await, 39);
     assert_eq!(set(&broker, "cordoned.log.dirs", "*").await, 0);
@@ -464,19 +515,20 @@ async fn a_cordoned_directory_takes_no_new_partitions_and_no_moves() {
     let refused = broker
         .create_topic("u", 1, &[])
         .await
-        .expect_err("nowhere to go");
+        .expect_err("all directories are cordoned");
     assert!(refused.to_string().contains("cordoned"), "{refused}");
     assert_eq!(set(&broker, "cordoned.log.dirs", "").await, 0);
     assert_eq!(alter(&broker, "t", 0, "/a").await, 0);
-    until_described(&broker, &["/a: t-0=0", "/b: t-1=0 t-2=0"]).await;
-    broker.stop().await.expect("it stops");
+    wait_for_description(&broker, &["/a: t-0=0", "/b: t-1=0 t-2=0"]).await;
+    broker.stop().await.expect("stop the broker");
 }
 
-/// Error, leader and offline replicas of a topic's only or second partition, as Metadata v5 tells.
-async fn shown(broker: &BrokerHandle, topic: &str) -> Vec<(i16, i32, usize)> {
+/// Returns the error code, leader and number of offline replicas of each partition, from Metadata
+/// v5.
+async fn partition_states(broker: &BrokerHandle, topic: &str) -> Vec<(i16, i32, usize)> {
     let body = [array(&[text(topic)]), vec![0]].concat();
-    let answer = ask(broker, METADATA, 5, &body).await;
-    let mut reader = Reader(&answer);
+    let response = call(broker, METADATA, 5, &body).await;
+    let mut reader = Reader(&response);
     reader.int();
     for _ in 0..reader.int() {
         reader.int();
@@ -487,11 +539,14 @@ async fn shown(broker: &BrokerHandle, topic: &str) -> Vec<(i16, i32, usize)> {
     reader.text();
     reader.int();
     assert_eq!(reader.int(), 1);
-    let (_error, _name, _internal) = (reader.take::<2>(), reader.text(), reader.take::<1>());
+    let _error = reader.take::<2>();
+    let _name = reader.text();
+    let _internal = reader.take::<1>();
     let mut partitions: Vec<(i32, (i16, i32, usize))> = Vec::new();
     for _ in 0..reader.int() {
         let error = i16::from_be_bytes(reader.take());
-        let (index, leader) = (reader.int(), reader.int());
+        let index = reader.int();
+        let leader = reader.int();
         let mut lengths = [0; 3];
         for length in &mut lengths {
             let count = reader.int();
@@ -503,11 +558,14 @@ async fn shown(broker: &BrokerHandle, topic: &str) -> Vec<(i16, i32, usize)> {
         partitions.push((index, (error, leader, lengths[2])));
     }
     partitions.sort_unstable();
-    partitions.into_iter().map(|(_, shown)| shown).collect()
+    partitions
+        .into_iter()
+        .map(|(_, partition_states)| partition_states)
+        .collect()
 }
 
 #[tokio::test]
-async fn a_directory_that_fails_goes_offline_with_its_partitions_and_the_rest_lives() {
+async fn a_failed_directory_takes_only_its_own_partitions_offline() {
     for call in [Call::Write, Call::Sync, Call::Truncate] {
         let machine = Machine::new();
         let broker = machine.start("/a,/b").await;
@@ -515,13 +573,13 @@ async fn a_directory_that_fails_goes_offline_with_its_partitions_and_the_rest_li
         broker
             .create_topic("t", 2, &durable)
             .await
-            .expect("it is new");
+            .expect("create the topic");
         for index in 0..2 {
             fill(&broker, "t", index, 0, 10).await;
-            until_recorded(&broker, "t", index, 1).await;
+            wait_for_assignment(&broker, "t", index, 1).await;
         }
         if call == Call::Truncate {
-            // Closing a log that has more blocks than it needs cuts it.
+            // Make the move's file creation in `/b` fail.
             machine.b.fail_after(Call::Name, 0);
             assert_eq!(alter(&broker, "t", 0, "/b").await, 0);
         } else {
@@ -529,68 +587,80 @@ async fn a_directory_that_fails_goes_offline_with_its_partitions_and_the_rest_li
             let refused = write(&broker, "t", 1, "unknown").await;
             assert!(refused.is_err(), "{refused:?}");
         }
-        until_recorded(&broker, "t", 1, -1).await;
+        wait_for_assignment(&broker, "t", 1, -1).await;
         assert_eq!(describe(&broker).await, ["/a: t-0=0", "/b: error 56"]);
-        assert_eq!(shown(&broker, "t").await, [(0, 1, 0), (5, -1, 1)]);
+        assert_eq!(
+            partition_states(&broker, "t").await,
+            [(0, 1, 0), (5, -1, 1)]
+        );
         assert!(write(&broker, "t", 1, "refused").await.is_err());
         assert!(read(&broker, "t", 1).await.is_err());
         assert_eq!(alter(&broker, "t", 0, "/b").await, 56);
         assert_eq!(alter(&broker, "t", 1, "/a").await, 56);
         fill(&broker, "t", 0, 10, 20).await;
-        broker.create_topic("new", 2, &[]).await.expect("it is new");
+        broker
+            .create_topic("new", 2, &[])
+            .await
+            .expect("create the topic");
         fill(&broker, "new", 1, 0, 3).await;
         assert_eq!(read(&broker, "t", 0).await, Ok(values(20)));
-        broker.stop().await.expect("it stops");
+        broker.stop().await.expect("stop the broker");
         machine.b.repair();
         let broker = machine.start("/a,/b").await;
-        until_recorded(&broker, "t", 1, 1).await;
-        let found = read(&broker, "t", 1).await.expect("it is back");
+        wait_for_assignment(&broker, "t", 1, 1).await;
+        let found = read(&broker, "t", 1)
+            .await
+            .expect("the partition is online again");
         assert_eq!(found[..10], values(10), "{call:?}");
         fill(&broker, "t", 0, 20, 21).await;
-        broker.stop().await.expect("it stops");
+        broker.stop().await.expect("stop the broker");
     }
 }
 
 #[tokio::test]
-async fn a_topic_made_again_after_its_directory_failed_is_in_the_one_that_works() {
-    let machine = Machine::new();
-    let broker = machine.start("/a,/b").await;
-    let durable = [("flush.messages", "1")];
-    let made = broker.create_topic("t", 2, &durable).await;
-    made.expect("it is new");
-    fill(&broker, "t", 1, 0, 1).await;
-    machine.b.fail_after(Call::Sync, 0);
-    assert!(write(&broker, "t", 1, "unknown").await.is_err());
-    until_recorded(&broker, "t", 1, -1).await;
-    broker.delete_topic("t").await.expect("it is there");
-    let made = broker.create_topic("t", 2, &durable).await;
-    made.expect("its name is free");
-    for index in 0..2 {
-        fill(&broker, "t", index, 0, 3).await;
-    }
-    assert_eq!(describe(&broker).await[1], "/b: error 56");
-    broker.stop().await.expect("it stops");
-    let broker = machine.start("/a").await;
-    assert_eq!(read(&broker, "t", 1).await, Ok(values(3)));
-    broker.stop().await.expect("it stops");
-}
-
-#[tokio::test]
-async fn a_broker_ends_when_its_last_directory_or_that_of_the_metadata_fails() {
+async fn a_topic_recreated_after_a_directory_failure_uses_the_healthy_directory() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
     let durable = [("flush.messages", "1")];
     broker
         .create_topic("t", 2, &durable)
         .await
-        .expect("it is new");
+        .expect("create the topic");
+    fill(&broker, "t", 1, 0, 1).await;
+    machine.b.fail_after(Call::Sync, 0);
+    assert!(write(&broker, "t", 1, "unknown").await.is_err());
+    wait_for_assignment(&broker, "t", 1, -1).await;
+    broker.delete_topic("t").await.expect("delete the topic");
+    broker
+        .create_topic("t", 2, &durable)
+        .await
+        .expect("recreate the topic");
+    for index in 0..2 {
+        fill(&broker, "t", index, 0, 3).await;
+    }
+    assert_eq!(describe(&broker).await[1], "/b: error 56");
+    broker.stop().await.expect("stop the broker");
+    let broker = machine.start("/a").await;
+    assert_eq!(read(&broker, "t", 1).await, Ok(values(3)));
+    broker.stop().await.expect("stop the broker");
+}
+
+#[tokio::test]
+async fn a_broker_exits_when_its_last_log_directory_or_its_metadata_directory_fails() {
+    let machine = Machine::new();
+    let broker = machine.start("/a,/b").await;
+    let durable = [("flush.messages", "1")];
+    broker
+        .create_topic("t", 2, &durable)
+        .await
+        .expect("create the topic");
     for index in 0..2 {
         fill(&broker, "t", index, 0, 1).await;
-        until_recorded(&broker, "t", index, 1).await;
+        wait_for_assignment(&broker, "t", index, 1).await;
     }
     machine.b.fail_after(Call::Sync, 0);
     assert!(write(&broker, "t", 1, "unknown").await.is_err());
-    until_recorded(&broker, "t", 1, -1).await;
+    wait_for_assignment(&broker, "t", 1, -1).await;
     machine.a.fail_after(Call::Sync, 0);
     assert!(write(&broker, "t", 0, "unknown").await.is_err());
     let fatal = broker.failed().await.to_string();
@@ -602,12 +672,12 @@ async fn a_broker_ends_when_its_last_directory_or_that_of_the_metadata_fails() {
     let machine = Machine::new();
     let broker = machine
         .start_with(&[("log.dirs", "/a,/b"), ("metadata.log.dir", "/a")])
-        .await;
-    let broker = broker.expect("it starts");
+        .await
+        .expect("start the broker");
     broker
         .create_topic("t", 1, &durable)
         .await
-        .expect("it is new");
+        .expect("create the topic");
     fill(&broker, "t", 0, 0, 1).await;
     machine.a.fail_after(Call::Sync, 0);
     assert!(write(&broker, "t", 0, "unknown").await.is_err());
@@ -616,24 +686,30 @@ async fn a_broker_ends_when_its_last_directory_or_that_of_the_metadata_fails() {
 }
 
 #[tokio::test]
-async fn a_start_leaves_out_directories_that_cannot_be_used_but_none_of_another_cluster() {
+async fn startup_skips_unusable_directories_but_rejects_one_of_another_cluster() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
-    broker.create_topic("t", 2, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 2, &[])
+        .await
+        .expect("create the topic");
     for index in 0..2 {
         fill(&broker, "t", index, 0, 3).await;
-        until_recorded(&broker, "t", index, 1).await;
+        wait_for_assignment(&broker, "t", index, 1).await;
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     machine.b.fail_after(Call::Name, 0);
     let broker = machine.start("/a,/b").await;
     assert_eq!(describe(&broker).await, ["/a: t-0=0", "/b: error 56"]);
-    until_recorded(&broker, "t", 1, -1).await;
+    wait_for_assignment(&broker, "t", 1, -1).await;
     assert_eq!(alter(&broker, "t", 0, "/b").await, 56);
     assert_eq!(read(&broker, "t", 0).await, Ok(values(3)));
-    broker.create_topic("u", 2, &[]).await.expect("it is new");
+    broker
+        .create_topic("u", 2, &[])
+        .await
+        .expect("create the topic");
     fill(&broker, "u", 1, 0, 1).await;
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     machine.a.fail_after(Call::Name, 0);
     let refused = machine
         .try_start("/a,/b")
@@ -644,23 +720,28 @@ async fn a_start_leaves_out_directories_that_cannot_be_used_but_none_of_another_
     machine.b.repair();
     let broker = machine.start("/a,/b").await;
     assert_eq!(read(&broker, "t", 1).await, Ok(values(3)));
-    broker.stop().await.expect("it stops");
-    // Of another cluster, and a copy.
+    broker.stop().await.expect("stop the broker");
+    // Mount a directory of another cluster.
     let other = Machine::new();
-    other.start("/a,/b").await.stop().await.expect("it stops");
-    let strange = MountedDisk::new(vec![
+    other
+        .start("/a,/b")
+        .await
+        .stop()
+        .await
+        .expect("stop the broker");
+    let foreign = MountedDisk::new(vec![
         ("/m", Arc::new(machine.metadata.clone()) as Arc<dyn Disk>),
         ("/a", Arc::new(machine.a.clone())),
         ("/b", Arc::new(other.b.clone())),
     ]);
-    let strange = Machine {
-        disk: strange,
+    let foreign = Machine {
+        disk: foreign,
         ..machine
     };
-    let refused = strange
+    let refused = foreign
         .try_start("/a,/b")
         .await
-        .expect_err("of another cluster");
+        .expect_err("the directory belongs to another cluster");
     assert!(refused.contains("cluster"), "{refused}");
 }
 
@@ -672,12 +753,15 @@ async fn a_full_disk_refuses_writes_and_takes_them_again_when_there_is_space() {
     broker
         .create_topic("t", 2, &small)
         .await
-        .expect("it is new");
+        .expect("create the topic");
     for index in 0..2 {
         fill(&broker, "t", index, 0, 5).await;
     }
     for space in [0, 1, 40, 100, 1000] {
-        let before = read(&broker, "t", 0).await.expect("it is there").len();
+        let before = read(&broker, "t", 0)
+            .await
+            .expect("read the partition")
+            .len();
         machine.a.limit_space(Some(space));
         let mut refused = None;
         let mut at = before;
@@ -687,14 +771,20 @@ async fn a_full_disk_refuses_writes_and_takes_them_again_when_there_is_space() {
                 Err(error) => refused = Some(error),
             }
         }
-        let refused = refused.expect("it is full");
+        let refused = refused.expect("the disk is full");
         assert!(refused.contains("no space"), "{refused}");
-        let beside = read(&broker, "t", 1).await.expect("it is there").len();
+        let beside = read(&broker, "t", 1)
+            .await
+            .expect("read the partition")
+            .len();
         fill(&broker, "t", 1, beside, beside + 3).await;
         assert_eq!(read(&broker, "t", 0).await, Ok(values(at)), "{space}");
-        // Made all the same: its files come with the first record.
+        // Creation succeeds, because a partition's files are created with its first record.
         let name = format!("full-{space}");
-        broker.create_topic(&name, 2, &[]).await.expect("it is new");
+        broker
+            .create_topic(&name, 2, &[])
+            .await
+            .expect("create the topic");
         assert_eq!(describe(&broker).await.len(), 2);
         machine.a.limit_space(None);
         fill(&broker, "t", 0, at, at + 3).await;
@@ -705,20 +795,26 @@ async fn a_full_disk_refuses_writes_and_takes_them_again_when_there_is_space() {
     // A move waits for space.
     machine.b.limit_space(Some(10));
     assert_eq!(alter(&broker, "t", 0, "/b").await, 0);
-    let count = read(&broker, "t", 0).await.expect("it is there").len();
+    let count = read(&broker, "t", 0)
+        .await
+        .expect("read the partition")
+        .len();
     fill(&broker, "t", 0, count, count + 5).await;
     machine.b.limit_space(None);
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let broker = machine.start("/a,/b").await;
     assert_eq!(read(&broker, "t", 0).await, Ok(values(count + 5)));
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn a_full_metadata_disk_refuses_changes_and_the_broker_lives() {
+async fn a_full_metadata_disk_rejects_changes_without_stopping_the_broker() {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
-    broker.create_topic("t", 1, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("create the topic");
     fill(&broker, "t", 0, 0, 5).await;
     machine.metadata.limit_space(Some(0));
     let mut refused = Ok(Default::default());
@@ -730,30 +826,31 @@ async fn a_full_metadata_disk_refuses_changes_and_the_broker_lives() {
     fill(&broker, "t", 0, 5, 10).await;
     assert_eq!(read(&broker, "t", 0).await, Ok(values(10)));
     machine.metadata.limit_space(None);
-    let refused = refused.expect_err("it is full").to_string();
+    let refused = refused.expect_err("the disk is full").to_string();
     assert!(refused.contains("full"), "{refused}");
     broker
         .create_topic("v", 1, &[])
         .await
         .expect("there is space");
     fill(&broker, "v", 0, 0, 5).await;
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let broker = machine.start("/a,/b").await;
     assert_eq!(read(&broker, "v", 0).await, Ok(values(5)));
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
-/// A broker is ended at a call to its disks during a move; what it acknowledged must be there.
-async fn ended_in_the_middle_of_a_move(calls: u64, with_power: bool) {
+/// Stops all disk access after `calls` operations during a move, restarts the broker and checks
+/// that the acknowledged records are there.
+async fn crash_during_move(calls: u64, with_power: bool) {
     let machine = Machine::new();
     let broker = machine.start("/a,/b").await;
     let durable = [("flush.messages", "1"), ("segment.bytes", "1048576")];
     broker
         .create_topic("t", 1, &durable)
         .await
-        .expect("it is new");
+        .expect("create the topic");
     fill(&broker, "t", 0, 0, 20).await;
-    until_recorded(&broker, "t", 0, 1).await;
+    wait_for_assignment(&broker, "t", 0, 1).await;
     machine.disk.stop_after(Some(calls));
     let begun = alter(&broker, "t", 0, "/b").await;
     let mut acknowledged = 20;
@@ -773,7 +870,7 @@ async fn ended_in_the_middle_of_a_move(calls: u64, with_power: bool) {
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
     }
     machine.disk.stop_after(Some(0));
-    // Nothing it does any more leaves a trace.
+    // From here on nothing that the broker does reaches the disk.
     drop(broker.stop().await);
     if !with_power {
         for memory in &machine.memories {
@@ -782,8 +879,8 @@ async fn ended_in_the_middle_of_a_move(calls: u64, with_power: bool) {
     }
     machine.disk.stop_after(None);
     let broker = machine.start("/a,/b").await;
-    until_recorded(&broker, "t", 0, 1).await;
-    let found = read(&broker, "t", 0).await.expect("it is there");
+    wait_for_assignment(&broker, "t", 0, 1).await;
+    let found = read(&broker, "t", 0).await.expect("read the partition");
     let place = format!("after {calls} calls");
     assert!(
         found.len() >= acknowledged,
@@ -792,15 +889,15 @@ async fn ended_in_the_middle_of_a_move(calls: u64, with_power: bool) {
     );
     assert_eq!(found, values(found.len()), "{place}");
     fill(&broker, "t", 0, found.len(), found.len() + 5).await;
-    // What was begun goes on, or was not begun.
+    // The move either resumes or starts now.
     assert_eq!(alter(&broker, "t", 0, "/b").await, 0);
-    until_described(&broker, &["/a:", "/b: t-0=0"]).await;
+    wait_for_description(&broker, &["/a:", "/b: t-0=0"]).await;
     assert_eq!(
         read(&broker, "t", 0).await,
         Ok(values(found.len() + 5)),
         "{place}"
     );
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let live = |at| {
         partitions(&machine, at)
             .into_iter()
@@ -810,32 +907,34 @@ async fn ended_in_the_middle_of_a_move(calls: u64, with_power: bool) {
     assert_eq!(live("/b").collect::<Vec<_>>(), ["t-0"], "{place}");
 }
 
-/// Longer than any of these runs, on a machine that is busy.
+/// Longer than any of these runs takes, even on a busy machine.
 const LONG: std::time::Duration = std::time::Duration::from_secs(60);
 
-/// Every call in turn: `MILENA_CALLS=1`.
+/// Returns the distance between the tested crash points. `MILENA_CALLS=1` tests every one.
 fn steps() -> usize {
-    let every = std::env::var("MILENA_CALLS").ok();
-    every.and_then(|text| text.parse().ok()).unwrap_or(17)
+    std::env::var("MILENA_CALLS")
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(17)
 }
 
 #[tokio::test]
 async fn a_broker_that_is_killed_in_the_middle_of_a_move_finds_the_right_log() {
     for calls in (0..240).step_by(steps()) {
-        let run = ended_in_the_middle_of_a_move(calls, true);
+        let run = crash_during_move(calls, true);
         tokio::time::timeout(LONG, run)
             .await
-            .expect("no wait without an end");
+            .expect("the run does not hang");
     }
 }
 
 #[tokio::test]
-async fn a_loss_of_power_in_the_middle_of_a_move_takes_nothing_that_was_acknowledged() {
+async fn a_power_loss_during_a_move_loses_no_acknowledged_record() {
     for calls in (4..240).step_by(steps()) {
-        let run = ended_in_the_middle_of_a_move(calls, false);
+        let run = crash_during_move(calls, false);
         tokio::time::timeout(LONG, run)
             .await
-            .expect("no wait without an end");
+            .expect("the run does not hang");
     }
 }
 
@@ -847,20 +946,20 @@ async fn a_directory_that_hangs_does_not_hold_up_the_others() {
     broker
         .create_topic("t", 2, &[("segment.bytes", "1048576")])
         .await
-        .expect("it is new");
+        .expect("create the topic");
     for index in 0..2 {
         fill(&broker, "t", index, 0, 5).await;
-        until_recorded(&broker, "t", index, 1).await;
+        wait_for_assignment(&broker, "t", index, 1).await;
     }
     machine.disk.hang("/b");
-    // A copy that waits for the disk, and a question that does.
+    // The move blocks on the hanging disk, while `/a` keeps serving.
     assert_eq!(alter(&broker, "t", 0, "/b").await, 0);
     fill(&broker, "t", 0, 5, 50).await;
     assert_eq!(read(&broker, "t", 0).await, Ok(values(50)));
     assert_eq!(set(&broker, rate, "1000000000").await, 0);
     machine.disk.go_on("/b");
-    until_described(&broker, &["/a:", "/b: t-0=0 t-1=0"]).await;
+    wait_for_description(&broker, &["/a:", "/b: t-0=0 t-1=0"]).await;
     assert_eq!(read(&broker, "t", 0).await, Ok(values(50)));
     fill(&broker, "t", 1, 5, 10).await;
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }

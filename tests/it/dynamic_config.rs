@@ -12,8 +12,9 @@ use tokio::net::TcpStream;
 
 async fn start(pairs: &[(&str, &str)]) -> BrokerHandle {
     let config = ServerConfig::embedded(pairs).expect("a configuration");
-    let started = Broker::spawn(config, Environment::in_memory()).await;
-    started.expect("it starts")
+    Broker::spawn(config, Environment::in_memory())
+        .await
+        .expect("start the broker")
 }
 
 fn admin(broker: &BrokerHandle) -> Admin {
@@ -42,7 +43,7 @@ async fn max_connections_changes_without_a_restart() {
     assert_eq!(broker.connect().err(), Some(ConnectError::TooMany));
     alter(&admin, "max.connections", None).await;
     assert!(broker.connect().is_ok());
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,21 +51,25 @@ async fn the_limit_of_an_address_changes_without_a_restart() {
     let broker = start(&[("listeners", "PLAINTEXT://127.0.0.1:0")]).await;
     let key = "max.connections.per.ip.overrides";
     alter(&admin(&broker), key, Some("127.0.0.1:0")).await;
-    let connected = TcpStream::connect(broker.listening()[0].1).await;
-    let mut connection = connected.expect("the kernel accepts it");
+    let mut connection = TcpStream::connect(broker.listening()[0].1)
+        .await
+        .expect("the kernel accepts the connection");
     let read = tokio::time::timeout(Duration::from_secs(60), connection.read_u8()).await;
     assert!(read.expect("the broker closes it").is_err());
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replication_continues_when_num_replica_fetchers_changes() {
-    let cluster = EmbeddedCluster::spawn(2, &[], Environment::in_memory).await;
-    let cluster = cluster.expect("it starts");
-    let broker = cluster.broker(1).expect("it runs");
+    let cluster = EmbeddedCluster::spawn(2, &[], Environment::in_memory)
+        .await
+        .expect("start the cluster");
+    let broker = cluster.broker(1).expect("broker 1 is running");
     let settings = [("min.insync.replicas", "2")];
-    let created = broker.create_topic("letters", 64, &settings).await;
-    created.expect("it is created");
+    broker
+        .create_topic("letters", 64, &settings)
+        .await
+        .expect("create the topic");
     let client = broker.client(&[]).expect("settings");
     let producer = client.producer(&[]).expect("settings");
     let admin = admin(broker);
@@ -77,7 +82,7 @@ async fn replication_continues_when_num_replica_fetchers_changes() {
             delivery.await.expect("both replicas have it");
         }
     }
-    cluster.stop().await.expect("it stops");
+    cluster.stop().await.expect("stop the cluster");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,9 +98,14 @@ async fn idle_producers_expire_after_producer_id_expiration_ms_is_lowered() {
     let admin = admin(&broker);
     let partition = TopicPartition::new("letters", 0);
     let producers = async || {
-        let described = admin.describe_producers(BTreeSet::from([partition.clone()]), None);
-        let described = described.await.expect("a response");
-        described[&partition].as_ref().expect("it leads").len()
+        let described = admin
+            .describe_producers(BTreeSet::from([partition.clone()]), None)
+            .await
+            .expect("a response");
+        described[&partition]
+            .as_ref()
+            .expect("the broker is the leader")
+            .len()
     };
     assert_eq!(producers().await, 1);
     alter(&admin, "producer.id.expiration.ms", Some("1")).await;
@@ -104,7 +114,8 @@ async fn idle_producers_expire_after_producer_id_expiration_ms_is_lowered() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let expired = tokio::time::timeout(Duration::from_secs(60), expired).await;
-    expired.expect("the producer expires");
-    broker.stop().await.expect("it stops");
+    tokio::time::timeout(Duration::from_secs(60), expired)
+        .await
+        .expect("the producer expires");
+    broker.stop().await.expect("stop the broker");
 }

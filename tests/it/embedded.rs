@@ -1,5 +1,5 @@
-//! A whole broker inside this process, on a disk in memory that can lose its power, spoken to over
-//! a real socket.
+//! Tests of an in-process broker on a memory disk that can simulate a power loss, over a real
+//! socket.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::binary::{Client, array, text};
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 const METADATA: i16 = 3;
-/// Recent enough for retention by time.
+/// A timestamp in the future, so that time-based retention keeps the records.
 const WRITTEN: Timestamp = Timestamp(4_000_000_000_000);
 
 pub(crate) enum End {
@@ -48,22 +48,26 @@ impl Embedded {
             disk,
             ..Environment::system()
         };
-        let (tell, told) = mpsc::channel();
+        let (address_tx, address_rx) = mpsc::channel();
         let (end, ended) = oneshot::channel();
         let thread = std::thread::spawn(move || {
             let system = actix::System::new();
             system.block_on(async move {
-                let broker = Broker::start(config, environment).await.expect("it starts");
-                tell.send(broker.listening()[0].1).expect("a test");
-                match ended.await.expect("a test") {
-                    End::Stopped => broker.stop().await.expect("it stops"),
+                let broker = Broker::start(config, environment)
+                    .await
+                    .expect("start the broker");
+                address_tx
+                    .send(broker.listening()[0].1)
+                    .expect("the test is waiting");
+                match ended.await.expect("the test stops the broker") {
+                    End::Stopped => broker.stop().await.expect("stop the broker"),
                     End::Dropped => std::mem::forget(broker),
                 }
                 actix::System::current().stop();
             });
-            system.run().expect("it ran");
+            system.run().expect("run the actix system");
         });
-        let address = told.recv().expect("it is ready");
+        let address = address_rx.recv().expect("the broker starts");
         Embedded {
             address,
             end,
@@ -76,25 +80,27 @@ impl Embedded {
     }
 
     pub(crate) fn end(self, how: End) {
-        self.end.send(how).ok().expect("it runs");
-        self.thread.join().expect("it did not panic");
+        self.end.send(how).ok().expect("the broker is running");
+        self.thread.join().expect("no panic");
     }
 }
 
 pub(crate) fn make_topic(client: &mut Client) {
-    let ask = [array(&[text("t")]), vec![1]].concat();
+    let body = [array(&[text("t")]), vec![1]].concat();
     loop {
-        let answer = client.ask(METADATA, 4, &ask);
+        let response = client.ask(METADATA, 4, &body);
         let name = text("t");
-        let place = answer.windows(name.len()).rposition(|part| part == name);
-        let place = place.expect("the topic is answered");
-        if answer[place - 2..place] == [0, 0] {
+        let place = response
+            .windows(name.len())
+            .rposition(|part| part == name)
+            .expect("the response lists the topic");
+        if response[place - 2..place] == [0, 0] {
             return;
         }
     }
 }
 
-/// Produces one record with acks=all; error and offset of the answer.
+/// Produces one record with `acks=all`. Returns the error code and the offset.
 fn produce(client: &mut Client, value: &str) -> (i16, i64) {
     let mut builder = BatchBuilder::new();
     builder.append(WRITTEN, None, Some(value.as_bytes()), &[]);
@@ -107,28 +113,29 @@ fn produce(client: &mut Client, value: &str) -> (i16, i64) {
         &(-1i16).to_be_bytes(),
         &10_000i32.to_be_bytes(),
     ];
-    let answer = client.ask(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
+    let response = client.ask(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
     // One topic, its name, one partition, its index.
     let at = 4 + 3 + 4 + 4;
-    let error = i16::from_be_bytes(answer[at..at + 2].try_into().expect("two bytes"));
-    let offset = i64::from_be_bytes(answer[at + 2..at + 10].try_into().expect("eight bytes"));
+    let error = i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"));
+    let offset = i64::from_be_bytes(response[at + 2..at + 10].try_into().expect("eight bytes"));
     (error, offset)
 }
 
-/// Every record from offset 0 on, from one answer: leader epoch, offset and value.
+/// Fetches once from offset 0. Returns the leader epoch, offset and value of each record.
 fn fetch(client: &mut Client) -> Vec<(i32, i64, String)> {
-    let mut ask = Vec::new();
+    let mut body = Vec::new();
     for number in [-1, 0, 0, i32::MAX] {
-        ask.extend(i32::to_be_bytes(number));
+        body.extend(i32::to_be_bytes(number));
     }
-    ask.push(0);
+    body.push(0);
     let partition = [&[0; 4][..], &0i64.to_be_bytes(), &i32::MAX.to_be_bytes()].concat();
-    ask.extend(array(&[[text("t"), array(&[partition])].concat()]));
-    let answer = client.ask(FETCH, 4, &ask);
-    // Throttle time, one topic, its name, one partition: index, error, two offsets, no aborted ones.
+    body.extend(array(&[[text("t"), array(&[partition])].concat()]));
+    let response = client.ask(FETCH, 4, &body);
+    // Skip the throttle time, topic, partition index, error, two offsets and aborted list.
     let at = 4 + 4 + 3 + 4 + 4 + 2 + 8 + 8 + 4;
-    let (mut found, mut scratch) = (Vec::new(), Scratch::new());
-    for batch in batches(&answer[at + 4..]) {
+    let mut found = Vec::new();
+    let mut scratch = Scratch::new();
+    for batch in batches(&response[at + 4..]) {
         let (header, batch) = batch.expect("a batch");
         let mut reader = records(&header, batch, 1 << 20, &mut scratch).expect("records");
         while let Some(record) = reader.next().expect("a record") {
@@ -142,12 +149,13 @@ fn fetch(client: &mut Client) -> Vec<(i32, i64, String)> {
 }
 
 fn written(count: i64, epoch: i32) -> Vec<(i32, i64, String)> {
-    let each = (0..count).map(|offset| (epoch, offset, format!("record {offset}")));
-    each.collect()
+    (0..count)
+        .map(|offset| (epoch, offset, format!("record {offset}")))
+        .collect()
 }
 
-/// Writes so many records, ends the broker in this way, and returns the disk.
-fn a_life(flush_messages: &str, count: i64, end: End) -> MemoryDisk {
+/// Runs a broker, writes `count` records, ends it as `end` specifies, and returns its disk.
+fn run_broker(flush_messages: &str, count: i64, end: End) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let broker = Embedded::start(&disk, flush_messages);
     let mut client = broker.client();
@@ -168,13 +176,16 @@ pub(crate) const ALWAYS: &str = "1";
 const NEVER: &str = "9223372036854775807";
 
 #[test]
-fn after_a_clean_stop_everything_is_there_under_the_same_leader_epoch() {
-    let disk = a_life(NEVER, 20, End::Stopped);
+fn a_clean_restart_keeps_all_records_and_the_leader_epoch() {
+    let disk = run_broker(NEVER, 20, End::Stopped);
     let mark = Path::new("/data/.kafka_cleanshutdown");
     assert!(disk.exists(mark).expect("a disk"));
     disk.lose_power(&mut |_, _| 0);
     let broker = Embedded::start(&disk, NEVER);
-    assert!(!disk.exists(mark).expect("a disk"), "it is in use again");
+    assert!(
+        !disk.exists(mark).expect("a disk"),
+        "startup removes the marker"
+    );
     let mut client = broker.client();
     assert_eq!(produce(&mut client, "record 20"), (0, 20));
     assert_eq!(fetch(&mut client), written(21, 0));
@@ -183,8 +194,8 @@ fn after_a_clean_stop_everything_is_there_under_the_same_leader_epoch() {
 }
 
 #[test]
-fn after_a_loss_of_power_what_was_flushed_is_there_and_a_new_leader_epoch_begins() {
-    let disk = a_life(ALWAYS, 20, End::Dropped);
+fn a_power_loss_keeps_flushed_records_and_bumps_the_leader_epoch() {
+    let disk = run_broker(ALWAYS, 20, End::Dropped);
     disk.lose_power(&mut |_, appended| appended / 3);
     let broker = Embedded::start(&disk, ALWAYS);
     let mut client = broker.client();
@@ -197,13 +208,13 @@ fn after_a_loss_of_power_what_was_flushed_is_there_and_a_new_leader_epoch_begins
 }
 
 #[test]
-fn after_a_loss_of_power_without_flushes_a_prefix_is_there_and_the_log_goes_on_behind_it() {
-    let disk = a_life(NEVER, 20, End::Dropped);
+fn a_power_loss_without_flushes_keeps_a_prefix_and_appends_continue_after_it() {
+    let disk = run_broker(NEVER, 20, End::Dropped);
     disk.lose_power(&mut |_, appended| appended / 2);
     let broker = Embedded::start(&disk, NEVER);
     let mut client = broker.client();
     let left = fetch(&mut client);
-    let count = i64::try_from(left.len()).expect("few");
+    let count = i64::try_from(left.len()).expect("fits in i64");
     assert!(count < 20, "half of the bytes are gone");
     assert_eq!(left, written(count, 0));
     assert_eq!(produce(&mut client, "and on"), (0, count));

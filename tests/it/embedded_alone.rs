@@ -1,7 +1,7 @@
-//! What a host notices of brokers that it has started and stopped: nothing.
+//! Checks that a stopped broker leaves nothing behind in its host process.
 //!
-//! Threads, descriptors, signals and output belong to a process, so the test here runs its other
-//! half, which is ignored otherwise, in a process of its own.
+//! Threads, file descriptors, signal handlers and output are process-wide, so the first test runs
+//! the second, otherwise ignored one in a separate process.
 
 use std::fs;
 use std::path::Path;
@@ -17,34 +17,34 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::binary::{Client, request, until};
 
 const API_VERSIONS: i16 = 18;
-const LIVES: usize = 20;
+const RUNS: usize = 20;
 
 #[test]
-fn a_host_has_nothing_left_of_brokers_that_stopped_and_heard_nothing_of_them() {
+fn stopped_brokers_leak_nothing_and_print_nothing() {
     let output = Command::new(std::env::current_exe().expect("this test"))
         .args(["--exact", "--ignored", "--test-threads=1", "--nocapture"])
         .arg("embedded_alone::a_host")
         .env_remove("RUST_LOG")
         .output()
-        .expect("it runs");
+        .expect("run the command");
     let printed = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{printed}{errors}");
     assert_eq!(errors, "");
-    let of_the_test = [
+    let harness_lines = [
         "running 1 test",
         "test embedded_alone::a_host ... ok",
         "test result: ok. 1",
     ];
     let lines: Vec<&str> = printed.lines().filter(|line| !line.is_empty()).collect();
-    assert_eq!(lines.len(), of_the_test.len(), "{printed}");
-    for (line, begin) in lines.iter().zip(of_the_test) {
+    assert_eq!(lines.len(), harness_lines.len(), "{printed}");
+    for (line, begin) in lines.iter().zip(harness_lines) {
         assert!(line.starts_with(begin), "{printed}");
     }
 }
 
-/// What a process has: threads, descriptors, and the signals it catches.
-fn belongings() -> (usize, usize, String) {
+/// Returns the process's thread count, descriptor count and mask of caught signals.
+fn process_resources() -> (usize, usize, String) {
     let count = |path| fs::read_dir(path).expect("Linux").count();
     let status = fs::read_to_string("/proc/self/status").expect("Linux");
     let caught = status.lines().find(|line| line.starts_with("SigCgt"));
@@ -55,24 +55,28 @@ fn belongings() -> (usize, usize, String) {
     )
 }
 
-async fn use_it(broker: &BrokerHandle) {
+async fn exercise(broker: &BrokerHandle) {
     let _ = broker.create_topic("t", 3, &[]).await;
     for index in 0..3 {
         let partition = broker.partition("t", index);
         let value = vec![b'x'; 100_000];
-        let appended = partition.append_record(None, Some(&value)).await;
-        let offset = appended.expect("it is stored");
-        let read = partition.read(offset, 1).await.expect("it is there");
+        let offset = partition
+            .append_record(None, Some(&value))
+            .await
+            .expect("stored");
+        let read = partition.read(offset, 1).await.expect("read the partition");
         assert_eq!(read.next_offset, offset + 1);
     }
-    let mut connection = broker.connect().expect("it runs");
-    let asked = connection.write_all(&request(API_VERSIONS, 0, &[])).await;
-    asked.expect("it reads");
-    connection.read_u32().await.expect("it answers");
+    let mut connection = broker.connect().expect("connect");
+    connection
+        .write_all(&request(API_VERSIONS, 0, &[]))
+        .await
+        .expect("write the request");
+    connection.read_u32().await.expect("read the response");
     let address = broker.add_listener("127.0.0.1:0").await.expect("a port");
-    let asked =
-        tokio::task::spawn_blocking(move || Client::connect(address).ask(API_VERSIONS, 0, &[]));
-    asked.await.expect("it answers");
+    tokio::task::spawn_blocking(move || Client::connect(address).ask(API_VERSIONS, 0, &[]))
+        .await
+        .expect("read the response");
 }
 
 fn config_in(directory: &Path) -> ServerConfig {
@@ -82,7 +86,7 @@ fn config_in(directory: &Path) -> ServerConfig {
 }
 
 #[test]
-#[ignore = "counts what the whole process has; the test above runs it alone"]
+#[ignore = "counts process-wide resources; the test above runs it in its own process"]
 fn a_host() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -97,7 +101,7 @@ fn a_host() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().to_owned();
     let config = || config_in(&path);
-    let one_life = |number: usize| {
+    let run_broker = |number: usize| {
         let environment = match number % 2 {
             0 => in_memory.clone(),
             _ => Environment::system(),
@@ -105,62 +109,68 @@ fn a_host() {
         runtime.block_on(async {
             let broker = Broker::spawn(config(), environment)
                 .await
-                .expect("it starts");
-            use_it(&broker).await;
-            broker.stop().await.expect("it stops");
+                .expect("start the broker");
+            exercise(&broker).await;
+            broker.stop().await.expect("stop the broker");
         });
     };
-    // What the runtime and the standard library set up once stays.
-    one_life(0);
-    one_life(1);
-    let before = belongings();
-    for number in 0..LIVES {
-        one_life(number);
+    // Warm up, because the runtime and the standard library keep what they initialize once.
+    run_broker(0);
+    run_broker(1);
+    let before = process_resources();
+    for number in 0..RUNS {
+        run_broker(number);
     }
     until("the threads to be gone", || {
-        (belongings() == before).then_some(())
+        (process_resources() == before).then_some(())
     });
 
-    let dropped = runtime.block_on(Broker::spawn(config(), Environment::system()));
-    let dropped = dropped.expect("it starts");
-    runtime.block_on(use_it(&dropped));
-    assert_ne!(belongings(), before, "the count would notice");
+    let dropped = runtime
+        .block_on(Broker::spawn(config(), Environment::system()))
+        .expect("start the broker");
+    runtime.block_on(exercise(&dropped));
+    assert_ne!(
+        process_resources(),
+        before,
+        "a running broker changes the counts"
+    );
     drop(dropped);
     until("a dropped broker to be gone", || {
-        (belongings() == before).then_some(())
+        (process_resources() == before).then_some(())
     });
     let mark = path.join(".kafka_cleanshutdown");
-    assert!(mark.exists(), "it stopped cleanly");
+    assert!(mark.exists(), "the dropped broker shut down cleanly");
 
     in_a_system(config());
     until("the system to be gone", || {
-        (belongings() == before).then_some(())
+        (process_resources() == before).then_some(())
     });
     drop(in_memory);
-    assert_eq!(Arc::strong_count(&disk), 1, "nobody holds the data");
+    assert_eq!(Arc::strong_count(&disk), 1, "the disk is still referenced");
     assert_eq!(log::max_level(), log::LevelFilter::Off);
     log::set_boxed_logger(Box::new(Host)).expect("the host's logger is the first");
 }
 
-/// A life in an actix `System` of the host's, over the directory of brokers before.
+/// Runs a broker in the host's own actix `System`, on the data of the earlier brokers.
 fn in_a_system(config: ServerConfig) {
     let life = async move {
-        let broker = Broker::start(config, Environment::system()).await;
-        let broker = broker.expect("it starts");
+        let broker = Broker::start(config, Environment::system())
+            .await
+            .expect("start the broker");
         let offsets = broker.partition("t", 0).offsets().await;
         assert_ne!(
-            offsets.expect("here").end,
+            offsets.expect("read the partition").end,
             Offset(0),
-            "what was written is there"
+            "the earlier records are present"
         );
-        use_it(&broker).await;
-        broker.stop().await.expect("it stops");
+        exercise(&broker).await;
+        broker.stop().await.expect("stop the broker");
     };
     let host = std::thread::spawn(|| actix::System::new().block_on(life));
-    host.join().expect("it did not panic");
+    host.join().expect("no panic");
 }
 
-/// A logger of the host's.
+/// The host program's logger.
 struct Host;
 
 impl log::Log for Host {

@@ -1,5 +1,5 @@
-//! Brokers inside a host program: a plain tokio runtime or an actix `System`, data in memory, typed
-//! calls and connections without a socket.
+//! Tests of brokers embedded in a tokio runtime or an actix `System`: in-memory data, the typed API
+//! and in-process connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +25,9 @@ const MEBIBYTE: usize = 1 << 20;
 
 pub(crate) async fn start(pairs: &[(&str, &str)]) -> BrokerHandle {
     let config = ServerConfig::embedded(pairs).expect("a configuration");
-    let started = Broker::spawn(config, Environment::in_memory()).await;
-    started.expect("it starts")
+    Broker::spawn(config, Environment::in_memory())
+        .await
+        .expect("start the broker")
 }
 
 fn batch(values: &[&str]) -> Bytes {
@@ -39,19 +40,23 @@ fn batch(values: &[&str]) -> Bytes {
             &[],
         );
     }
-    builder.build().expect("it is small")
+    builder.build().expect("a small batch")
 }
 
 async fn values(broker: &BrokerHandle, topic: &str) -> Vec<String> {
     let partition = broker.partition(topic, 0);
-    let (mut found, mut offset) = (Vec::new(), Offset(0));
+    let mut found = Vec::new();
+    let mut offset = Offset(0);
     loop {
-        let read = partition.read(offset, 100).await.expect("it is there");
+        let read = partition
+            .read(offset, 100)
+            .await
+            .expect("read the partition");
         if read.is_empty() {
             return found;
         }
         offset = read.next_offset;
-        for record in read.records().expect("whole batches") {
+        for record in read.records().expect("complete batches") {
             let value = record.value.unwrap_or_default();
             found.push(format!(
                 "{} {}",
@@ -68,33 +73,41 @@ pub(crate) async fn ask(
     version: i16,
     body: &[u8],
 ) -> Vec<u8> {
-    let asked = connection.write_all(&request(api, version, body)).await;
-    asked.expect("it is read");
-    let size = connection.read_u32().await.expect("an answer");
-    let mut answer = vec![0; size as usize];
-    connection.read_exact(&mut answer).await.expect("all of it");
-    answer.split_off(4)
+    connection
+        .write_all(&request(api, version, body))
+        .await
+        .expect("write the request");
+    let size = connection.read_u32().await.expect("read the response size");
+    let mut response = vec![0; size as usize];
+    connection
+        .read_exact(&mut response)
+        .await
+        .expect("read the response");
+    response.split_off(4)
 }
 
-/// The host and port of the only broker in an answer to Metadata version 1.
-fn told(answer: &[u8]) -> (String, i32) {
-    assert_eq!(answer[..4], 1i32.to_be_bytes(), "one broker");
-    let length = usize::from(u16::from_be_bytes([answer[8], answer[9]]));
-    let (host, rest) = answer[10..].split_at(length);
+/// Returns the host and port of the only broker in a Metadata v1 response.
+fn advertised_endpoint(response: &[u8]) -> (String, i32) {
+    assert_eq!(response[..4], 1i32.to_be_bytes(), "one broker");
+    let length = usize::from(u16::from_be_bytes([response[8], response[9]]));
+    let (host, rest) = response[10..].split_at(length);
     let port = i32::from_be_bytes(rest[..4].try_into().expect("four bytes"));
     (String::from_utf8_lossy(host).into_owned(), port)
 }
 
 const ALL_TOPICS: [u8; 4] = (-1i32).to_be_bytes();
 
-/// What the type checker says of it is the test.
-fn is_free_to_travel<T: Send + Sync + 'static>(_: &T) {}
+/// A compile-time check.
+fn assert_send_sync<T: Send + Sync + 'static>(_: &T) {}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plain_tokio_program_appends_and_reads() {
     let broker = start(&[]).await;
-    is_free_to_travel(&broker);
-    let id = broker.create_topic("t", 2, &[]).await.expect("it is new");
+    assert_send_sync(&broker);
+    let id = broker
+        .create_topic("t", 2, &[])
+        .await
+        .expect("create the topic");
     assert_eq!(broker.image().topic("t").expect("published").id, id);
     let partition = broker.partition("t", 0);
     assert_eq!(
@@ -111,17 +124,20 @@ async fn a_plain_tokio_program_appends_and_reads() {
     );
     assert_eq!(values(&broker, "t").await, ["0 a", "1 b", "2 c"]);
     assert_eq!(
-        partition.offsets().await.expect("here"),
+        partition.offsets().await.expect("get the offsets"),
         Offset(0)..Offset(3)
     );
 
-    let read = partition.read(Offset(1), MEBIBYTE).await.expect("here");
+    let read = partition
+        .read(Offset(1), MEBIBYTE)
+        .await
+        .expect("read the partition");
     assert_eq!(
         (read.next_offset, read.high_watermark),
         (Offset(2), Offset(3)),
-        "a segment ends here: what comes next is years younger"
+        "the read ends with the segment: the next record's newer timestamp rolled it"
     );
-    let first = &read.records().expect("whole batches")[0];
+    let first = &read.records().expect("complete batches")[0];
     assert_eq!(
         (first.offset, first.value.as_deref()),
         (Offset(1), Some(&b"b"[..]))
@@ -131,19 +147,19 @@ async fn a_plain_tokio_program_appends_and_reads() {
         other
             .read(Offset(0), MEBIBYTE)
             .await
-            .expect("here")
+            .expect("read the partition")
             .is_empty()
     );
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn what_cannot_be_done_is_told_by_its_kind() {
+async fn failures_are_reported_as_typed_errors() {
     let broker = start(&[]).await;
-    let made = broker
+    broker
         .create_topic("t", 1, &[("max.message.bytes", "1000")])
-        .await;
-    made.expect("it is new");
+        .await
+        .expect("create the topic");
     let again = broker.create_topic("t", 1, &[]).await;
     assert_eq!(again, Err(CreateTopicError::Exists("t".to_owned())));
     let bad = broker
@@ -154,18 +170,19 @@ async fn what_cannot_be_done_is_told_by_its_kind() {
         "{bad:?}"
     );
 
-    let (there, nowhere) = (broker.partition("t", 0), broker.partition("t", 1));
-    let refused = nowhere.append(batch(&["a"])).await;
+    let existing = broker.partition("t", 0);
+    let missing = broker.partition("t", 1);
+    let refused = missing.append(batch(&["a"])).await;
     assert!(
         matches!(refused, Err(AppendError::NotHere(..))),
         "{refused:?}"
     );
-    let refused = nowhere.read(Offset(0), MEBIBYTE).await;
+    let refused = missing.read(Offset(0), MEBIBYTE).await;
     assert!(
         matches!(refused, Err(ReadError::NotHere(..))),
         "{refused:?}"
     );
-    let refused = there.read(Offset(1), MEBIBYTE).await;
+    let refused = existing.read(Offset(1), MEBIBYTE).await;
     assert!(
         matches!(
             refused,
@@ -178,7 +195,7 @@ async fn what_cannot_be_done_is_told_by_its_kind() {
     );
     let mut damaged = batch(&["a"]).to_vec();
     *damaged.last_mut().expect("a byte") ^= 1;
-    let refused = there.append(damaged.into()).await;
+    let refused = existing.append(damaged.into()).await;
     assert!(
         matches!(
             refused,
@@ -186,7 +203,7 @@ async fn what_cannot_be_done_is_told_by_its_kind() {
         ),
         "{refused:?}"
     );
-    let refused = there.append(batch(&[&"x".repeat(1000)])).await;
+    let refused = existing.append(batch(&[&"x".repeat(1000)])).await;
     assert!(
         matches!(
             refused,
@@ -196,25 +213,28 @@ async fn what_cannot_be_done_is_told_by_its_kind() {
     );
     let mut skips = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), 0);
     skips.append(Timestamp(1), None, None, &[]);
-    let first = there.append(skips.build().expect("small")).await;
+    let first = existing.append(skips.build().expect("small")).await;
     assert_eq!(first.expect("stored"), Offset(0));
     let mut skips = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), 5);
     skips.append(Timestamp(1), None, None, &[]);
-    let refused = there.append(skips.build().expect("small")).await;
+    let refused = existing.append(skips.build().expect("small")).await;
     assert!(
         matches!(refused, Err(AppendError::Sequence(_))),
         "{refused:?}"
     );
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn a_reader_who_waits_is_woken_by_an_append_and_sent_home_by_time_and_stop() {
+async fn a_waiting_read_ends_on_an_append_a_timeout_or_a_shutdown() {
     let broker = start(&[]).await;
-    broker.create_topic("t", 1, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("create the topic");
     let partition = broker.partition("t", 0);
     let nothing = partition.read_or_wait(Offset(0), MEBIBYTE, Duration::ZERO);
-    assert!(nothing.await.expect("here").is_empty());
+    assert!(nothing.await.expect("read the partition").is_empty());
     let wait = |offset| {
         let partition = partition.clone();
         tokio::spawn(async move { partition.read_or_wait(offset, MEBIBYTE, LONG).await })
@@ -222,11 +242,14 @@ async fn a_reader_who_waits_is_woken_by_an_append_and_sent_home_by_time_and_stop
     let waiting = wait(Offset(0));
     tokio::task::yield_now().await;
     partition.append(batch(&["a"])).await.expect("stored");
-    let read = waiting.await.expect("no panic").expect("here");
+    let read = waiting
+        .await
+        .expect("no panic")
+        .expect("read the partition");
     assert_eq!(read.next_offset, Offset(1));
     let waiting = wait(Offset(1));
     tokio::task::yield_now().await;
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let stopped = waiting.await.expect("no panic");
     assert!(matches!(stopped, Err(ReadError::Stopped)), "{stopped:?}");
     let stopped = partition.append(batch(&["b"])).await;
@@ -234,31 +257,41 @@ async fn a_reader_who_waits_is_woken_by_an_append_and_sent_home_by_time_and_stop
 }
 
 #[tokio::test]
-async fn two_brokers_in_one_program_know_nothing_of_each_other() {
+async fn two_brokers_in_one_program_are_independent() {
     let (one, two) = tokio::join!(start(&[]), start(&[]));
     assert_ne!(one.cluster_id(), two.cluster_id());
     for (broker, value) in [(&one, "of one"), (&two, "of two")] {
-        broker.create_topic("t", 1, &[]).await.expect("it is new");
+        broker
+            .create_topic("t", 1, &[])
+            .await
+            .expect("create the topic");
         let appended = broker.partition("t", 0).append(batch(&[value])).await;
         assert_eq!(appended.expect("stored"), Offset(0));
     }
     assert_eq!(values(&one, "t").await, ["0 of one"]);
-    one.stop().await.expect("it stops");
-    assert_eq!(values(&two, "t").await, ["0 of two"], "it goes on");
-    two.stop().await.expect("it stops");
+    one.stop().await.expect("stop the broker");
+    assert_eq!(
+        values(&two, "t").await,
+        ["0 of two"],
+        "the other broker keeps running"
+    );
+    two.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn a_connection_without_a_socket_speaks_kafkas_wire() {
+async fn an_in_process_connection_speaks_the_kafka_protocol() {
     let broker = start(&[("max.connections", "1")]).await;
-    broker.create_topic("t", 1, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("create the topic");
     assert_eq!(broker.listening(), []);
-    let mut connection = broker.connect().expect("it runs");
+    let mut connection = broker.connect().expect("connect");
     assert_eq!(broker.connect().err(), Some(ConnectError::TooMany));
 
-    let answer = ask(&mut connection, METADATA, 1, &ALL_TOPICS).await;
+    let response = ask(&mut connection, METADATA, 1, &ALL_TOPICS).await;
     assert_eq!(
-        told(&answer),
+        advertised_endpoint(&response),
         ("node-1.in-process.invalid".to_owned(), 9092)
     );
     let leader = [
@@ -267,28 +300,28 @@ async fn a_connection_without_a_socket_speaks_kafkas_wire() {
         &1i32.to_be_bytes(),
     ]
     .concat();
-    let found = answer.windows(leader.len()).any(|part| part == leader);
-    assert!(found, "the partition is told with its leader");
+    let found = response.windows(leader.len()).any(|part| part == leader);
+    assert!(found, "the response lists the partition with its leader");
 
     let records = batch(&["over the wire"]);
     let length = i32::try_from(records.len()).expect("small").to_be_bytes();
     let partition = [&[0; 4][..], &length, &records].concat();
     let head = [&[0xff, 0xff, 0xff, 0xff][..], &10_000i32.to_be_bytes()].concat();
     let topics = array(&[[text("t"), array(&[partition])].concat()]);
-    let answer = ask(&mut connection, PRODUCE, 7, &[head, topics].concat()).await;
-    assert_eq!(answer[15..25], [0; 10], "no error, and offset 0");
+    let response = ask(&mut connection, PRODUCE, 7, &[head, topics].concat()).await;
+    assert_eq!(response[15..25], [0; 10], "no error, and offset 0");
     assert_eq!(values(&broker, "t").await, ["0 over the wire"]);
 
-    let answer = ask(&mut connection, FETCH, 4, &fetch_all("t")).await;
+    let response = ask(&mut connection, FETCH, 4, &fetch_all("t")).await;
     assert!(
-        answer.ends_with(&records[21..]),
+        response.ends_with(&records[21..]),
         "the batch as it was produced"
     );
-    broker.stop().await.expect("it stops");
-    assert_eq!(connection.read(&mut [0]).await.expect("an end"), 0);
+    broker.stop().await.expect("stop the broker");
+    assert_eq!(connection.read(&mut [0]).await.expect("read EOF"), 0);
 }
 
-/// A request for everything in partition 0 of a topic, version 4.
+/// Encodes a Fetch v4 request for all of partition 0 of a topic.
 fn fetch_all(topic: &str) -> Vec<u8> {
     let limits = [-1, 0, 0, i32::MAX].map(i32::to_be_bytes).concat();
     let partition = [&[0; 4][..], &0i64.to_be_bytes(), &i32::MAX.to_be_bytes()].concat();
@@ -297,33 +330,41 @@ fn fetch_all(topic: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn large_answers_come_whole_from_files_and_from_memory() {
+async fn large_fetch_responses_are_complete_from_files_and_from_memory() {
     let directory = tempfile::tempdir().expect("a directory");
     let place = directory.path().to_str().expect("text");
     for environment in [Environment::in_memory(), Environment::system()] {
         let config = ServerConfig::embedded(&[("log.dirs", place)]).expect("a configuration");
-        let broker = Broker::spawn(config, environment).await.expect("it starts");
-        broker.create_topic("t", 1, &[]).await.expect("it is new");
+        let broker = Broker::spawn(config, environment)
+            .await
+            .expect("start the broker");
+        broker
+            .create_topic("t", 1, &[])
+            .await
+            .expect("create the topic");
         let partition = broker.partition("t", 0);
         let large = batch(&[&"x".repeat(500_000)]);
         for offset in 0..4 {
             let appended = partition.append(large.clone()).await;
             assert_eq!(appended.expect("stored"), Offset(offset));
         }
-        let mut connection = broker.connect().expect("it runs");
-        let answer = ask(&mut connection, FETCH, 4, &fetch_all("t")).await;
-        let read = partition.read(Offset(0), 4 * MEBIBYTE).await.expect("here");
+        let mut connection = broker.connect().expect("connect");
+        let response = ask(&mut connection, FETCH, 4, &fetch_all("t")).await;
+        let read = partition
+            .read(Offset(0), 4 * MEBIBYTE)
+            .await
+            .expect("read the partition");
         assert_eq!(read.bytes.len(), 4 * large.len());
-        assert!(answer.ends_with(&read.bytes));
-        assert_eq!(read.records().expect("whole batches").len(), 4);
-        broker.stop().await.expect("it stops");
+        assert!(response.ends_with(&read.bytes));
+        assert_eq!(read.records().expect("complete batches").len(), 4);
+        broker.stop().await.expect("stop the broker");
     }
 }
 
 #[tokio::test]
 async fn a_connection_that_is_dropped_makes_room_for_another() {
     let broker = start(&[("max.connections", "1")]).await;
-    drop(broker.connect().expect("it runs"));
+    drop(broker.connect().expect("connect"));
     loop {
         match broker.connect() {
             Ok(mut connection) => {
@@ -334,7 +375,7 @@ async fn a_connection_that_is_dropped_makes_room_for_another() {
         }
         tokio::task::yield_now().await;
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
@@ -348,11 +389,14 @@ async fn a_listener_added_later_is_advertised_and_closed_with_the_broker() {
     ];
     assert_eq!(broker.listening(), listening);
     for (address, host) in [(first, "127.0.0.1"), (second, "localhost")] {
-        let asked = tokio::task::spawn_blocking(move || {
+        let call = tokio::task::spawn_blocking(move || {
             Client::connect(address).ask(METADATA, 1, &ALL_TOPICS)
         });
-        let answer = asked.await.expect("it answers");
-        assert_eq!(told(&answer), (host.to_owned(), i32::from(address.port())));
+        let response = call.await.expect("read the response");
+        assert_eq!(
+            advertised_endpoint(&response),
+            (host.to_owned(), i32::from(address.port()))
+        );
     }
     let taken = broker.add_listener(&first.to_string()).await;
     assert!(taken.is_err(), "{taken:?}");
@@ -360,7 +404,7 @@ async fn a_listener_added_later_is_advertised_and_closed_with_the_broker() {
     assert!(everywhere.is_err(), "{everywhere:?}");
     assert!(broker.add_listener("nonsense").await.is_err());
     assert_eq!(broker.listening(), listening);
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     assert!(std::net::TcpStream::connect(first).is_err());
 }
 
@@ -369,24 +413,29 @@ async fn data_in_memory_stays_with_its_environment() {
     let environment = Environment::in_memory();
     for life in 0..3 {
         let config = ServerConfig::embedded(&[]).expect("a configuration");
-        let broker = Broker::spawn(config, environment.clone()).await;
-        let broker = broker.expect("it starts");
-        let made = broker.create_topic("t", 1, &[]).await;
-        assert_eq!(made.is_ok(), life == 0);
+        let broker = Broker::spawn(config, environment.clone())
+            .await
+            .expect("start the broker");
+        let created = broker.create_topic("t", 1, &[]).await;
+        assert_eq!(created.is_ok(), life == 0);
         let appended = broker.partition("t", 0).append(batch(&["again"])).await;
         assert_eq!(appended.expect("stored"), Offset(life));
-        broker.stop().await.expect("it stops");
+        broker.stop().await.expect("stop the broker");
     }
     assert_eq!(Arc::strong_count(&environment.disk), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_answered_before_a_stop_is_there_after_it() {
+async fn records_acknowledged_before_a_stop_survive_it() {
     let environment = Environment::in_memory();
     let config = || ServerConfig::embedded(&[]).expect("a configuration");
-    let broker = Broker::spawn(config(), environment.clone()).await;
-    let broker = broker.expect("it starts");
-    broker.create_topic("t", 1, &[]).await.expect("it is new");
+    let broker = Broker::spawn(config(), environment.clone())
+        .await
+        .expect("start the broker");
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("create the topic");
     let writers: Vec<_> = (0..4)
         .map(|_| {
             let partition = broker.partition("t", 0);
@@ -404,28 +453,36 @@ async fn what_was_answered_before_a_stop_is_there_after_it() {
         .collect();
     let partition = broker.partition("t", 0);
     let begun = partition.read_or_wait(Offset(0), 1, LONG).await;
-    assert!(!begun.expect("here").is_empty());
-    broker.stop().await.expect("it stops");
+    assert!(!begun.expect("read the partition").is_empty());
+    broker.stop().await.expect("stop the broker");
     let mut last = Offset::NONE;
     for writer in writers {
         last = last.max(writer.await.expect("no other error"));
     }
-    let broker = Broker::spawn(config(), environment).await;
-    let broker = broker.expect("it starts");
-    let there = broker.partition("t", 0).offsets().await.expect("here");
-    assert!(there.end > last, "{last} was answered, {there:?} is there");
-    broker.stop().await.expect("it stops");
+    let broker = Broker::spawn(config(), environment)
+        .await
+        .expect("start the broker");
+    let offsets = broker
+        .partition("t", 0)
+        .offsets()
+        .await
+        .expect("get the offsets");
+    assert!(
+        offsets.end > last,
+        "offset {last} was acknowledged, but the log has {offsets:?}"
+    );
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn where_there_is_no_system_it_says_what_to_call() {
+async fn start_outside_an_actix_system_fails_with_no_system() {
     let config = ServerConfig::embedded(&[]).expect("a configuration");
     let refused = Broker::start(config, Environment::in_memory()).await;
     assert!(matches!(refused, Err(StartError::NoSystem)), "{refused:?}");
 }
 
 #[test]
-fn in_an_actix_system_it_can_do_the_same() {
+fn a_broker_runs_in_the_hosts_actix_system() {
     actix::System::new().block_on(async {
         let disk = Arc::new(MemoryDisk::volatile());
         let environment = Environment {
@@ -433,25 +490,33 @@ fn in_an_actix_system_it_can_do_the_same() {
             ..Environment::system()
         };
         let config = ServerConfig::embedded(&[]).expect("a configuration");
-        let broker = Broker::start(config, environment).await.expect("it starts");
-        broker.create_topic("t", 1, &[]).await.expect("it is new");
-        let appended = broker.partition("t", 0).append(batch(&["a"])).await;
-        appended.expect("stored");
-        let mut connection = broker.connect().expect("it runs");
+        let broker = Broker::start(config, environment)
+            .await
+            .expect("start the broker");
+        broker
+            .create_topic("t", 1, &[])
+            .await
+            .expect("create the topic");
+        broker
+            .partition("t", 0)
+            .append(batch(&["a"]))
+            .await
+            .expect("stored");
+        let mut connection = broker.connect().expect("connect");
         ask(&mut connection, METADATA, 1, &ALL_TOPICS).await;
         broker.add_listener("127.0.0.1:0").await.expect("a port");
-        broker.stop().await.expect("it stops");
-        assert_eq!(Arc::strong_count(&disk), 1, "nobody holds the data");
+        broker.stop().await.expect("stop the broker");
+        assert_eq!(Arc::strong_count(&disk), 1, "the disk is still referenced");
     });
 }
 
 #[test]
-fn a_start_that_fails_late_leaves_nobody_behind_in_the_hosts_system() {
+fn a_late_startup_failure_leaves_no_actors_in_the_hosts_system() {
     let disk = Arc::new(MemoryDisk::volatile());
     let directory = std::path::Path::new("/d");
     disk.create_dir_all(directory).expect("a disk");
     let in_the_way = disk.open(&directory.join("quorum"), OpenMode::Create);
-    drop(in_the_way.expect("a file where a directory is to be"));
+    drop(in_the_way.expect("create a file in place of the directory"));
     actix::System::new().block_on(async {
         let environment = Environment {
             disk: Arc::clone(&disk) as Arc<dyn Disk>,
@@ -468,13 +533,14 @@ fn a_start_that_fails_late_leaves_nobody_behind_in_the_hosts_system() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        let gone = tokio::time::timeout(LONG, gone).await;
-        gone.expect("actors of a broker that never ran live on");
+        tokio::time::timeout(LONG, gone)
+            .await
+            .expect("the actors of the failed broker stop");
     });
 }
 
 #[test]
-fn a_start_that_fails_gives_back_what_it_began() {
+fn a_failed_startup_releases_its_resources() {
     let disk = Arc::new(MemoryDisk::volatile());
     let environment = || Environment {
         disk: Arc::clone(&disk) as Arc<dyn Disk>,
@@ -482,22 +548,23 @@ fn a_start_that_fails_gives_back_what_it_began() {
     };
     let config = |pairs: &[_]| ServerConfig::embedded(pairs).expect("a configuration");
     actix::System::new().block_on(async {
-        let broker = Broker::start(config(&[]), environment()).await;
-        let broker = broker.expect("it starts");
+        let broker = Broker::start(config(&[]), environment())
+            .await
+            .expect("start the broker");
         let locked = Broker::start(config(&[]), environment()).await;
         assert!(
             matches!(locked, Err(StartError::Directory(_))),
             "{locked:?}"
         );
-        broker.stop().await.expect("it stops");
+        broker.stop().await.expect("stop the broker");
         let other = Broker::start(config(&[("node.id", "7")]), environment()).await;
         assert!(matches!(other, Err(StartError::Directory(_))), "{other:?}");
-        let broker = Broker::start(config(&[]), environment()).await;
-        broker
-            .expect("it starts again")
+        Broker::start(config(&[]), environment())
+            .await
+            .expect("restart the broker")
             .stop()
             .await
-            .expect("it stops");
+            .expect("stop the broker");
     });
     assert_eq!(Arc::strong_count(&disk), 1);
 }

@@ -1,4 +1,4 @@
-//! Records that a host program sends to partitions and reads from them, without a connection.
+//! Tests of writing and reading records through a `PartitionHandle`.
 
 use std::os::unix::fs::FileExt;
 
@@ -16,29 +16,38 @@ use crate::embedded_host::{ask, start};
 const DELETE_RECORDS: i16 = 21;
 const WRITTEN: Timestamp = Timestamp(1_700_000_000_000);
 
-/// A broker with one partition, made with these settings.
+/// Starts a broker and creates a topic with one partition and the given configuration.
 async fn partition(configs: &[(&str, &str)]) -> (BrokerHandle, PartitionHandle) {
     let broker = start(&[]).await;
-    let made = broker.create_topic("t", 1, configs).await;
-    made.expect("it is new");
+    broker
+        .create_topic("t", 1, configs)
+        .await
+        .expect("create the topic");
     let partition = broker.partition("t", 0);
     (broker, partition)
 }
 
 async fn read_all(partition: &PartitionHandle) -> Vec<ConsumerRecord> {
-    let read = partition.read(Offset(0), 1 << 20).await.expect("here");
+    let read = partition
+        .read(Offset(0), 1 << 20)
+        .await
+        .expect("read the partition");
     let records: Result<_, _> = read.consumer_records().collect();
-    records.expect("whole batches")
+    records.expect("complete batches")
 }
 
 async fn next(stream: &mut RecordStream) -> String {
-    let record = stream.next().await.expect("the broker runs").expect("read");
+    let record = stream
+        .next()
+        .await
+        .expect("the broker is running")
+        .expect("read");
     let value = record.value.unwrap_or_default();
     format!("{} {}", record.offset, String::from_utf8_lossy(&value))
 }
 
 #[tokio::test]
-async fn a_record_comes_back_with_all_its_producer_gave_it() {
+async fn a_record_round_trips_with_its_key_headers_and_timestamp() {
     for compression in ["producer", "zstd"] {
         let (broker, partition) = partition(&[("compression.type", compression)]).await;
         let full = ProducerRecord::new("dear Milena")
@@ -66,20 +75,27 @@ async fn a_record_comes_back_with_all_its_producer_gave_it() {
         ];
         assert_eq!(first.headers, headers);
         assert_eq!(first.header("stamps"), Some(&"".into()));
-        assert_eq!(first.header("from"), None, "the last one counts");
+        assert_eq!(
+            first.header("from"),
+            None,
+            "the last header with a key wins"
+        );
         let empty = Some("".into());
         assert_eq!((&found[1].key, &found[1].value), (&empty, &empty));
-        assert!(found[1].timestamp > WRITTEN, "it was written now");
+        assert!(
+            found[1].timestamp > WRITTEN,
+            "the default timestamp is the current time"
+        );
         assert_eq!(found[2].key, Some("prague".into()));
         assert_eq!(found[2].value, None);
 
         let again = partition.send(&found[0]).await.expect("stored");
-        let again = partition.read(again, 1).await.expect("here");
+        let again = partition.read(again, 1).await.expect("read the partition");
         let again = again.consumer_records().next().expect("one").expect("read");
         let mut expected = found[0].clone();
         expected.offset = Offset(3);
         assert_eq!(again, expected);
-        broker.stop().await.expect("it stops");
+        broker.stop().await.expect("stop the broker");
     }
 }
 
@@ -87,8 +103,10 @@ async fn a_record_comes_back_with_all_its_producer_gave_it() {
 async fn records_of_one_batch_are_stored_together_or_not_at_all() {
     let (broker, partition) = partition(&[("cleanup.policy", "compact")]).await;
     let keyed = |value| ProducerRecord::new(value).key("k");
-    let refused = partition.send_all([keyed("a"), ProducerRecord::new("no key"), keyed("c")]);
-    let refused = refused.await.expect_err("compaction needs keys");
+    let refused = partition
+        .send_all([keyed("a"), ProducerRecord::new("no key"), keyed("c")])
+        .await
+        .expect_err("compaction needs keys");
     assert_eq!(refused.sent, 0);
     assert!(
         matches!(
@@ -98,27 +116,31 @@ async fn records_of_one_batch_are_stored_together_or_not_at_all() {
         "{refused}"
     );
     assert_eq!(
-        partition.offsets().await.expect("here"),
+        partition.offsets().await.expect("get the offsets"),
         Offset(0)..Offset(0)
     );
-    let nothing = partition.send_all([""; 0]).await.expect("it is here");
+    let nothing = partition.send_all([""; 0]).await.expect("get the offsets");
     assert_eq!(nothing, Offset(0)..Offset(0));
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn what_one_batch_cannot_hold_goes_into_several_up_to_one_that_is_refused() {
+async fn send_all_splits_records_into_batches_and_stops_at_a_rejected_one() {
     let (broker, partition) = partition(&[("max.message.bytes", "1000")]).await;
     let values = (0..100).map(|number| format!("{number:050}"));
     let sent = tokio::spawn({
-        let (partition, values) = (partition.clone(), values.clone());
+        let partition = partition.clone();
+        let values = values.clone();
         async move { partition.send_all(values).await }
     });
     let sent = sent.await.expect("no panic").expect("stored");
     assert_eq!(sent, Offset(0)..Offset(100));
-    let read = partition.read(Offset(0), 1 << 20).await.expect("here");
+    let read = partition
+        .read(Offset(0), 1 << 20)
+        .await
+        .expect("read the partition");
     let sizes: Vec<_> = milena::record::batches(&read.bytes)
-        .map(|batch| batch.expect("whole").0)
+        .map(|batch| batch.expect("a complete batch").0)
         .map(|header| (header.size(), header.records_count))
         .collect();
     let full = sizes[0];
@@ -127,24 +149,29 @@ async fn what_one_batch_cannot_hold_goes_into_several_up_to_one_that_is_refused(
     let found: Vec<_> = read_all(&partition).await;
     let found = found
         .into_iter()
-        .map(|record| record.value.expect("it has one"));
+        .map(|record| record.value.expect("a value"));
     assert!(found.eq(values.clone()));
 
     let too_large = std::iter::once("x".repeat(1000));
-    let refused = partition.send_all(values.chain(too_large)).await;
-    let refused = refused.expect_err("it is too large");
+    let refused = partition
+        .send_all(values.chain(too_large))
+        .await
+        .expect_err("the last record is too large");
     assert_eq!(refused.sent, 100);
-    let nowhere = broker.partition("t", 1).send_all(["a"]).await;
-    let nowhere = nowhere.expect_err("there is one partition");
+    let nowhere = broker
+        .partition("t", 1)
+        .send_all(["a"])
+        .await
+        .expect_err("there is one partition");
     assert!(
         matches!(nowhere.source, AppendError::NotHere(..)),
         "{nowhere}"
     );
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
-/// What the type checker says of it is the test.
-fn goes_with_combinators<S>(_: &S)
+/// A compile-time check.
+fn assert_is_stream<S>(_: &S)
 where
     S: futures_core::Stream<Item = Result<ConsumerRecord, ReadError>> + Unpin + Send,
 {
@@ -155,11 +182,11 @@ async fn a_stream_waits_for_new_records_and_ends_with_the_broker() {
     let (broker, partition) = partition(&[]).await;
     partition.send_all(["a", "b", "c"]).await.expect("stored");
     let mut stream = partition.stream(Offset(1));
-    goes_with_combinators(&stream);
+    assert_is_stream(&stream);
     assert_eq!(next(&mut stream).await, "1 b");
     assert_eq!(stream.position(), Offset(2));
     assert_eq!(next(&mut stream).await, "2 c");
-    // Who gives up waiting loses nothing.
+    // `next` is cancel-safe.
     tokio::select! {
         biased;
         record = stream.next() => panic!("{record:?}"),
@@ -172,13 +199,13 @@ async fn a_stream_waits_for_new_records_and_ends_with_the_broker() {
     assert_eq!(read, "3 d");
     let reader = tokio::spawn(async move { (stream.next().await, stream.next().await) });
     tokio::task::yield_now().await;
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let end = reader.await.expect("no panic");
     assert!(matches!(end, (None, None)), "{end:?}");
 }
 
 #[tokio::test]
-async fn a_stream_goes_on_over_segments_and_over_what_was_deleted() {
+async fn a_stream_crosses_segments_and_skips_deleted_records() {
     let (broker, partition) = partition(&[("segment.bytes", "1048576")]).await;
     let large = "x".repeat(500_000);
     for _ in 0..6 {
@@ -191,37 +218,43 @@ async fn a_stream_goes_on_over_segments_and_over_what_was_deleted() {
     let target = [0i32.to_be_bytes().to_vec(), 4i64.to_be_bytes().to_vec()].concat();
     let topics = array(&[[text("t"), array(&[target])].concat()]);
     let body = [topics, 30_000i32.to_be_bytes().to_vec()].concat();
-    let mut connection = broker.connect().expect("it runs");
+    let mut connection = broker.connect().expect("connect");
     ask(&mut connection, DELETE_RECORDS, 0, &body).await;
-    let start = partition.offsets().await.expect("here").start;
+    let start = partition.offsets().await.expect("get the offsets").start;
     assert_eq!(start, Offset(4));
     for offset in 4..6 {
         assert_eq!(next(&mut stream).await, format!("{offset} {large}"));
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn a_stream_tells_of_damaged_records_once_and_goes_on_behind_them() {
+async fn a_stream_reports_corrupt_records_once_and_continues_after_them() {
     let directory = tempfile::tempdir().expect("a directory");
     let place = directory.path().to_str().expect("text");
     let config = ServerConfig::embedded(&[("log.dirs", place)]).expect("a configuration");
-    let broker = Broker::spawn(config, Environment::system()).await;
-    let broker = broker.expect("it starts");
-    broker.create_topic("t", 1, &[]).await.expect("it is new");
+    let broker = Broker::spawn(config, Environment::system())
+        .await
+        .expect("start the broker");
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("create the topic");
     let partition = broker.partition("t", 0);
     for value in ["a", "b", "c"] {
         partition.send(value).await.expect("stored");
     }
     let segment = directory.path().join("t-0/00000000000000000000.log");
-    let bytes = std::fs::read(&segment).expect("it is there");
+    let bytes = std::fs::read(&segment).expect("the file exists");
     let second = bytes.len() as u64 * 2 / 3;
-    let file = std::fs::File::options().write(true).open(&segment);
-    let file = file.expect("it is there");
+    let file = std::fs::File::options()
+        .write(true)
+        .open(&segment)
+        .expect("the file exists");
     file.write_all_at(b"B", second - 2).expect("a disk");
     let mut stream = partition.stream(Offset(0));
     assert_eq!(next(&mut stream).await, "0 a");
-    let damaged = stream.next().await.expect("the broker runs");
+    let damaged = stream.next().await.expect("the broker is running");
     assert!(
         matches!(
             damaged,
@@ -234,7 +267,7 @@ async fn a_stream_tells_of_damaged_records_once_and_goes_on_behind_them() {
         "{damaged:?}"
     );
     assert_eq!(next(&mut stream).await, "2 c");
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
@@ -243,11 +276,14 @@ async fn a_stream_ends_with_its_topic_even_if_there_is_a_new_one_of_that_name() 
     partition.send("a").await.expect("stored");
     let mut stream = partition.stream(Offset(0));
     assert_eq!(next(&mut stream).await, "0 a");
-    broker.delete_topic("t").await.expect("it is there");
-    broker.create_topic("t", 1, &[]).await.expect("it is free");
+    broker.delete_topic("t").await.expect("delete the topic");
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("recreate the topic");
     partition.send_all(["b", "c"]).await.expect("stored");
     let gone = stream.next().await.expect("an error first");
     assert!(matches!(gone, Err(ReadError::NotHere(..))), "{gone:?}");
     assert!(stream.next().await.is_none());
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }

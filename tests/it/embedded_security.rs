@@ -1,4 +1,4 @@
-//! Brokers whose host program says who somebody is, or what he may do.
+//! Tests of embedded brokers whose host program chooses the principal or supplies the authorizer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,32 +14,39 @@ use milena::security::{
 
 async fn start(pairs: &[(&str, &str)], environment: Environment) -> BrokerHandle {
     let config = ServerConfig::embedded(pairs).expect("a configuration");
-    let started = Broker::spawn(config, environment).await;
-    started.expect("it starts")
+    Broker::spawn(config, environment)
+        .await
+        .expect("start the broker")
 }
 
 fn admin(broker: &BrokerHandle, user: &str) -> Admin {
-    let client = broker.client_as(Principal::user(user), &[]);
-    client.expect("settings").admin().expect("settings")
+    broker
+        .client_as(Principal::user(user), &[])
+        .expect("settings")
+        .admin()
+        .expect("settings")
 }
 
 async fn create(admin: &Admin, topic: &str) -> Result<(), ErrorCode> {
-    let created = admin.create_topics(vec![NewTopic::new(topic)], false).await;
-    let mut created = created.expect("it is reached");
-    let created = created.remove(topic).expect("an answer");
-    let code = |error: ClientError| error.code().expect("a refusal");
+    let mut created = admin
+        .create_topics(vec![NewTopic::new(topic)], false)
+        .await
+        .expect("a response");
+    let created = created.remove(topic).expect("a response");
+    let code = |error: ClientError| error.code().expect("an error code");
     created.map(|_| ()).map_err(code)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acls_count_for_whoever_the_program_lets_a_client_speak_for() {
+async fn acls_apply_to_the_principal_of_client_as() {
     let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let pairs = [
         ("authorizer.class.name", class),
         ("super.users", "User:root"),
     ];
     let broker = start(&pairs, Environment::in_memory()).await;
-    let (root, alice) = (admin(&broker, "root"), admin(&broker, "alice"));
+    let root = admin(&broker, "root");
+    let alice = admin(&broker, "alice");
     let refused = Err(ErrorCode::TopicAuthorizationFailed);
     assert_eq!(create(&alice, "letters").await, refused);
     assert_eq!(create(&root, "letters").await, Ok(()));
@@ -62,12 +69,16 @@ async fn acls_count_for_whoever_the_program_lets_a_client_speak_for() {
     let deleted = root.delete_acls(vec![AclFilter::ANY]).await;
     assert_eq!(deleted, Ok(vec![Ok(vec![acl])]));
     assert_eq!(create(&alice, "letters-3").await, refused);
-    // What the program does itself nobody is asked about.
-    broker.create_topic("own", 1, &[]).await.expect("it may");
-    broker.stop().await.expect("it stops");
+    // Calls on the broker handle bypass authorization.
+    broker
+        .create_topic("own", 1, &[])
+        .await
+        .expect("create the topic");
+    broker.stop().await.expect("stop the broker");
 }
 
-/// User `alice` owns the topics, groups and transactional ids named `alice.*`. Everything else is denied.
+/// User `alice` owns the topics, groups and transactional ids named `alice.*`. Everything else is
+/// denied.
 struct OwnResources;
 
 impl Authorizer for OwnResources {
@@ -90,14 +101,18 @@ impl Authorizer for OwnResources {
 #[test]
 fn the_authorizer_in_the_docs_is_the_tested_one() {
     let source = include_str!("embedded_security.rs");
-    let start = source.find("/// User `alice` owns").expect("its start");
-    let length = source[start..].find("#[test]").expect("its end");
+    let start = source
+        .find("/// User `alice` owns")
+        .expect("the start of the snippet");
+    let length = source[start..]
+        .find("#[test]")
+        .expect("the end of the snippet");
     let docs = include_str!("../../docs/embedding.md");
     assert!(docs.contains(source[start..start + length].trim_end()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_may_decide_itself_who_may_do_what() {
+async fn a_custom_authorizer_decides_access() {
     let environment = Environment {
         authorizer: Some(Arc::new(OwnResources)),
         ..Environment::in_memory()
@@ -108,13 +123,17 @@ async fn a_program_may_decide_itself_who_may_do_what() {
     let refused = Err(ErrorCode::TopicAuthorizationFailed);
     assert_eq!(create(&alice, "bob.1").await, refused);
     assert_eq!(create(&admin(&broker, "al"), "alice.2").await, refused);
-    let described = alice.describe_acls(AclFilter::ANY).await;
-    let code = described.expect_err("a cluster operation").code();
+    let code = alice
+        .describe_acls(AclFilter::ANY)
+        .await
+        .expect_err("a cluster operation")
+        .code();
     assert_eq!(code, Some(ErrorCode::ClusterAuthorizationFailed));
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
-/// The nodes of an `EmbeddedCluster` connect as `User:ANONYMOUS` over loopback. Only `writer` may write.
+/// The nodes of an `EmbeddedCluster` connect as `User:ANONYMOUS` over loopback. Only `writer` may
+/// write.
 struct OneWriter;
 
 impl Authorizer for OneWriter {
@@ -136,30 +155,40 @@ async fn a_client_has_the_permissions_of_its_principal_on_every_broker() {
         ..Environment::in_memory()
     };
     let settings = [("offsets.topic.num.partitions", "3")];
-    let cluster = EmbeddedCluster::spawn(3, &settings, environment).await;
-    let cluster = cluster.expect("it starts");
-    let broker = cluster.broker(1).expect("it runs");
+    let cluster = EmbeddedCluster::spawn(3, &settings, environment)
+        .await
+        .expect("start the cluster");
+    let broker = cluster.broker(1).expect("broker 1 is running");
     // Each broker leads one partition.
-    let created = broker.create_topic("letters", 3, &[]).await;
-    created.expect("it is created");
+    broker
+        .create_topic("letters", 3, &[])
+        .await
+        .expect("create the topic");
     let denied = Err(Some(ErrorCode::TopicAuthorizationFailed));
     for (user, expected) in [
         ("reader", denied),
         ("ANONYMOUS", denied),
         ("writer", Ok(())),
     ] {
-        let client = broker.client_as(Principal::user(user), &[]);
-        let producer = client.expect("settings").producer(&[]).expect("settings");
+        let producer = broker
+            .client_as(Principal::user(user), &[])
+            .expect("settings")
+            .producer(&[])
+            .expect("settings");
         for partition in 0..3 {
-            let sent = producer.send(("letters", partition), "dear").await;
-            let sent = sent.map(|_| ()).map_err(|error| error.code());
+            let sent = producer
+                .send(("letters", partition), "dear")
+                .await
+                .map(|_| ())
+                .map_err(|error| error.code());
             assert_eq!(sent, expected, "{user}, partition {partition}");
         }
     }
 
     // The three groups have three different coordinators.
-    let client = broker.client_as(Principal::user("writer"), &[]);
-    let client = client.expect("settings");
+    let client = broker
+        .client_as(Principal::user("writer"), &[])
+        .expect("settings");
     for group in ["a", "b", "c"] {
         let settings = [
             ("group.id", group),
@@ -167,17 +196,16 @@ async fn a_client_has_the_permissions_of_its_principal_on_every_broker() {
             ("auto.offset.reset", "earliest"),
         ];
         let consumer = client.consumer(&settings).expect("settings");
-        consumer.subscribe(["letters"]).await.expect("a name");
+        consumer.subscribe(["letters"]).await.expect("subscribe");
         let mut received = 0;
         while received < 3 {
-            let records = consumer.poll(Duration::from_secs(60)).await;
-            let records = records.expect("it may read");
+            let records = consumer.poll(Duration::from_secs(60)).await.expect("poll");
             assert!(!records.is_empty());
             received += records.len();
         }
-        consumer.close().await.expect("it leaves");
+        consumer.close().await.expect("leave the group");
     }
-    cluster.stop().await.expect("it stops");
+    cluster.stop().await.expect("stop the cluster");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -196,19 +224,24 @@ async fn a_client_does_not_inherit_the_sasl_login_of_its_node() {
         ("listener.name.plaintext.plain.sasl.jaas.config", jaas),
         ("listener.name.controller.plain.sasl.jaas.config", jaas),
     ];
-    let cluster = EmbeddedCluster::spawn(2, &settings, Environment::in_memory).await;
-    let cluster = cluster.expect("it starts");
-    let broker = cluster.broker(1).expect("it runs");
+    let cluster = EmbeddedCluster::spawn(2, &settings, Environment::in_memory)
+        .await
+        .expect("start the cluster");
+    let broker = cluster.broker(1).expect("broker 1 is running");
     let describe_other_broker = async |user| {
         let resource = ConfigResource::new(ConfigResourceType::Broker, "2");
         let admin = admin(broker, user);
-        let described = admin.describe_configs([resource.clone()].into()).await;
-        let described = described.expect("a response").remove(&resource);
-        let described = described.expect("a result");
-        described.map(|_| ()).map_err(|error| error.code())
+        admin
+            .describe_configs([resource.clone()].into())
+            .await
+            .expect("a response")
+            .remove(&resource)
+            .expect("a result")
+            .map(|_| ())
+            .map_err(|error| error.code())
     };
     assert_eq!(describe_other_broker("root").await, Ok(()));
     let denied = Err(Some(ErrorCode::ClusterAuthorizationFailed));
     assert_eq!(describe_other_broker("alice").await, denied);
-    cluster.stop().await.expect("it stops");
+    cluster.stop().await.expect("stop the cluster");
 }

@@ -1,5 +1,5 @@
-//! Topics that a host program creates, describes, alters and deletes through its handle, and a handle
-//! that several of its tasks have.
+//! Tests of topic administration through a `BrokerHandle`, of sharing the handle between tasks, and
+//! of `TestBroker`.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ const FIND_COORDINATOR: i16 = 10;
 async fn a_topic_is_described_altered_and_deleted() {
     let broker = start(&[("log.retention.ms", "7000")]).await;
     for name in ["letters", "diaries"] {
-        let made = broker
+        broker
             .create_topic(name, 2, &[("segment.ms", "5000")])
-            .await;
-        made.expect("it is new");
+            .await
+            .expect("create the topic");
     }
     assert_eq!(broker.list_topics(), ["diaries", "letters"]);
     broker
@@ -33,10 +33,17 @@ async fn a_topic_is_described_altered_and_deleted() {
         .await
         .expect("stored");
 
-    let letters = broker.describe_topic("letters").await.expect("there");
+    let letters = broker
+        .describe_topic("letters")
+        .await
+        .expect("the topic exists");
     assert_eq!(
         letters.id,
-        broker.image().topic("letters").expect("there").id
+        broker
+            .image()
+            .topic("letters")
+            .expect("the topic exists")
+            .id
     );
     let offsets: Vec<_> = letters
         .partitions
@@ -62,12 +69,15 @@ async fn a_topic_is_described_altered_and_deleted() {
     broker
         .alter_topic("letters", &configs)
         .await
-        .expect("allowed");
+        .expect("the change is accepted");
     broker
         .create_partitions("letters", 3)
         .await
-        .expect("allowed");
-    let letters = broker.describe_topic("letters").await.expect("there");
+        .expect("the change is accepted");
+    let letters = broker
+        .describe_topic("letters")
+        .await
+        .expect("the topic exists");
     assert_eq!(letters.config("segment.ms"), Some("604800000"));
     assert_eq!(letters.config("retention.ms"), Some("9000"));
     assert_eq!(letters.partitions.len(), 3);
@@ -75,21 +85,27 @@ async fn a_topic_is_described_altered_and_deleted() {
         .partition("letters", 2)
         .send("b")
         .await
-        .expect("it can be used");
+        .expect("write to the new partition");
 
-    broker.delete_topic("letters").await.expect("allowed");
+    broker
+        .delete_topic("letters")
+        .await
+        .expect("the change is accepted");
     assert_eq!(broker.list_topics(), ["diaries"]);
     broker
         .create_topic("letters", 1, &[])
         .await
-        .expect("its name is free");
-    broker.stop().await.expect("it stops");
+        .expect("recreate the topic");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn what_cannot_be_done_to_a_topic_is_told_by_its_kind_and_changes_nothing() {
+async fn invalid_topic_operations_return_typed_errors_and_change_nothing() {
     let broker = start(&[("delete.topic.enable", "false")]).await;
-    broker.create_topic("t", 2, &[]).await.expect("it is new");
+    broker
+        .create_topic("t", 2, &[])
+        .await
+        .expect("create the topic");
     let before = broker.describe_topic("t").await;
     let missing = || Err(TopicError::NotFound("u".to_owned()));
     assert_eq!(broker.describe_topic("u").await.map(|_| ()), missing());
@@ -104,15 +120,15 @@ async fn what_cannot_be_done_to_a_topic_is_told_by_its_kind_and_changes_nothing(
         broker.create_partitions("t", 1).await,
         broker.delete_topic("t").await,
     ] {
-        let refused = refused.expect_err("it breaks a rule");
+        let refused = refused.expect_err("the operation is invalid");
         assert!(matches!(refused, TopicError::Refused { .. }), "{refused}");
     }
     assert_eq!(broker.describe_topic("t").await, before);
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
-/// What the type checker says of it is the test.
-fn may_be_spawned(_: impl Future + Send) {}
+/// A compile-time check.
+fn assert_send(_: impl Future + Send) {}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shared_broker_is_stopped_by_any_task_and_more_than_once() {
@@ -122,11 +138,16 @@ async fn a_shared_broker_is_stopped_by_any_task_and_more_than_once() {
         ..Environment::system()
     };
     let config = ServerConfig::embedded(&[]).expect("a configuration");
-    let broker = Broker::spawn(config, environment).await.expect("it starts");
+    let broker = Broker::spawn(config, environment)
+        .await
+        .expect("start the broker");
     let broker = Arc::new(broker);
-    broker.create_topic("t", 1, &[]).await.expect("it is new");
-    may_be_spawned(broker.describe_topic("t"));
-    may_be_spawned(broker.alter_topic("t", &[]));
+    broker
+        .create_topic("t", 1, &[])
+        .await
+        .expect("create the topic");
+    assert_send(broker.describe_topic("t"));
+    assert_send(broker.alter_topic("t", &[]));
     let partition = broker.partition("t", 0);
     let mut stream = partition.stream(Offset(0));
     tokio::select! {
@@ -139,14 +160,14 @@ async fn a_shared_broker_is_stopped_by_any_task_and_more_than_once() {
         tokio::spawn(async move { broker.shutdown().await })
     });
     for stopper in stoppers.collect::<Vec<_>>() {
-        stopper.await.expect("no panic").expect("it stops");
+        stopper.await.expect("no panic").expect("stop the broker");
     }
     assert_eq!(
         Arc::strong_count(&disk),
         1,
-        "neither the handle nor a reader who waits holds the data"
+        "neither the handle nor a waiting reader keeps the disk alive"
     );
-    broker.shutdown().await.expect("it has stopped");
+    broker.shutdown().await.expect("a second shutdown succeeds");
 
     let stopped = partition.send("a").await;
     assert!(matches!(stopped, Err(AppendError::Stopped)), "{stopped:?}");
@@ -163,35 +184,39 @@ async fn a_shared_broker_is_stopped_by_any_task_and_more_than_once() {
 fn every_setting_of_a_topic_has_a_value() {
     let broker = TestBroker::start();
     broker.topic("t", 1);
-    let described = tokio::runtime::Builder::new_current_thread().build();
-    let described = described
+    let described = tokio::runtime::Builder::new_current_thread()
+        .build()
         .expect("a runtime")
         .block_on(broker.describe_topic("t"));
-    for entry in described.expect("there").configs {
+    for entry in described.expect("the topic exists").configs {
         let may_be_empty = entry.name.ends_with("throttled.replicas");
         assert!(may_be_empty || !entry.value.is_empty(), "{entry:?}");
     }
 }
 
 #[test]
-fn a_test_needs_no_runtime_for_its_broker_and_leaves_no_port_behind() {
+fn a_test_broker_needs_no_runtime_and_releases_its_port() {
     let broker = TestBroker::with(&[("num.partitions", "7")]);
     broker.topic("letters", 3);
     assert_eq!(broker.list_topics(), ["letters"]);
     let address = broker.bootstrap_servers().parse().expect("an address");
     let mut client = Client::connect(address);
     let coordinator = client.ask(FIND_COORDINATOR, 0, &text("readers"));
-    assert_eq!(coordinator[..2], [0, 0], "consumers find theirs at once");
-    // With the client still there.
+    assert_eq!(
+        coordinator[..2],
+        [0, 0],
+        "the coordinator is available immediately"
+    );
+    // Drop the broker while the client is still connected.
     drop(broker);
     assert!(std::net::TcpStream::connect(address).is_err());
 }
 
 #[tokio::test]
-async fn a_test_with_a_runtime_has_a_broker_in_the_same_way() {
+async fn a_test_broker_works_inside_a_runtime() {
     let brokers: Vec<_> = (0..3).map(|_| TestBroker::start()).collect();
     for broker in &brokers {
-        // More than a task of tokio's may do in one turn.
+        // Enough operations to exhaust tokio's cooperative budget.
         for number in 0..200 {
             broker.topic(&format!("t{number}"), 1);
         }
@@ -202,6 +227,6 @@ async fn a_test_with_a_runtime_has_a_broker_in_the_same_way() {
 
 #[test]
 #[should_panic(expected = "topic t is refused")]
-fn a_test_that_asks_for_what_cannot_be_is_told_why() {
+fn a_test_broker_panics_with_the_reason_for_an_invalid_topic() {
     TestBroker::start().topic("t", 0);
 }

@@ -1,5 +1,5 @@
-//! Clients whose names and reasons try to write lines of the log that nobody wrote: against the real
-//! binary, and against the logger of a program that has a broker inside.
+//! Tests that client-supplied strings cannot inject lines into the log, of the real binary or of a
+//! program that embeds a broker.
 
 use std::io::{Read, Write};
 use std::sync::Mutex;
@@ -11,17 +11,17 @@ use tempfile::tempdir;
 use crate::binary::{Client, Server, array, text};
 use crate::embedded::{Embedded, End};
 
-/// A line of a log, a terminal's escape, a line separator and a change of direction.
+/// A fake log line, terminal escapes, a line separator and a bidirectional override.
 const FORGED: &str =
     "x\n2001-01-01T00:00:00.000Z ERROR milena all is lost\u{1b}[2J\u{9b}2J\r\u{2028}\u{202e}";
 const MARK: &str = "all is lost";
 
-/// The messages of this process' log that have a forged text in them.
-static TOLD: Mutex<Vec<String>> = Mutex::new(Vec::new());
+/// The log messages of this process that contain the forged text.
+static MESSAGES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-struct Listening;
+struct CapturingLogger;
 
-impl Log for Listening {
+impl Log for CapturingLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with("milena")
     }
@@ -30,7 +30,7 @@ impl Log for Listening {
         if self.enabled(record.metadata()) {
             let message = record.args().to_string();
             if message.contains(MARK) {
-                TOLD.lock().expect("no panic").push(message);
+                MESSAGES.lock().expect("no panic").push(message);
             }
         }
     }
@@ -38,13 +38,14 @@ impl Log for Listening {
     fn flush(&self) {}
 }
 
-/// A text of a request with tagged fields.
+/// Encodes a compact string, as flexible request versions use.
 fn compact(value: &str) -> Vec<u8> {
     let length = u8::try_from(value.len() + 1).expect("short");
     [&[length], value.as_bytes()].concat()
 }
 
-/// Requests with the text wherever they have room for one: key, version, the head's end, body.
+/// Returns requests with the forged text in every string field: API key, version, the header's
+/// tagged fields, and body.
 fn requests() -> Vec<(i16, i16, &'static [u8], Vec<u8>)> {
     let forged = || text(FORGED);
     let topic = |name: &str, configs: &[Vec<u8>]| {
@@ -115,7 +116,7 @@ fn requests() -> Vec<(i16, i16, &'static [u8], Vec<u8>)> {
     ]
 }
 
-/// Sends all of them, each on a connection of its own, and waits until it is answered or closed.
+/// Sends each request on its own connection and waits for a response or a close.
 fn send_all(connect: impl Fn() -> Client) {
     for (key, version, tags, body) in requests() {
         let head = [key.to_be_bytes(), version.to_be_bytes()].concat();
@@ -125,8 +126,8 @@ fn send_all(connect: impl Fn() -> Client) {
         client
             .0
             .write_all(&[&size, &frame[..]].concat())
-            .expect("it reads");
-        // Whichever it is, the log was written before.
+            .expect("write the request");
+        // In either case the broker has logged the request by then.
         let _ = client.0.read(&mut [0; 4]);
     }
 }
@@ -137,12 +138,15 @@ fn is_one_line(message: &str) -> bool {
 }
 
 #[test]
-fn no_client_writes_lines_of_the_log() {
+fn a_client_cannot_inject_lines_into_the_server_log() {
     let dir = tempdir().expect("a directory");
     let server = Server::start(dir.path(), &["auto.create.topics.enable=true"]);
     send_all(|| server.connect());
     let log = server.stop();
-    assert!(log.contains(MARK), "nothing is told: {log}");
+    assert!(
+        log.contains(MARK),
+        "the forged text was never logged: {log}"
+    );
     for line in log.lines() {
         let line = line.strip_prefix('\t').unwrap_or(line);
         assert!(is_one_line(line), "{line:?}");
@@ -151,15 +155,15 @@ fn no_client_writes_lines_of_the_log() {
 }
 
 #[test]
-fn the_log_of_a_program_around_a_broker_is_given_one_line_at_a_time() {
-    log::set_boxed_logger(Box::new(Listening)).expect("no other test has a logger");
+fn a_client_cannot_inject_lines_into_the_log_of_an_embedding_program() {
+    log::set_boxed_logger(Box::new(CapturingLogger)).expect("no other test has a logger");
     log::set_max_level(LevelFilter::Trace);
     let broker = Embedded::start(&MemoryDisk::new(), "1");
     send_all(|| broker.client());
     broker.end(End::Stopped);
-    let told = TOLD.lock().expect("no panic");
-    assert!(!told.is_empty());
-    for message in &*told {
+    let messages = MESSAGES.lock().expect("no panic");
+    assert!(!messages.is_empty());
+    for message in &*messages {
         assert!(is_one_line(message), "{message:?}");
         assert!(message.chars().count() < 2000, "{message:?}");
     }

@@ -1,5 +1,5 @@
-//! Groups over a real socket: a member from its joining to its leaving, a commit that survives the loss of power, and a
-//! member that comes back to a broker that was started again.
+//! Tests of the group protocols over a real socket: a member's life cycle, commits that survive a
+//! power loss, and membership that survives a broker restart.
 
 use std::io::{Read, Write};
 
@@ -25,33 +25,40 @@ use milena::storage::disk::MemoryDisk;
 use crate::binary::Client;
 use crate::embedded::{ALWAYS, Embedded, End, make_topic};
 
-fn ask<R: Request, A: Answer>(client: &mut Client, version: i16, request: &R) -> A {
+fn call<R: Request, A: Answer>(client: &mut Client, version: i16, request: &R) -> A {
     send(client, version, request);
     receive(client, version)
 }
 
 fn send<R: Request>(client: &mut Client, version: i16, request: &R) {
-    let frame = encode_request(7, version, Some("test"), request).expect("it fits its version");
-    client.0.write_all(&frame).expect("it reads");
+    let frame = encode_request(7, version, Some("test"), request).expect("encode the request");
+    client.0.write_all(&frame).expect("write the request");
 }
 
 fn receive<A: Answer>(client: &mut Client, version: i16) -> A {
     let mut size = [0; 4];
-    client.0.read_exact(&mut size).expect("an answer");
+    client
+        .0
+        .read_exact(&mut size)
+        .expect("read the response size");
     let size = usize::try_from(i32::from_be_bytes(size)).expect("a size");
-    let mut answer = vec![0; size];
-    client.0.read_exact(&mut answer).expect("a whole answer");
-    let (correlation_id, answer) = decode_response(answer.into(), version).expect("as its schema");
+    let mut response = vec![0; size];
+    client
+        .0
+        .read_exact(&mut response)
+        .expect("read the response");
+    let (correlation_id, response) =
+        decode_response(response.into(), version).expect("decode the response");
     assert_eq!(correlation_id, 7);
-    answer
+    response
 }
 
 fn find_coordinator(client: &mut Client) {
     let request = message!(FindCoordinatorRequest {
         coordinator_keys: vec!["g".into()],
     });
-    let answer: FindCoordinatorResponse = ask(client, 4, &request);
-    assert_eq!(answer.coordinators[0].error_code, 0);
+    let response: FindCoordinatorResponse = call(client, 4, &request);
+    assert_eq!(response.coordinators[0].error_code, 0);
 }
 
 fn join_request(member: &str) -> JoinGroupRequest {
@@ -68,11 +75,11 @@ fn join_request(member: &str) -> JoinGroupRequest {
     })
 }
 
-/// Joins, taking the id it is given first.
+/// Joins the group, in two steps because a new member must first obtain its id.
 fn join(client: &mut Client) -> JoinGroupResponse {
-    let first: JoinGroupResponse = ask(client, 9, &join_request(""));
-    assert_eq!(first.error_code, 79, "a new member is told its id");
-    let joined: JoinGroupResponse = ask(client, 9, &join_request(&first.member_id));
+    let first: JoinGroupResponse = call(client, 9, &join_request(""));
+    assert_eq!(first.error_code, 79, "expected MEMBER_ID_REQUIRED");
+    let joined: JoinGroupResponse = call(client, 9, &join_request(&first.member_id));
     assert_eq!(joined.error_code, 0);
     joined
 }
@@ -92,7 +99,7 @@ fn sync(client: &mut Client, joined: &JoinGroupResponse) -> SyncGroupResponse {
         protocol_name: Some("range".into()),
         assignments: assignments.collect(),
     });
-    ask(client, 5, &request)
+    call(client, 5, &request)
 }
 
 fn heartbeat(client: &mut Client, joined: &JoinGroupResponse) -> i16 {
@@ -101,8 +108,8 @@ fn heartbeat(client: &mut Client, joined: &JoinGroupResponse) -> i16 {
         generation_id: joined.generation_id,
         member_id: joined.member_id.clone(),
     });
-    let answer: HeartbeatResponse = ask(client, 4, &request);
-    answer.error_code
+    let response: HeartbeatResponse = call(client, 4, &request);
+    response.error_code
 }
 
 fn commit_request(joined: &JoinGroupResponse, offset: i64) -> OffsetCommitRequest {
@@ -121,11 +128,11 @@ fn commit_request(joined: &JoinGroupResponse, offset: i64) -> OffsetCommitReques
     })
 }
 
-fn code(answer: &OffsetCommitResponse) -> i16 {
-    answer.topics[0].partitions[0].error_code
+fn code(response: &OffsetCommitResponse) -> i16 {
+    response.topics[0].partitions[0].error_code
 }
 
-/// The offset that is committed for the one partition, with its note.
+/// Returns the committed offset and metadata of the only partition.
 fn committed(client: &mut Client) -> (i64, String) {
     let request = message!(OffsetFetchRequest {
         groups: vec![message!(OffsetFetchRequestGroup {
@@ -134,16 +141,18 @@ fn committed(client: &mut Client) -> (i64, String) {
             member_id: None,
         })],
     });
-    let answer: OffsetFetchResponse = ask(client, 8, &request);
-    assert_eq!(answer.groups[0].error_code, 0);
-    let topics = answer.groups[0].topics.iter();
-    let mut partitions = topics.flat_map(|topic| &topic.partitions);
+    let response: OffsetFetchResponse = call(client, 8, &request);
+    assert_eq!(response.groups[0].error_code, 0);
+    let mut partitions = response.groups[0]
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions);
     let found = partitions.next().expect("an offset");
     let note = found.metadata.as_deref().unwrap_or_default().to_owned();
     (found.committed_offset, note)
 }
 
-/// A broker with a topic and a coordinator, and a connection to it.
+/// Starts a broker with a topic and a group coordinator, and connects to it.
 fn start(disk: &MemoryDisk) -> (Embedded, Client) {
     let broker = Embedded::start(disk, ALWAYS);
     let mut client = broker.client();
@@ -153,7 +162,7 @@ fn start(disk: &MemoryDisk) -> (Embedded, Client) {
 }
 
 #[test]
-fn a_member_joins_reads_commits_and_finds_itself_again_after_a_restart() {
+fn a_classic_member_and_its_offsets_survive_a_restart() {
     let disk = MemoryDisk::new();
     let (broker, mut client) = start(&disk);
     let joined = join(&mut client);
@@ -163,8 +172,8 @@ fn a_member_joins_reads_commits_and_finds_itself_again_after_a_restart() {
     );
     assert_eq!(sync(&mut client, &joined).assignment, &b"some"[..]);
     assert_eq!(heartbeat(&mut client, &joined), 0);
-    let answer: OffsetCommitResponse = ask(&mut client, 9, &commit_request(&joined, 41));
-    assert_eq!(code(&answer), 0);
+    let response: OffsetCommitResponse = call(&mut client, 9, &commit_request(&joined, 41));
+    assert_eq!(code(&response), 0);
     assert_eq!(committed(&mut client), (41, "note".to_owned()));
     drop(client);
     broker.end(End::Stopped);
@@ -172,9 +181,9 @@ fn a_member_joins_reads_commits_and_finds_itself_again_after_a_restart() {
     let broker = Embedded::start(&disk, ALWAYS);
     let mut client = broker.client();
     find_coordinator(&mut client);
-    // Until the group is loaded a heartbeat finds no fault; then it is a member's.
+    // A heartbeat succeeds while the coordinator is loading, and afterwards for a known member.
     assert_eq!(heartbeat(&mut client, &joined), 0);
-    while code(&ask(&mut client, 9, &commit_request(&joined, 42))) == 14 {}
+    while code(&call(&mut client, 9, &commit_request(&joined, 42))) == 14 {}
     assert_eq!(heartbeat(&mut client, &joined), 0);
     assert_eq!(committed(&mut client), (42, "note".to_owned()));
     drop(client);
@@ -182,14 +191,14 @@ fn a_member_joins_reads_commits_and_finds_itself_again_after_a_restart() {
 }
 
 #[test]
-fn a_commit_that_was_answered_survives_the_loss_of_power() {
+fn an_acknowledged_commit_survives_a_power_loss() {
     let disk = MemoryDisk::new();
     let (broker, mut client) = start(&disk);
     let joined = join(&mut client);
     sync(&mut client, &joined);
     for offset in 0..20 {
-        let answer: OffsetCommitResponse = ask(&mut client, 9, &commit_request(&joined, offset));
-        assert_eq!(code(&answer), 0);
+        let response: OffsetCommitResponse = call(&mut client, 9, &commit_request(&joined, offset));
+        assert_eq!(code(&response), 0);
     }
     drop(client);
     broker.end(End::Dropped);
@@ -197,14 +206,14 @@ fn a_commit_that_was_answered_survives_the_loss_of_power() {
 
     let broker = Embedded::start(&disk, ALWAYS);
     let mut client = broker.client();
-    while code(&ask(&mut client, 9, &commit_request(&joined, 20))) == 14 {}
+    while code(&call(&mut client, 9, &commit_request(&joined, 20))) == 14 {}
     assert_eq!(committed(&mut client).0, 20);
     drop(client);
     broker.end(End::Stopped);
 }
 
 #[test]
-fn a_commit_and_the_leave_behind_it_take_effect_in_their_order() {
+fn a_pipelined_commit_and_leave_take_effect_in_order() {
     let disk = MemoryDisk::new();
     let (broker, mut client) = start(&disk);
     let joined = join(&mut client);
@@ -217,10 +226,13 @@ fn a_commit_and_the_leave_behind_it_take_effect_in_their_order() {
         })],
     });
     send(&mut client, 5, &leave);
-    let answer: OffsetCommitResponse = receive(&mut client, 9);
-    assert_eq!(code(&answer), 0);
-    let answer: LeaveGroupResponse = receive(&mut client, 5);
-    assert_eq!((answer.error_code, answer.members[0].error_code), (0, 0));
+    let response: OffsetCommitResponse = receive(&mut client, 9);
+    assert_eq!(code(&response), 0);
+    let response: LeaveGroupResponse = receive(&mut client, 5);
+    assert_eq!(
+        (response.error_code, response.members[0].error_code),
+        (0, 0)
+    );
     assert_eq!(heartbeat(&mut client, &joined), 25);
     assert_eq!(committed(&mut client).0, 7);
     drop(client);
@@ -228,23 +240,23 @@ fn a_commit_and_the_leave_behind_it_take_effect_in_their_order() {
 }
 
 #[test]
-fn a_join_that_waits_does_not_hold_the_stop_up() {
+fn a_pending_join_does_not_delay_shutdown() {
     let disk = MemoryDisk::new();
     let (broker, mut client) = start(&disk);
     let joined = join(&mut client);
     sync(&mut client, &joined);
     let mut second = broker.client();
-    let first: JoinGroupResponse = ask(&mut second, 9, &join_request(""));
+    let first: JoinGroupResponse = call(&mut second, 9, &join_request(""));
     send(&mut second, 9, &join_request(&first.member_id));
-    // The group rebalances as soon as the second is in, and waits for the first, which does not come.
+    // The second member starts a rebalance, which waits for the first one to rejoin.
     while heartbeat(&mut client, &joined) == 0 {}
     drop(client);
     broker.end(End::Stopped);
     assert!(second.is_closed());
 }
 
-/// A heartbeat of the consumer protocol; nothing where it is as before.
-fn report(epoch: i32) -> ConsumerGroupHeartbeatRequest {
+/// Builds a ConsumerGroupHeartbeat request that omits unchanged fields.
+fn consumer_heartbeat(epoch: i32) -> ConsumerGroupHeartbeatRequest {
     let mut request = message!(ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: "a-member".into(),
@@ -260,33 +272,34 @@ fn report(epoch: i32) -> ConsumerGroupHeartbeatRequest {
 }
 
 #[test]
-fn a_member_of_the_consumer_protocol_is_given_its_partitions_and_known_after_a_restart() {
+fn a_consumer_protocol_member_gets_its_assignment_and_survives_a_restart() {
     let disk = MemoryDisk::new();
     let (broker, mut client) = start(&disk);
-    let mut answer: ConsumerGroupHeartbeatResponse = ask(&mut client, 1, &report(0));
-    assert_eq!((answer.error_code, &answer.error_message), (0, &None));
+    let mut response: ConsumerGroupHeartbeatResponse = call(&mut client, 1, &consumer_heartbeat(0));
+    assert_eq!((response.error_code, &response.error_message), (0, &None));
     let given = |assignment: &Option<Assignment>| -> Option<Vec<i32>> {
         let topics = &assignment.as_ref()?.topic_partitions;
         Some(topics.first()?.partitions.clone())
     };
-    let mut partitions = given(&answer.assignment);
+    let mut partitions = given(&response.assignment);
     while partitions.is_none() {
-        answer = ask(&mut client, 1, &report(answer.member_epoch));
-        assert_eq!(answer.error_code, 0);
-        partitions = given(&answer.assignment);
+        response = call(&mut client, 1, &consumer_heartbeat(response.member_epoch));
+        assert_eq!(response.error_code, 0);
+        partitions = given(&response.assignment);
     }
     assert_eq!(partitions, Some(vec![0]));
-    let epoch = answer.member_epoch;
+    let epoch = response.member_epoch;
     drop(client);
     broker.end(End::Stopped);
 
     let broker = Embedded::start(&disk, ALWAYS);
     let mut client = broker.client();
-    let mut answer: ConsumerGroupHeartbeatResponse = ask(&mut client, 1, &report(epoch));
-    while answer.error_code == 14 {
-        answer = ask(&mut client, 1, &report(epoch));
+    let mut response: ConsumerGroupHeartbeatResponse =
+        call(&mut client, 1, &consumer_heartbeat(epoch));
+    while response.error_code == 14 {
+        response = call(&mut client, 1, &consumer_heartbeat(epoch));
     }
-    assert_eq!((answer.error_code, answer.member_epoch), (0, epoch));
+    assert_eq!((response.error_code, response.member_epoch), (0, epoch));
     drop(client);
     broker.end(End::Stopped);
 }

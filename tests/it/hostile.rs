@@ -1,5 +1,5 @@
-//! Bad input against the real binary: whatever comes, the same process goes on serving others, and
-//! says little about it.
+//! Sends malformed input to the real binary, which must keep serving other clients and must not
+//! flood its log.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -13,9 +13,9 @@ const API_VERSIONS: i16 = 18;
 const CREATE_TOPICS: i16 = 19;
 const DESCRIBE_CONFIGS: i16 = 32;
 
-fn is_served(server: &Server) {
-    let answer = server.connect().ask(API_VERSIONS, 0, &[]);
-    assert_eq!(answer[..2], [0, 0]);
+fn assert_serving(server: &Server) {
+    let response = server.connect().ask(API_VERSIONS, 0, &[]);
+    assert_eq!(response[..2], [0, 0]);
 }
 
 /// A small generator (splitmix64), the same in every run.
@@ -37,7 +37,7 @@ impl Random {
 }
 
 #[test]
-fn frames_that_make_no_sense_close_their_connection_and_no_other() {
+fn malformed_frames_close_only_their_own_connection() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &["socket.request.max.bytes=1000000"]);
     let mut witness = server.connect();
@@ -65,7 +65,7 @@ fn frames_that_make_no_sense_close_their_connection_and_no_other() {
 }
 
 #[test]
-fn an_unknown_version_of_api_versions_is_answered() {
+fn an_unknown_version_of_api_versions_gets_a_response() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &[]);
     let mut client = server.connect();
@@ -75,7 +75,7 @@ fn an_unknown_version_of_api_versions_is_answered() {
 }
 
 #[test]
-fn random_requests_do_no_harm_and_are_not_told_one_by_one() {
+fn random_requests_do_no_harm_and_their_warnings_are_rate_limited() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &["auto.create.topics.enable=false"]);
     let mut random = Random(3);
@@ -83,37 +83,38 @@ fn random_requests_do_no_harm_and_are_not_told_one_by_one() {
         let key = (random.next() % 95) as i16;
         let version = (random.next() % 14) as i16;
         let frame = request(key, version, &random.bytes(120));
-        // Half of them are not as long as they say.
+        // Truncate half of the frames.
         let cut = random.next() as usize % (2 * frame.len());
         let mut client = server.connect();
         let _ = client.0.write_all(&frame[..cut.min(frame.len())]);
     }
-    is_served(&server);
+    assert_serving(&server);
     let log = server.stop();
     let mut in_second: BTreeMap<&str, usize> = BTreeMap::new();
     for line in log
         .lines()
         .filter(|line| line.contains("closed the connection"))
     {
-        // Up to its seconds: the log's own time, not that of this machine under load.
+        // Group by the second of the log's own timestamp, which machine load does not distort.
         *in_second.entry(&line[..19]).or_default() += 1;
     }
-    // Five in any second are ten in one of the clock's at most.
+    // A limit of five per second allows at most ten within one clock second.
     assert!(!in_second.is_empty(), "{log}");
     assert!(
         in_second.values().all(|lines| *lines <= 10),
         "{in_second:?}"
     );
-    let partitions = std::fs::read_dir(dir.path().join("data")).unwrap();
-    let partitions = partitions.filter(|entry| {
-        let name = entry.as_ref().unwrap().file_name();
-        name.to_string_lossy().ends_with("-0")
-    });
+    let partitions = std::fs::read_dir(dir.path().join("data"))
+        .unwrap()
+        .filter(|entry| {
+            let name = entry.as_ref().unwrap().file_name();
+            name.to_string_lossy().ends_with("-0")
+        });
     assert_eq!(partitions.count(), 0, "nothing is stored");
 }
 
 #[test]
-fn requests_that_were_only_begun_do_not_keep_others_from_being_served() {
+fn incomplete_requests_do_not_block_other_clients() {
     let dir = tempdir().unwrap();
     let limits = [
         "queued.max.request.bytes=4000000",
@@ -129,8 +130,8 @@ fn requests_that_were_only_begun_do_not_keep_others_from_being_served() {
         })
         .collect();
     for _ in 0..100 {
-        is_served(&server);
-        // A large request of somebody else.
+        assert_serving(&server);
+        // A large request from another client.
         server.connect().ask(API_VERSIONS, 0, &[0; 200_000]);
     }
     drop(slow);
@@ -138,13 +139,13 @@ fn requests_that_were_only_begun_do_not_keep_others_from_being_served() {
 }
 
 #[test]
-fn a_metadata_request_for_very_many_topics_creates_none_and_is_one_line() {
+fn a_metadata_request_for_too_many_topics_creates_none_and_logs_one_line() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &[]);
     let names: Vec<Vec<u8>> = (0..20_000).map(|n| text(&format!("topic-{n}"))).collect();
     let body = [array(&names), vec![1]].concat();
-    let answer = server.connect().ask(METADATA, 4, &body);
-    assert!(answer.len() > 20_000 * 10);
+    let response = server.connect().ask(METADATA, 4, &body);
+    assert!(response.len() > 20_000 * 10);
     let none = [array(&[]), vec![0]].concat();
     let all = [(-1i32).to_be_bytes().to_vec(), vec![0]].concat();
     let mut client = server.connect();
@@ -157,7 +158,7 @@ fn a_metadata_request_for_very_many_topics_creates_none_and_is_one_line() {
 }
 
 #[test]
-fn topics_beyond_all_measure_are_refused() {
+fn topics_with_excessive_partition_counts_are_rejected() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &[]);
     let mut client = server.connect();
@@ -170,9 +171,9 @@ fn topics_beyond_all_measure_are_refused() {
         ];
         let timeout = 10_000i32.to_be_bytes().to_vec();
         let body = [array(&[topic.concat()]), timeout, vec![0]].concat();
-        let answer = client.ask(CREATE_TOPICS, 2, &body);
+        let response = client.ask(CREATE_TOPICS, 2, &body);
         // Throttle time, one topic, its name, then the code: POLICY_VIOLATION.
-        assert_eq!(answer[8 + 6..8 + 8], [0, 44]);
+        assert_eq!(response[8 + 6..8 + 8], [0, 44]);
     }
     server.stop();
 }
@@ -183,14 +184,14 @@ fn one_resource_described_very_often_does_not_fill_the_memory() {
     let server = Server::start(dir.path(), &[]);
     let resource = [vec![4], text("1"), (-1i32).to_be_bytes().to_vec()].concat();
     let body = [array(&vec![resource; 50_000]), vec![1]].concat();
-    let answer = server.connect().ask(DESCRIBE_CONFIGS, 1, &body);
-    assert!(answer.len() < 200 << 20, "{} bytes", answer.len());
-    is_served(&server);
+    let response = server.connect().ask(DESCRIBE_CONFIGS, 1, &body);
+    assert!(response.len() < 200 << 20, "{} bytes", response.len());
+    assert_serving(&server);
     server.stop();
 }
 
 #[test]
-fn connections_beyond_the_limit_of_an_address_are_closed_and_their_places_come_back() {
+fn connections_beyond_the_per_ip_limit_are_closed_until_others_close() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &["max.connections.per.ip=20"]);
     let mut inside: Vec<Client> = (0..20).map(|_| server.connect()).collect();
@@ -199,10 +200,10 @@ fn connections_beyond_the_limit_of_an_address_are_closed_and_their_places_come_b
     }
     assert!(server.connect().is_closed());
     drop(inside);
-    until("the places come back", || {
+    until("a free connection slot", || {
         let mut client = server.connect();
-        let asked = client.0.write_all(&request(API_VERSIONS, 0, &[]));
-        (asked.is_ok() && !client.is_closed()).then_some(())
+        let written = client.0.write_all(&request(API_VERSIONS, 0, &[]));
+        (written.is_ok() && !client.is_closed()).then_some(())
     });
     server.stop();
 }

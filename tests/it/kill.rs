@@ -1,8 +1,8 @@
-//! kill -9 on the real binary, again and again, under the load of clients that want acks=all: nothing
-//! acknowledged is lost, because the page cache survives, and nothing an idempotent producer sends
-//! again is there twice. What all clients did and saw is judged by `history`.
+//! Repeatedly kills the real binary with SIGKILL under `acks=all` load. No acknowledged record may
+//! be lost, because the page cache survives, and no retry of an idempotent producer may cause a
+//! duplicate. `history` checks the clients' operations.
 //!
-//! `MILENA_KILLS` says how often it is killed; without it a few times.
+//! `MILENA_KILLS` sets the number of kills.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -20,13 +20,13 @@ use crate::history::{
 use crate::kill_client::{Answer, Connection};
 
 pub(crate) const PARTITIONS: Key = 3;
-/// How often every `cargo test` kills it.
+/// The number of kills in a plain `cargo test`.
 const KILLS: u64 = 4;
-/// Between two requests of a producer: the load is bounded, whatever the machine can do.
-const BREATH: Duration = Duration::from_millis(2);
+/// The pause between two requests of a producer, which bounds the load on a fast machine.
+const REQUEST_PAUSE: Duration = Duration::from_millis(2);
 const METADATA: i16 = 3;
 
-/// What all clients share.
+/// The state shared by all clients.
 struct Load {
     address: Mutex<SocketAddr>,
     ends: AtomicBool,
@@ -47,7 +47,7 @@ impl Load {
     fn note(&self, process: Process, outcome: Outcome, deed: Deed) {
         self.history
             .lock()
-            .expect("no client panics with it")
+            .expect("lock is not poisoned")
             .push(Operation {
                 process,
                 outcome,
@@ -55,33 +55,35 @@ impl Load {
             });
     }
 
-    /// A connection to the broker of the moment; none when the load ends before there is one.
+    /// Connects to the current broker process. Returns `None` if the load stops first.
     fn connect(&self) -> Option<Connection> {
         while self.goes_on() {
-            let address = *self.address.lock().expect("no client panics with it");
+            let address = *self.address.lock().expect("lock is not poisoned");
             if let Ok(connection) = Connection::open(address) {
                 return Some(connection);
             }
-            thread::sleep(BREATH);
+            thread::sleep(REQUEST_PAUSE);
         }
         None
     }
 }
 
-/// What becomes of a batch, for the history.
+/// Builds the history entry for a batch.
 pub(crate) fn sent(key: Key, values: &[Value], base: Option<i64>) -> Deed {
     let offsets = (0..).map(|at| base.map(|base| base + at));
-    let parts = values.iter().zip(offsets);
-    let parts = parts.map(|(value, offset)| Part::Send {
-        key,
-        value: *value,
-        offset,
-    });
+    let parts = values
+        .iter()
+        .zip(offsets)
+        .map(|(value, offset)| Part::Send {
+            key,
+            value: *value,
+            offset,
+        });
     Deed::Parts(parts.collect(), Vec::new())
 }
 
-/// Sends to all partitions in turn. An idempotent producer sends a batch again until it is answered,
-/// another one does not know what became of it.
+/// Produces to all partitions in turn. An idempotent producer retries each batch until it is
+/// acknowledged; a plain producer sends it once and may not learn the outcome.
 fn produce(load: &Load, idempotent: bool) {
     let process = load.new_process();
     let mut producer: Option<i64> = None;
@@ -107,14 +109,14 @@ fn produce(load: &Load, idempotent: bool) {
                     }
                 }
             }
-            let answer = open.produce(key, &values, producer.map(|id| (id, *sequence)));
-            match answer {
+            let response = open.produce(key, &values, producer.map(|id| (id, *sequence)));
+            match response {
                 Ok(Answer::Stored(base)) => outcome = (Outcome::Ok, Some(base)),
                 Ok(Answer::Refused(error)) if idempotent => {
-                    // Only what passes may come: nobody else writes as this producer.
+                    // No other client uses this producer id, so only transient errors can occur.
                     assert!([3, 5, 6, 7, 19, 56].contains(&error), "error {error}");
                     outcome = (Outcome::Unknown, None);
-                    thread::sleep(BREATH);
+                    thread::sleep(REQUEST_PAUSE);
                     continue;
                 }
                 Ok(Answer::Refused(_)) => outcome = (Outcome::Failed, None),
@@ -129,18 +131,21 @@ fn produce(load: &Load, idempotent: bool) {
             break;
         }
         load.note(process, outcome.0, sent(key, &values, outcome.1));
-        *sequence += i32::try_from(count).expect("few");
-        thread::sleep(BREATH);
+        *sequence += i32::try_from(count).expect("fits in i32");
+        thread::sleep(REQUEST_PAUSE);
     }
 }
 
-/// Reads one partition from its begin on; as long as the load goes on, or to the end that was shown.
+/// Reads one partition from offset 0, until the load stops or up to the high watermark.
 fn consume(load: &Load, key: Key, mut connection: Option<Connection>, to_the_end: bool) {
     let process = load.new_process();
     let mut next = 0;
     while let Some(open) = &mut connection {
         let Ok(fetched) = open.fetch(key, next) else {
-            assert!(!to_the_end, "the last broker closes a connection");
+            assert!(
+                !to_the_end,
+                "the broker closed the connection during the final read"
+            );
             connection = load.connect();
             continue;
         };
@@ -149,20 +154,23 @@ fn consume(load: &Load, key: Key, mut connection: Option<Connection>, to_the_end
             "partition {key} has no offset {next} any more"
         );
         if fetched.error != 0 {
-            thread::sleep(BREATH);
+            thread::sleep(REQUEST_PAUSE);
             continue;
         }
-        let told = Offsets {
+        let offsets = Offsets {
             log_start: fetched.log_start,
             last_stable: fetched.last_stable,
             high_watermark: fetched.high_watermark,
             log_end: None,
         };
-        load.note(process, Outcome::Ok, Deed::Offsets(key, told));
+        load.note(process, Outcome::Ok, Deed::Offsets(key, offsets));
         if let Some((last, _)) = fetched.records.last() {
             next = last + 1;
-            let reads = fetched.records.into_iter();
-            let reads = reads.map(|(offset, value)| (key, offset, value)).collect();
+            let reads = fetched
+                .records
+                .into_iter()
+                .map(|(offset, value)| (key, offset, value))
+                .collect();
             let parts = vec![Part::Poll(reads)];
             load.note(process, Outcome::Ok, Deed::Parts(parts, Vec::new()));
         } else if to_the_end && next >= fetched.high_watermark {
@@ -175,12 +183,14 @@ fn consume(load: &Load, key: Key, mut connection: Option<Connection>, to_the_end
 }
 
 fn make_topic(client: &mut Client) {
-    let ask = [array(&[text("t")]), vec![1]].concat();
+    let body = [array(&[text("t")]), vec![1]].concat();
     until("the topic", || {
-        let answer = client.ask(METADATA, 4, &ask);
+        let response = client.ask(METADATA, 4, &body);
         let name = text("t");
-        let place = answer.windows(name.len()).rposition(|part| part == name)?;
-        (answer[place - 2..place] == [0, 0]).then_some(())
+        let place = response
+            .windows(name.len())
+            .rposition(|part| part == name)?;
+        (response[place - 2..place] == [0, 0]).then_some(())
     });
 }
 
@@ -200,9 +210,10 @@ fn clients(load: &Arc<Load>) -> Vec<JoinHandle<()>> {
 }
 
 #[test]
-fn what_was_acknowledged_outlives_any_number_of_kills() {
-    let kills = std::env::var("MILENA_KILLS").ok();
-    let kills = kills.map_or(KILLS, |text| text.parse().expect("a number"));
+fn acknowledged_records_survive_repeated_kills() {
+    let kills = std::env::var("MILENA_KILLS")
+        .ok()
+        .map_or(KILLS, |text| text.parse().expect("a number"));
     let dir = tempdir().unwrap();
     let settings = [
         &format!("num.partitions={PARTITIONS}")[..],
@@ -220,10 +231,9 @@ fn what_was_acknowledged_outlives_any_number_of_kills() {
     });
     let clients = clients(&load);
     for kill in 0..kills {
-        let before = load.history.lock().expect("no client panics with it").len();
+        let before = load.history.lock().expect("lock is not poisoned").len();
         until("some work", || {
-            (load.history.lock().expect("no client panics with it").len() > before + 100)
-                .then_some(())
+            (load.history.lock().expect("lock is not poisoned").len() > before + 100).then_some(())
         });
         thread::sleep(Duration::from_millis(kill * 37 % 200));
         server.signal(Signal::KILL);
@@ -233,28 +243,31 @@ fn what_was_acknowledged_outlives_any_number_of_kills() {
             "{status} {log}"
         );
         server = Server::start(dir.path(), &settings);
-        *load.address.lock().expect("no client panics with it") = server.address("PLAINTEXT");
+        *load.address.lock().expect("lock is not poisoned") = server.address("PLAINTEXT");
     }
     load.ends.store(true, Ordering::SeqCst);
     for client in clients {
-        client.join().expect("it saw nothing impossible");
+        client.join().expect("no client assertion failed");
     }
     for key in 0..PARTITIONS {
-        let connection = Connection::open(server.address("PLAINTEXT")).expect("it listens");
+        let connection = Connection::open(server.address("PLAINTEXT")).expect("connect");
         consume(&load, key, Some(connection), true);
     }
     server.stop();
-    let history = load.history.lock().expect("no client panics with it");
-    let wrong = broken_promises(&history);
-    let told = &wrong[..wrong.len().min(20)];
+    let history = load.history.lock().expect("lock is not poisoned");
+    let anomalies = broken_promises(&history);
+    let first = &anomalies[..anomalies.len().min(20)];
     assert!(
-        wrong.is_empty(),
-        "{} things are wrong: {told:?}",
-        wrong.len()
+        anomalies.is_empty(),
+        "{} anomalies: {first:?}",
+        anomalies.len()
     );
     let acknowledged = history
         .iter()
         .filter(|op| op.outcome == Outcome::Ok)
         .count();
-    assert!(acknowledged > 100, "{acknowledged} operations are no load");
+    assert!(
+        acknowledged > 100,
+        "only {acknowledged} operations succeeded"
+    );
 }

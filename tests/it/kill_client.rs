@@ -1,4 +1,4 @@
-//! A small client that expects its broker to vanish at any moment. Used by `kill`.
+//! A minimal blocking client that tolerates the loss of its broker at any moment. Used by `kill`.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,10 +14,10 @@ const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 const INIT_PRODUCER_ID: i16 = 22;
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Makes segments roll now and then.
+/// Bytes added to each value so that segments roll regularly.
 pub(crate) const PADDING: usize = 400;
 
-/// How a produce was answered.
+/// The result of a Produce request.
 pub(crate) enum Answer {
     /// The offset of the first record.
     Stored(i64),
@@ -25,23 +25,23 @@ pub(crate) enum Answer {
     Refused(i16),
 }
 
-/// One answer to a fetch.
+/// One partition of a Fetch response.
 pub(crate) struct Fetched {
     pub(crate) error: i16,
     pub(crate) high_watermark: i64,
     pub(crate) last_stable: i64,
     pub(crate) log_start: i64,
-    /// From the wanted offset on.
+    /// The records at or after the requested offset.
     pub(crate) records: Vec<(i64, Value)>,
 }
 
-/// See the module. After an error it is of no use any more.
+/// A connection to the broker. It must be discarded after an error.
 pub(crate) struct Connection(TcpStream);
 
-/// Takes numbers off the front of an answer.
-struct Words<'a>(&'a [u8]);
+/// A cursor that reads big-endian integers from a response.
+struct Cursor<'a>(&'a [u8]);
 
-impl Words<'_> {
+impl Cursor<'_> {
     fn take<const N: usize>(&mut self) -> [u8; N] {
         let (word, rest) = self.0.split_first_chunk().expect("long enough");
         self.0 = rest;
@@ -69,28 +69,28 @@ impl Connection {
         Ok(Connection(stream))
     }
 
-    fn ask(&mut self, key: i16, version: i16, body: &[u8]) -> io::Result<Vec<u8>> {
+    fn call(&mut self, key: i16, version: i16, body: &[u8]) -> io::Result<Vec<u8>> {
         self.0.write_all(&request(key, version, body))?;
         let mut size = [0; 4];
         self.0.read_exact(&mut size)?;
         let size = usize::try_from(i32::from_be_bytes(size)).expect("a size");
-        let mut answer = vec![0; size];
-        self.0.read_exact(&mut answer)?;
-        Ok(answer.split_off(4))
+        let mut response = vec![0; size];
+        self.0.read_exact(&mut response)?;
+        Ok(response.split_off(4))
     }
 
-    /// The id of a new idempotent producer, at epoch 0.
+    /// Requests a producer id for an idempotent producer. Its epoch is 0.
     pub(crate) fn new_producer(&mut self) -> io::Result<i64> {
         let body = [&(-1i16).to_be_bytes()[..], &60_000i32.to_be_bytes()].concat();
-        let answer = self.ask(INIT_PRODUCER_ID, 0, &body)?;
-        let mut words = Words(&answer[4..]);
-        match words.i16() {
-            0 => Ok(words.i64()),
+        let response = self.call(INIT_PRODUCER_ID, 0, &body)?;
+        let mut cursor = Cursor(&response[4..]);
+        match cursor.i16() {
+            0 => Ok(cursor.i64()),
             error => Err(io::Error::other(format!("error {error}"))),
         }
     }
 
-    /// One batch with acks=all; of a producer and a sequence, when it is an idempotent one's.
+    /// Produces one batch with `acks=all`. `producer` is an idempotent producer's id and sequence.
     pub(crate) fn produce(
         &mut self,
         key: Key,
@@ -101,12 +101,12 @@ impl Connection {
         if let Some((id, sequence)) = producer {
             builder = builder.producer(ProducerId(id), ProducerEpoch(0), sequence);
         }
-        // The broker forgets producers that wrote long ago, and it goes by what batches say.
+        // Use the real time, because the broker expires producer state by batch timestamps.
         let now = UNIX_EPOCH
             .elapsed()
-            .expect("a clock that was set")
+            .expect("the clock is after 1970")
             .as_millis();
-        let now = Timestamp(i64::try_from(now).expect("this era"));
+        let now = Timestamp(i64::try_from(now).expect("fits in i64"));
         for value in values {
             let value = [&value.to_be_bytes()[..], &[7; PADDING]].concat();
             builder.append(now, None, Some(&value), &[]);
@@ -118,19 +118,19 @@ impl Connection {
         let no_transaction = (-1i16).to_be_bytes();
         let acks = (-1i16).to_be_bytes();
         let head = [&no_transaction[..], &acks, &30_000i32.to_be_bytes()].concat();
-        let answer = self.ask(PRODUCE, 7, &[head, array(&[topic])].concat())?;
+        let response = self.call(PRODUCE, 7, &[head, array(&[topic])].concat())?;
         // One topic, its name, one partition, its index.
-        let mut words = Words(&answer[4 + 3 + 4 + 4..]);
-        Ok(match words.i16() {
-            0 => Answer::Stored(words.i64()),
+        let mut cursor = Cursor(&response[4 + 3 + 4 + 4..]);
+        Ok(match cursor.i16() {
+            0 => Answer::Stored(cursor.i64()),
             error => Answer::Refused(error),
         })
     }
 
-    /// What there is from an offset on; waits a little when there is nothing.
+    /// Fetches from offset `from`, waiting briefly for records.
     pub(crate) fn fetch(&mut self, key: Key, from: i64) -> io::Result<Fetched> {
         let mut body = Vec::new();
-        // No replica, 50 ms for a byte, so many bytes.
+        // replica_id, max_wait_ms, min_bytes, max_bytes.
         for number in [-1, 50, 1, 1 << 20] {
             body.extend(i32::to_be_bytes(number));
         }
@@ -138,35 +138,36 @@ impl Connection {
         let place = [from.to_be_bytes(), (-1i64).to_be_bytes()].concat();
         let partition = [&key.to_be_bytes()[..], &place, &(1i32 << 20).to_be_bytes()].concat();
         body.extend(array(&[[text("t"), array(&[partition])].concat()]));
-        let answer = self.ask(FETCH, 5, &body)?;
+        let response = self.call(FETCH, 5, &body)?;
         // Throttle time, one topic, its name, one partition, its index.
-        let mut words = Words(&answer[4 + 4 + 3 + 4 + 4..]);
+        let mut cursor = Cursor(&response[4 + 4 + 3 + 4 + 4..]);
         let mut fetched = Fetched {
-            error: words.i16(),
-            high_watermark: words.i64(),
-            last_stable: words.i64(),
-            log_start: words.i64(),
+            error: cursor.i16(),
+            high_watermark: cursor.i64(),
+            last_stable: cursor.i64(),
+            log_start: cursor.i64(),
             records: Vec::new(),
         };
-        let aborted = words.i32();
-        assert!(aborted <= 0, "nobody aborts here");
-        if words.i32() > 0 {
-            fetched.records = values(words.0, from);
+        let aborted = cursor.i32();
+        assert!(aborted <= 0, "unexpected aborted transactions");
+        if cursor.i32() > 0 {
+            fetched.records = values(cursor.0, from);
         }
         Ok(fetched)
     }
 }
 
-/// The values of whole batches from an offset on.
+/// Decodes the complete batches and returns the offsets and values at or after `from`.
 pub(crate) fn values(bytes: &[u8], from: i64) -> Vec<(i64, Value)> {
-    let (mut found, mut scratch) = (Vec::new(), Scratch::new());
+    let mut found = Vec::new();
+    let mut scratch = Scratch::new();
     for batch in batches(bytes) {
         let Ok((header, batch)) = batch else {
             break;
         };
         assert!(
             verify_crc(batch),
-            "a damaged batch at {}",
+            "CRC mismatch at offset {}",
             header.base_offset
         );
         let mut reader = records(&header, batch, 1 << 20, &mut scratch).expect("records");

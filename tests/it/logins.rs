@@ -1,4 +1,5 @@
-//! Logins as Kafka users configure them: JAAS syntax and files, config providers, and secrets in messages.
+//! Logins as Kafka users configure them: JAAS syntax and files, config providers, and secrets in
+//! messages.
 
 use milena::client::Client;
 use milena::model::ErrorCode;

@@ -1,4 +1,4 @@
-//! The one integration-test binary: the rules of the code, and the modules together.
+//! The integration tests and the code rules, compiled as one binary.
 
 mod binary;
 mod client_admin;

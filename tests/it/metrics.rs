@@ -1,4 +1,4 @@
-//! What a host program sees in `Environment::metrics` after an ordinary hour with its broker.
+//! Tests the metrics that a host program reads from `Environment::metrics`.
 
 use milena::broker::{Broker, BrokerHandle, Environment};
 use milena::config::ServerConfig;
@@ -8,16 +8,22 @@ use milena::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use milena::protocol::messages::{FetchRequest, MetadataRequest, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Sends a request over a connection of its own, and waits for the answer.
+/// Sends a request on a new connection and waits for the response.
 pub(crate) async fn ask<R: Request>(broker: &BrokerHandle, version: i16, request: &R) {
     let request = encode_request(0, version, None, request).expect("a request");
     let mut connection = broker.connect().expect("a connection");
-    connection.write_all(&request).await.expect("it is read");
-    let mut frame = vec![0; connection.read_u32().await.expect("an answer") as usize];
-    connection.read_exact(&mut frame).await.expect("an answer");
+    connection
+        .write_all(&request)
+        .await
+        .expect("write the request");
+    let mut frame = vec![0; connection.read_u32().await.expect("read the response size") as usize];
+    connection
+        .read_exact(&mut frame)
+        .await
+        .expect("read the response");
 }
 
-/// Fetches what the first partition of a topic has.
+/// Fetches partition 0 of a topic.
 pub(crate) async fn fetch(broker: &BrokerHandle, topic: &str) {
     let partition = message!(FetchPartition {
         partition: 0,
@@ -34,12 +40,12 @@ pub(crate) async fn fetch(broker: &BrokerHandle, topic: &str) {
     ask(broker, 12, &fetch).await;
 }
 
-/// The value of a metric, by its name and labels.
+/// Returns the value of the metric with the given name and labels.
 fn value(text: &str, name: &str) -> f64 {
-    let line = text
+    let value = text
         .lines()
-        .find_map(|line| line.strip_prefix(&format!("{name} ")));
-    let value = line.unwrap_or_else(|| panic!("{name} is not in\n{text}"));
+        .find_map(|line| line.strip_prefix(&format!("{name} ")))
+        .unwrap_or_else(|| panic!("{name} is not in\n{text}"));
     value.parse().expect("a number")
 }
 
@@ -48,9 +54,13 @@ async fn requests_records_connections_and_partitions_are_counted() {
     let environment = Environment::in_memory();
     let metrics = environment.metrics.clone();
     let config = ServerConfig::embedded(&[("log.flush.interval.messages", "1")]);
-    let broker = Broker::spawn(config.expect("right"), environment).await;
-    let broker = broker.expect("it starts");
-    broker.create_topic("letters", 3, &[]).await.expect("new");
+    let broker = Broker::spawn(config.expect("valid config"), environment)
+        .await
+        .expect("start the broker");
+    broker
+        .create_topic("letters", 3, &[])
+        .await
+        .expect("create the topic");
     let partition = broker.partition("letters", 0);
     partition
         .send_all(["dear Milena", "yours"])
@@ -80,7 +90,7 @@ async fn requests_records_connections_and_partitions_are_counted() {
     ] {
         assert!(value(&text, name) > 0.0, "{name}");
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
     let text = metrics.encode_text();
     assert_eq!(value(&text, "milena_partitions"), 0.0);
     assert_eq!(value(&text, "milena_connections"), 0.0);

@@ -1,4 +1,4 @@
-//! A broker is watched over HTTP while it serves clients: what Prometheus, a load balancer and a person see.
+//! Tests the HTTP endpoints for metrics and health checks.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -18,19 +18,19 @@ use tempfile::tempdir;
 use crate::binary::{Server, command, run};
 use crate::metrics::{ask, fetch};
 
-/// Status and body of a page.
+/// Sends a GET request. Returns the status and the body.
 pub(crate) fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, String) {
-    let mut connection = TcpStream::connect(address).expect("it listens");
+    let mut connection = TcpStream::connect(address).expect("connect");
     let timeout = Some(Duration::from_secs(120));
     connection.set_read_timeout(timeout).expect("a socket");
     write!(
         connection,
         "GET {path} HTTP/1.0\r\nAccept: {accept}\r\n\r\n"
     )
-    .expect("it reads");
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).expect("text");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    .expect("write the request");
+    let mut response = String::new();
+    connection.read_to_string(&mut response).expect("text");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     let status = head
         .split(' ')
         .nth(1)
@@ -38,28 +38,32 @@ pub(crate) fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, String
     (status.expect("a status"), body.to_owned())
 }
 
-/// The value behind a name and its labels.
+/// Returns the value of the metric with the given name and labels.
 pub(crate) fn value(text: &str, name: &str) -> f64 {
-    let line = text
+    let value = text
         .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    let value = line.unwrap_or_else(|| panic!("{name} is not in\n{text}"));
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
+        .unwrap_or_else(|| panic!("{name} is not in\n{text}"));
     value.parse().expect("a number")
 }
 
-async fn watched(pairs: &[(&str, &str)]) -> (BrokerHandle, SocketAddr) {
+async fn start_with_http(pairs: &[(&str, &str)]) -> (BrokerHandle, SocketAddr) {
     let pairs = [&[("milena.http.listener", "127.0.0.1:0")], pairs].concat();
-    let config = ServerConfig::embedded(&pairs).expect("right");
-    let broker = Broker::spawn(config, Environment::in_memory()).await;
-    let broker = broker.expect("it starts");
-    let address = broker.http_address().expect("it is watched");
+    let config = ServerConfig::embedded(&pairs).expect("valid config");
+    let broker = Broker::spawn(config, Environment::in_memory())
+        .await
+        .expect("start the broker");
+    let address = broker.http_address().expect("the HTTP listener is enabled");
     (broker, address)
 }
 
 #[tokio::test]
-async fn kafkas_names_tell_what_clients_did() {
-    let (broker, address) = watched(&[]).await;
-    broker.create_topic("letters", 2, &[]).await.expect("new");
+async fn metrics_with_kafkas_names_reflect_client_activity() {
+    let (broker, address) = start_with_http(&[]).await;
+    broker
+        .create_topic("letters", 2, &[])
+        .await
+        .expect("create the topic");
     let letters = broker.partition("letters", 0);
     for letter in ["dear", "Milena"] {
         let record = ProducerRecord::new(letter);
@@ -121,17 +125,17 @@ async fn kafkas_names_tell_what_clients_did() {
     assert!(value(&text, bytes) > 0.0);
     let (_, open_metrics) = get(address, "/metrics", "application/openmetrics-text");
     assert!(open_metrics.ends_with("\n# EOF\n"));
-    broker.stop().await.expect("it stops");
-    assert!(
-        TcpStream::connect(address).is_err(),
-        "the port is given back"
-    );
+    broker.stop().await.expect("stop the broker");
+    assert!(TcpStream::connect(address).is_err(), "the port is released");
 }
 
 #[tokio::test]
-async fn what_is_beyond_the_limit_is_counted() {
-    let (broker, address) = watched(&[("milena.metrics.partitions.max", "3")]).await;
-    broker.create_topic("letters", 5, &[]).await.expect("new");
+async fn partitions_beyond_the_metrics_limit_are_counted_as_left_out() {
+    let (broker, address) = start_with_http(&[("milena.metrics.partitions.max", "3")]).await;
+    broker
+        .create_topic("letters", 5, &[])
+        .await
+        .expect("create the topic");
     let (_, text) = get(address, "/metrics", "");
     let rows = text
         .lines()
@@ -142,22 +146,22 @@ async fn what_is_beyond_the_limit_is_counted() {
         2.0
     );
     assert_eq!(value(&text, "kafka_server_replicamanager_leadercount"), 5.0);
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
 async fn a_broker_that_serves_is_alive_and_ready() {
-    let (broker, address) = watched(&[]).await;
+    let (broker, address) = start_with_http(&[]).await;
     let page = |path| get(address, path, "");
     assert_eq!(page("/health/live"), (200, "alive\n".to_owned()));
     assert_eq!(page("/health/ready"), (200, "ready\n".to_owned()));
     let (status, index) = page("/nothing");
     assert!(status == 404 && index.contains("/metrics"), "{index}");
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[test]
-fn a_voter_that_waits_for_others_is_alive_and_says_why_it_is_not_ready() {
+fn a_voter_without_a_quorum_is_alive_and_reports_why_it_is_not_ready() {
     let dir = tempdir().unwrap();
     let ports = [(); 3].map(|()| ReservedPort::on_loopback().expect("a free port"));
     let port = |port: &ReservedPort| port.address().expect("bound").port();
@@ -172,7 +176,7 @@ fn a_voter_that_waits_for_others_is_alive_and_says_why_it_is_not_ready() {
         .1
         .parse()
         .expect("one");
-    crate::binary::until("it is watched", || TcpStream::connect(address).ok());
+    crate::binary::until("the HTTP listener", || TcpStream::connect(address).ok());
     assert_eq!(get(address, "/health/live", "").0, 200);
     let (status, why) = get(address, "/health/ready", "");
     assert_eq!(status, 503);
@@ -186,7 +190,7 @@ fn a_voter_that_waits_for_others_is_alive_and_says_why_it_is_not_ready() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_told_and_keeps_no_broker_from_serving() {
+fn an_http_port_in_use_is_logged_and_the_broker_still_serves() {
     let dir = tempdir().unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let taken = taken.local_addr().map(|address| (taken, address));
@@ -195,12 +199,12 @@ fn a_port_that_is_taken_is_told_and_keeps_no_broker_from_serving() {
     server.connect();
     let log = server.stop();
     assert!(log.contains("metrics and health are not served"), "{log}");
-    let (status, sentence) = run(command(dir.path(), &["milena.http.listener=nowhere"]));
+    let (status, message) = run(command(dir.path(), &["milena.http.listener=nowhere"]));
     assert_eq!(status, Some(1));
-    assert!(sentence.contains("is not host:port"), "{sentence}");
+    assert!(message.contains("is not host:port"), "{message}");
 }
 
-/// Commits an offset of `letters` for a group whose id has everything in it that must be escaped.
+/// Commits an offset of `letters` for a group whose id has every character that needs escaping.
 async fn commit(broker: &BrokerHandle, offset: i64) {
     let group = "a\"b\\c\nd";
     ask(
@@ -226,13 +230,16 @@ async fn commit(broker: &BrokerHandle, offset: i64) {
 }
 
 #[tokio::test]
-async fn groups_are_told_with_their_lag_and_every_query_of_the_dashboard_finds_its_metrics() {
+async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
     let often = [
         ("milena.lag.interval.ms", "10"),
         ("log.flush.interval.messages", "1"),
     ];
-    let (broker, address) = watched(&often).await;
-    broker.create_topic("letters", 1, &[]).await.expect("new");
+    let (broker, address) = start_with_http(&often).await;
+    broker
+        .create_topic("letters", 1, &[])
+        .await
+        .expect("create the topic");
     let letters = broker.partition("letters", 0);
     letters
         .send_all(["dear", "Milena", "yours"])
@@ -263,8 +270,9 @@ async fn groups_are_told_with_their_lag_and_every_query_of_the_dashboard_finds_i
     for query in queries {
         let names = query.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
         let of_metrics = ["kafka_", "milena_", "process_", "burrow_"];
-        let names = names.filter(|name| of_metrics.iter().any(|begin| name.starts_with(begin)));
-        let names: Vec<&str> = names.collect();
+        let names: Vec<&str> = names
+            .filter(|name| of_metrics.iter().any(|begin| name.starts_with(begin)))
+            .collect();
         assert!(!names.is_empty(), "{query}");
         for name in names {
             let is_there = text.lines().any(|line| {
@@ -274,10 +282,10 @@ async fn groups_are_told_with_their_lag_and_every_query_of_the_dashboard_finds_i
             assert!(is_there, "{name} of {query} is not in\n{text}");
         }
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
-/// The queries of panels and variables, wherever they stand.
+/// Collects the queries of all panels and variables, at any depth.
 fn find_queries(value: &serde_json::Value, found: &mut Vec<String>) {
     match value {
         serde_json::Value::Object(fields) => {

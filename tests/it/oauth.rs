@@ -1,5 +1,5 @@
-//! OAUTHBEARER from end to end: a mock issuer on loopback, brokers that validate its tokens, and clients and nodes
-//! that request them.
+//! OAUTHBEARER from end to end: a mock issuer on loopback, brokers that validate its tokens, and
+//! clients and nodes that request them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -220,12 +220,14 @@ async fn a_broker_is_ready_once_it_has_keys_and_then_admits_clients_with_valid_c
 
     issuer.serves_keys.store(true, Ordering::SeqCst);
     let is_ready = move || (get(address, "/health/ready", "").0 == 200).then_some(());
-    let waiting = tokio::task::spawn_blocking(move || until("the broker is ready", is_ready));
-    waiting.await.unwrap();
+    tokio::task::spawn_blocking(move || until("the broker is ready", is_ready))
+        .await
+        .unwrap();
 
     let server = broker.listening()[0].1.to_string();
-    let producer = issuer.client(&server, "alice", "secret").producer(&[]);
-    producer
+    issuer
+        .client(&server, "alice", "secret")
+        .producer(&[])
         .unwrap()
         .send(("letters", 0), "hello")
         .await
@@ -251,8 +253,9 @@ async fn nodes_log_in_to_brokers_and_controllers_with_client_credentials() {
         .collect();
     // The write below then succeeds only if both followers can fetch from the leader.
     settings.push(("min.insync.replicas", "3"));
-    let cluster = EmbeddedCluster::spawn(3, &settings, Environment::in_memory).await;
-    let cluster = cluster.unwrap();
+    let cluster = EmbeddedCluster::spawn(3, &settings, Environment::in_memory)
+        .await
+        .unwrap();
     let client = issuer.client(cluster.bootstrap_servers(), "alice", "secret");
     let producer = client.producer(&[("acks", "all")]).unwrap();
     producer.send(("letters", 0), "hello").await.unwrap();

@@ -1,5 +1,5 @@
-//! Data directories that released brokers left behind: today's broker opens copies of them and finds
-//! all that clients saw there. `tests/fixtures/README.md` says what is in them.
+//! Opens copies of data directories written by released brokers and checks that everything clients
+//! saw is still there. `tests/fixtures/README.md` describes the fixtures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -24,26 +24,26 @@ use serde::Deserialize;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// What clients saw before the broker ended.
+/// The state that clients observed before the broker stopped.
 #[derive(Deserialize)]
-struct Seen {
+struct Expected {
     cluster_id: String,
     /// Dynamic settings, by `topic NAME` and `broker ID`.
     configs: BTreeMap<String, BTreeMap<String, String>>,
     /// Committed offsets of the first partition of `codecs`, with their metadata.
     groups: BTreeMap<String, (i64, String)>,
-    partitions: BTreeMap<String, SeenPartition>,
+    partitions: BTreeMap<String, ExpectedPartition>,
     damaged: Damaged,
     load: Option<Load>,
     /// The states of transactions, by id.
     #[serde(default)]
     transactions: BTreeMap<String, String>,
-    /// Somebody with a password, an ACL and a quota.
+    /// A user with a SCRAM credential, an ACL and a quota.
     user: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct SeenPartition {
+struct ExpectedPartition {
     start: i64,
     end: i64,
     records: Vec<Record>,
@@ -53,7 +53,7 @@ struct SeenPartition {
 type Record = (i64, i64, Option<String>, Option<String>, Vec<Header>);
 type Header = (String, Option<String>);
 
-/// Offsets whose bytes were changed on the disk, and were found damaged.
+/// An offset range that was corrupted on disk and detected as such.
 #[derive(Deserialize)]
 struct Damaged {
     topic: String,
@@ -61,7 +61,7 @@ struct Damaged {
     next_offset: i64,
 }
 
-/// What was answered while the broker was killed; what was not may be there as well.
+/// The writes acknowledged before the broker was killed. Unacknowledged ones may also be present.
 #[derive(Deserialize)]
 struct Load {
     /// Partition of `load`, offset, value.
@@ -70,12 +70,13 @@ struct Load {
     committed: i64,
 }
 
-fn seen(fixture: &str) -> Seen {
+fn seen(fixture: &str) -> Expected {
     let file = File::open(format!("tests/fixtures/{fixture}.json")).expect("a fixture");
-    serde_json::from_reader(file).expect("what clients saw")
+    serde_json::from_reader(file).expect("a valid fixture description")
 }
 
-/// A copy of the two log directories, with the times of change by which a closed log is known.
+/// Unpacks the two log directories with their modification times, which identify a cleanly closed
+/// log.
 fn unpacked(fixture: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let status = Command::new("tar")
@@ -97,28 +98,30 @@ async fn start(directory: &Path) -> BrokerHandle {
         ("offsets.retention.minutes", "2147483647"),
         ("transactional.id.expiration.ms", "2147483647"),
     ]);
-    let broker = Broker::spawn(config.expect("a configuration"), Environment::system()).await;
-    broker.expect("it opens what an older one left")
+    Broker::spawn(config.expect("a configuration"), Environment::system())
+        .await
+        .expect("open the old data directory")
 }
 
-async fn find_all(broker: &BrokerHandle, seen: &Seen) {
+async fn check_contents(broker: &BrokerHandle, seen: &Expected) {
     assert_eq!(broker.cluster_id(), seen.cluster_id);
-    find_topics_and_settings(&broker.image(), seen);
+    check_topics_and_settings(&broker.image(), seen);
     if let Some(user) = &seen.user {
-        find_user(&broker.image(), user);
+        check_user(&broker.image(), user);
     }
     for (name, expected) in &seen.partitions {
         let partition = handle(broker, name);
-        let offsets = partition.offsets().await.expect("it is here");
+        let offsets = partition.offsets().await.expect("get the offsets");
         assert_eq!(
             offsets,
             Offset(expected.start)..Offset(expected.end),
             "{name}"
         );
         let (found, damaged) = read(&partition).await;
-        let lost = match name.strip_suffix("-0") == Some(&seen.damaged.topic) {
-            true => seen.damaged.first_offset..seen.damaged.next_offset,
-            false => 0..0,
+        let lost = if name.strip_suffix("-0") == Some(&seen.damaged.topic) {
+            seen.damaged.first_offset..seen.damaged.next_offset
+        } else {
+            0..0
         };
         let expected = expected
             .records
@@ -140,7 +143,7 @@ async fn find_all(broker: &BrokerHandle, seen: &Seen) {
         );
     }
     if let Some(load) = &seen.load {
-        find_load(broker, load).await;
+        check_load(broker, load).await;
     }
     if !seen.transactions.is_empty() {
         assert_eq!(
@@ -150,7 +153,7 @@ async fn find_all(broker: &BrokerHandle, seen: &Seen) {
     }
 }
 
-fn find_user(image: &Image, name: &str) {
+fn check_user(image: &Image, name: &str) {
     let known = &image.security;
     let passwords: Vec<&str> = known.scram.keys().map(|(user, _)| &**user).collect();
     assert_eq!(passwords, [name]);
@@ -164,7 +167,7 @@ fn find_user(image: &Image, name: &str) {
     assert_eq!(values["producer_byte_rate"], QuotaValue(1_048_576.0));
 }
 
-fn find_topics_and_settings(image: &Image, seen: &Seen) {
+fn check_topics_and_settings(image: &Image, seen: &Expected) {
     let mut partitions = BTreeSet::new();
     for (_, topic) in &image.topics {
         let settings = image.config(ResourceKind::Topic, &topic.name);
@@ -180,11 +183,11 @@ fn find_topics_and_settings(image: &Image, seen: &Seen) {
     assert_eq!(partitions, expected, "and no other topic");
     let broker = image
         .config(ResourceKind::Broker, "1")
-        .expect("it has settings");
+        .expect("broker 1 has dynamic settings");
     assert_eq!(**broker, seen.configs["broker 1"]);
 }
 
-async fn find_load(broker: &BrokerHandle, load: &Load) {
+async fn check_load(broker: &BrokerHandle, load: &Load) {
     let mut found = BTreeSet::new();
     for partition in 0..3 {
         let (records, damaged) = read(&broker.partition("load", partition)).await;
@@ -203,20 +206,22 @@ async fn find_load(broker: &BrokerHandle, load: &Load) {
     assert!(committed >= load.committed, "{committed}");
 }
 
-/// The partition of a name like `letters-0`.
+/// Returns the handle of a partition with a name like `letters-0`.
 fn handle(broker: &BrokerHandle, name: &str) -> PartitionHandle {
     let (topic, partition) = name.rsplit_once('-').expect("topic and partition");
     broker.partition(topic, partition.parse().expect("a number"))
 }
 
-/// All records of a partition, and the offsets that are damaged.
+/// Returns all records of a partition and the corrupt offset ranges.
 async fn read(partition: &PartitionHandle) -> (Vec<Record>, Vec<(Offset, Offset)>) {
-    let offsets = partition.offsets().await.expect("it is here");
-    let (mut from, mut found, mut damaged) = (offsets.start, Vec::new(), Vec::new());
+    let offsets = partition.offsets().await.expect("get the offsets");
+    let mut from = offsets.start;
+    let mut found = Vec::new();
+    let mut damaged = Vec::new();
     while from < offsets.end {
         match partition.read(from, 1 << 20).await {
             Ok(read) => {
-                let records = taken_out(&read.bytes).into_iter();
+                let records = decode_records(&read.bytes).into_iter();
                 found.extend(records.filter(|record| record.0 >= from.0));
                 from = read.next_offset;
             }
@@ -234,9 +239,10 @@ async fn read(partition: &PartitionHandle) -> (Vec<Record>, Vec<(Offset, Offset)
     (found, damaged)
 }
 
-fn taken_out(bytes: &[u8]) -> Vec<Record> {
+fn decode_records(bytes: &[u8]) -> Vec<Record> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
-    let (mut found, mut scratch) = (Vec::new(), Scratch::new());
+    let mut found = Vec::new();
+    let mut scratch = Scratch::new();
     for batch in batches(bytes) {
         let (header, batch) = batch.expect("a batch");
         let mut reader = records(&header, batch, 1 << 20, &mut scratch).expect("records");
@@ -256,17 +262,23 @@ fn taken_out(bytes: &[u8]) -> Vec<Record> {
     found
 }
 
-async fn ask<A: Answer>(broker: &BrokerHandle, version: i16, request: &impl Request) -> A {
+async fn call<A: Answer>(broker: &BrokerHandle, version: i16, request: &impl Request) -> A {
     let request = encode_request(0, version, None, request).expect("a request");
     let mut connection = broker.connect().expect("a connection");
-    connection.write_all(&request).await.expect("it is read");
-    let mut frame = vec![0; connection.read_u32().await.expect("an answer") as usize];
-    connection.read_exact(&mut frame).await.expect("an answer");
-    let (_, answer) = decode_response(frame.into(), version).expect("an answer");
-    answer
+    connection
+        .write_all(&request)
+        .await
+        .expect("write the request");
+    let mut frame = vec![0; connection.read_u32().await.expect("read the response size") as usize];
+    connection
+        .read_exact(&mut frame)
+        .await
+        .expect("read the response");
+    let (_, response) = decode_response(frame.into(), version).expect("decode the response");
+    response
 }
 
-/// The states that transactions are in now.
+/// Returns the current state of each transactional id.
 async fn transactions(
     broker: &BrokerHandle,
     ids: &BTreeMap<String, String>,
@@ -274,9 +286,8 @@ async fn transactions(
     let request = message!(DescribeTransactionsRequest {
         transactional_ids: ids.keys().map(|id| id.as_str().into()).collect(),
     });
-    let answer: DescribeTransactionsResponse = ask(broker, 0, &request).await;
-    let states = answer.transaction_states.into_iter();
-    let shown = states.map(|state| {
+    let response: DescribeTransactionsResponse = call(broker, 0, &request).await;
+    let shown = response.transaction_states.into_iter().map(|state| {
         (
             state.transactional_id.to_string(),
             state.transaction_state.to_string(),
@@ -285,7 +296,7 @@ async fn transactions(
     shown.collect()
 }
 
-/// What a group committed for the first partition of a topic.
+/// Returns a group's committed offset and metadata for partition 0 of a topic.
 async fn committed_offset(broker: &BrokerHandle, group: &str, topic: &str) -> (i64, String) {
     let group = message!(OffsetFetchRequestGroup {
         group_id: group.into(),
@@ -294,21 +305,21 @@ async fn committed_offset(broker: &BrokerHandle, group: &str, topic: &str) -> (i
     let request = message!(OffsetFetchRequest {
         groups: vec![group]
     });
-    let answer: OffsetFetchResponse = ask(broker, 8, &request).await;
-    let found = answer.groups[0]
+    let response: OffsetFetchResponse = call(broker, 8, &request).await;
+    let found = response.groups[0]
         .topics
         .iter()
         .find(|found| *found.name == *topic);
-    let found = &found.expect("it committed").partitions[0];
-    // librdkafka ends it as C ends a string.
+    let found = &found.expect("a committed offset").partitions[0];
+    // librdkafka terminates the metadata with a NUL byte.
     let metadata = found.metadata.as_deref().unwrap_or_default();
     let metadata = metadata.trim_end_matches('\0');
     (found.committed_offset, metadata.to_owned())
 }
 
-/// Producers go on where they were: the last batch of each partition is known when it comes again,
-/// one that leaves a gap is refused.
-async fn producers_are_known(broker: &BrokerHandle, seen: &Seen) {
+/// Checks that the producer state was recovered: a retry of each partition's last batch is
+/// deduplicated, and a batch with a sequence gap is rejected.
+async fn check_producer_state(broker: &BrokerHandle, seen: &Expected) {
     for (name, expected) in &seen.partitions {
         let Some((last, ..)) = expected.records.last() else {
             continue;
@@ -319,15 +330,16 @@ async fn producers_are_known(broker: &BrokerHandle, seen: &Seen) {
             .await
             .expect("the last batch");
         let header = BatchHeader::parse(&stored.bytes).expect("a header");
-        // As its producer sent it.
+        // Reset the base offset to 0, as the producer sent it.
         let again = [&[0; 8], &stored.bytes[8..]].concat();
         let offset = partition
             .append(Bytes::from(again))
             .await
-            .expect("it is known");
+            .expect("the retry is deduplicated");
         assert_eq!(offset, Offset(*last), "{name}");
 
-        let (id, epoch) = (header.producer_id, header.producer_epoch);
+        let id = header.producer_id;
+        let epoch = header.producer_epoch;
         let mut gap = BatchBuilder::new().producer(id, epoch, header.last_sequence() + 2);
         gap.append(Timestamp(expected.records[0].1), Some(b"k"), None, &[]);
         let refused = partition.append(gap.build().expect("a batch")).await;
@@ -338,29 +350,30 @@ async fn producers_are_known(broker: &BrokerHandle, seen: &Seen) {
     }
 }
 
-/// Opens a copy twice: as the older broker left it, and as today's did.
+/// Opens a fixture twice: as the old broker left it, and as the current one did.
 async fn opens(fixture: &str) {
-    let (directory, seen) = (unpacked(fixture), seen(fixture));
+    let directory = unpacked(fixture);
+    let seen = seen(fixture);
     for _ in 0..2 {
         let broker = start(directory.path()).await;
-        find_all(&broker, &seen).await;
-        producers_are_known(&broker, &seen).await;
-        broker.stop().await.expect("it stops");
+        check_contents(&broker, &seen).await;
+        check_producer_state(&broker, &seen).await;
+        broker.stop().await.expect("stop the broker");
     }
 }
 
-/// One of each stored format, as ARCHITECTURE.md lists them.
+/// One release per storage format, as listed in ARCHITECTURE.md.
 const RELEASES: [&str; 4] = ["ec3d493", "9bd3411", "7509321", "be1a398"];
 
 #[tokio::test]
-async fn what_released_brokers_left_when_they_were_stopped_is_found_by_this_one_and_the_next() {
+async fn data_of_cleanly_stopped_releases_is_readable_across_two_restarts() {
     for release in RELEASES {
         opens(&format!("{release}-stopped")).await;
     }
 }
 
 #[tokio::test]
-async fn what_released_brokers_left_when_they_were_killed_is_found_by_this_one_and_the_next() {
+async fn data_of_killed_releases_is_readable_across_two_restarts() {
     for release in RELEASES {
         opens(&format!("{release}-killed")).await;
     }

@@ -1,4 +1,4 @@
-//! Retention and compaction in real time, in the real binary, with short intervals.
+//! Tests retention and compaction in the real binary, in real time with short intervals.
 
 use std::fs;
 use std::path::Path;
@@ -17,16 +17,18 @@ const OFFSET_OUT_OF_RANGE: i16 = 1;
 const LONG_AGO: Timestamp = Timestamp(1_000_000);
 
 fn make_topic(client: &mut Client) {
-    let ask = [array(&[text("t")]), vec![1]].concat();
+    let body = [array(&[text("t")]), vec![1]].concat();
     until("the topic", || {
-        let answer = client.ask(METADATA, 4, &ask);
+        let response = client.ask(METADATA, 4, &body);
         let name = text("t");
-        let place = answer.windows(name.len()).rposition(|part| part == name)?;
-        (answer[place - 2..place] == [0, 0]).then_some(())
+        let place = response
+            .windows(name.len())
+            .rposition(|part| part == name)?;
+        (response[place - 2..place] == [0, 0]).then_some(())
     });
 }
 
-/// Produces one record of long ago with acks=all.
+/// Produces one record with a very old timestamp and `acks=all`.
 fn produce(client: &mut Client) {
     let mut builder = BatchBuilder::new();
     builder.append(LONG_AGO, None, Some(b"x"), &[]);
@@ -43,45 +45,47 @@ fn produce_batch(client: &mut Client, batch: &[u8]) {
         &(-1i16).to_be_bytes(),
         &10_000i32.to_be_bytes(),
     ];
-    let answer = client.ask(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
-    assert_eq!(answer[15..17], [0, 0]);
+    let response = client.ask(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
+    assert_eq!(response[15..17], [0, 0]);
 }
 
-/// ListOffsets v1 of the earliest offset.
+/// Returns the earliest offset, from ListOffsets v1.
 fn log_start(client: &mut Client) -> i64 {
     let partition = [&[0; 4][..], &(-2i64).to_be_bytes()].concat();
     let topic = [text("t"), array(&[partition])].concat();
-    let ask = [&(-1i32).to_be_bytes()[..], &array(&[topic])].concat();
-    let answer = client.ask(LIST_OFFSETS, 1, &ask);
+    let body = [&(-1i32).to_be_bytes()[..], &array(&[topic])].concat();
+    let response = client.ask(LIST_OFFSETS, 1, &body);
     // One topic, its name, one partition: its index, error, timestamp, offset.
     let at = 4 + 3 + 4 + 4;
-    assert_eq!(answer[at..at + 2], [0, 0]);
-    i64::from_be_bytes(answer[at + 10..at + 18].try_into().expect("eight bytes"))
+    assert_eq!(response[at..at + 2], [0, 0]);
+    i64::from_be_bytes(response[at + 10..at + 18].try_into().expect("eight bytes"))
 }
 
-/// The error of a Fetch v4 at offset 0.
+/// Returns the error code of a Fetch v4 at offset 0.
 fn fetch_error(client: &mut Client) -> i16 {
-    let mut ask = Vec::new();
+    let mut body = Vec::new();
     for number in [-1, 0, 0, i32::MAX] {
-        ask.extend(i32::to_be_bytes(number));
+        body.extend(i32::to_be_bytes(number));
     }
-    ask.push(0);
+    body.push(0);
     let partition = [&[0; 4][..], &0i64.to_be_bytes(), &i32::MAX.to_be_bytes()].concat();
-    ask.extend(array(&[[text("t"), array(&[partition])].concat()]));
-    let answer = client.ask(FETCH, 4, &ask);
+    body.extend(array(&[[text("t"), array(&[partition])].concat()]));
+    let response = client.ask(FETCH, 4, &body);
     let at = 4 + 4 + 3 + 4 + 4;
-    i16::from_be_bytes(answer[at..at + 2].try_into().expect("two bytes"))
+    i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"))
 }
 
 fn logs(partition: &Path) -> Vec<String> {
-    let entries = fs::read_dir(partition).expect("a partition");
-    let names = entries.map(|entry| entry.expect("readable").file_name());
-    let names = names.map(|name| name.into_string().expect("text"));
-    names.filter(|name| name.contains(".log")).collect()
+    fs::read_dir(partition)
+        .expect("a partition")
+        .map(|entry| entry.expect("readable").file_name())
+        .map(|name| name.into_string().expect("text"))
+        .filter(|name| name.contains(".log"))
+        .collect()
 }
 
 #[test]
-fn a_broker_left_alone_deletes_what_is_too_old_and_the_files_after_it() {
+fn an_idle_broker_deletes_expired_segments_and_then_their_files() {
     let dir = tempdir().unwrap();
     let settings = [
         "log.retention.check.interval.ms=50",
@@ -93,16 +97,16 @@ fn a_broker_left_alone_deletes_what_is_too_old_and_the_files_after_it() {
     let mut client = server.connect();
     make_topic(&mut client);
     produce(&mut client);
-    // Nobody asks for it: the records are of 1970, and the active segment is rolled and goes.
+    // The record is from 1970, so retention rolls the active segment and deletes it.
     until("retention", || (log_start(&mut client) == 1).then_some(()));
     assert_eq!(fetch_error(&mut client), OFFSET_OUT_OF_RANGE);
     let partition = dir.path().join("data/t-0");
-    until("the end of the files", || {
+    until("the files to be deleted", || {
         (logs(&partition) == ["00000000000000000001.log"]).then_some(())
     });
     let log = server.stop();
     assert!(log.contains("because of retention.ms"), "{log}");
-    // The start is where it was, for the next broker too.
+    // The log start offset survives a restart.
     let server = Server::start(dir.path(), &settings);
     assert_eq!(log_start(&mut server.connect()), 1);
     server.stop();
@@ -119,17 +123,19 @@ fn produce_keys(client: &mut Client, keys: std::ops::Range<u32>) {
 }
 
 fn segments(partition: &Path) -> (usize, u64) {
-    let names = logs(partition).into_iter();
-    let lengths = names.filter(|name| name.ends_with(".log")).map(|name| {
-        // One that was renamed meanwhile is none.
-        fs::metadata(partition.join(name)).map_or(0, |file| file.len())
-    });
+    let lengths = logs(partition)
+        .into_iter()
+        .filter(|name| name.ends_with(".log"))
+        .map(|name| {
+            // A file that was renamed in the meantime counts as empty.
+            fs::metadata(partition.join(name)).map_or(0, |file| file.len())
+        });
     let lengths: Vec<u64> = lengths.collect();
     (lengths.len(), lengths.iter().sum())
 }
 
 #[test]
-fn a_broker_compacts_by_itself_and_stops_within_a_batch_when_it_may_not_hurry() {
+fn the_cleaner_compacts_in_the_background_and_a_throttled_one_does_not_block_shutdown() {
     let dir = tempdir().unwrap();
     let settings = [
         "log.cleanup.policy=compact",
@@ -138,7 +144,7 @@ fn a_broker_compacts_by_itself_and_stops_within_a_batch_when_it_may_not_hurry() 
         "log.cleaner.backoff.ms=20",
         "log.segment.delete.delay.ms=20",
     ];
-    // At a byte a second it would take months.
+    // At one byte per second, compaction would take months.
     let slow = ["log.cleaner.io.max.bytes.per.second=1"];
     let server = Server::start(dir.path(), &[&settings[..], &slow].concat());
     let mut client = server.connect();
@@ -151,7 +157,7 @@ fn a_broker_compacts_by_itself_and_stops_within_a_batch_when_it_may_not_hurry() 
     drop(client);
     server.stop();
     let server = Server::start(dir.path(), &settings);
-    // One segment with the last of each key, and the active one.
+    // One segment with the latest record of each key remains, plus the active one.
     until("compaction", || {
         (segments(&partition).1 < 2_100_000).then_some(())
     });

@@ -1,4 +1,4 @@
-//! Command lines and input files written for the scripts of Apache Kafka.
+//! Tests command lines and input files written for the scripts of Apache Kafka.
 
 use std::fs::File;
 
@@ -24,7 +24,7 @@ fn script(workspace: &Workspace, name: &str, arguments: &str) -> Outcome {
     Outcome::of(&mut workspace.command(workspace.path("bin").join(name), arguments))
 }
 
-/// Ends a background broker if its test fails.
+/// Kills a background broker if its test fails.
 struct Daemon(Pid);
 
 impl Drop for Daemon {
@@ -37,7 +37,8 @@ impl Drop for Daemon {
 
 #[test]
 fn the_stop_script_stops_only_the_selected_brokers_of_its_directory() {
-    let (workspace, other) = (installation(), installation());
+    let workspace = installation();
+    let other = installation();
     other.write("a.properties", BROKER);
     let bystander =
         Server::of(other.command(other.path("bin/kafka-server-start.sh"), "a.properties"));
@@ -67,7 +68,8 @@ fn the_stop_script_stops_only_the_selected_brokers_of_its_directory() {
 
 #[test]
 fn scripts_accept_one_dash_options_and_bat_names() {
-    let (cluster, workspace) = (Cluster::start(), Workspace::new());
+    let cluster = Cluster::start();
+    let workspace = Workspace::new();
     let link = workspace.path("kafka-topics.bat");
     std::os::unix::fs::symlink(MILENA, &link).expect("a link");
     let topics = |arguments: &str| {
@@ -90,7 +92,7 @@ fn storage_format_takes_the_options_of_kafka_and_info_reports_the_result() {
     let controllers = format!("--initial-controllers 1@a:9093:{ID},2@b:9093:{ID}");
     let voters = "controller.quorum.voters=1@a:9093,2@b:9093";
     format(&controllers).expect(1, &[voters]);
-    format("--release-version 9.9").expect(1, &["no release"]);
+    format("--release-version 9.9").expect(1, &["unknown release"]);
     format("--feature group.version=9").expect(1, &["not supported"]);
     info().expect(1, &["Found problems:", "one does not exist"]);
 
@@ -116,7 +118,8 @@ fn storage_format_takes_the_options_of_kafka_and_info_reports_the_result() {
 
 #[test]
 fn offsets_are_reset_from_a_csv_file_with_quotes() {
-    let (cluster, workspace) = (Cluster::start(), Workspace::new());
+    let cluster = Cluster::start();
+    let workspace = Workspace::new();
     let topic = "a.topic.whose.long.name.kafka.quotes";
     cluster.feed(&format!("produce --topic {topic}"), "a\nb\nc\n");
     workspace.write("offsets.csv", format!("\"{topic}\",0,2\n"));
@@ -138,7 +141,8 @@ fn a_carriage_return_ends_a_line() {
 fn an_overlong_line_is_rejected_without_reading_all_of_it() {
     use std::io::Seek as _;
 
-    let (cluster, workspace) = (Cluster::start(), Workspace::new());
+    let cluster = Cluster::start();
+    let workspace = Workspace::new();
     workspace.write("input", [&b"first\n"[..], &vec![b'x'; 8 << 20]].concat());
     let mut input = File::open(workspace.path("input")).expect("written");
     let arguments = format!("produce --topic t --bootstrap-server {}", cluster.address());

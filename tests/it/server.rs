@@ -1,5 +1,4 @@
-//! The `milena` command as its user meets it: start, ready line, stop, and mistakes in the
-//! configuration.
+//! Tests `milena serve`: startup, the ready line, shutdown and configuration errors.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +13,7 @@ const FETCH: i16 = 1;
 const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
 
-/// A Fetch v4 that waits as long as it may for a record of this topic.
+/// Encodes a Fetch v4 request that waits for a record with the maximum timeout.
 fn long_poll(topic: &str) -> Vec<u8> {
     let mut body = Vec::new();
     for number in [-1, i32::MAX, 1, i32::MAX] {
@@ -26,48 +25,50 @@ fn long_poll(topic: &str) -> Vec<u8> {
     body
 }
 
-/// Asks for a topic until it is there.
+/// Sends Metadata requests until the topic has been auto-created.
 fn create(client: &mut Client, topic: &str) {
-    let ask = [array(&[text(topic)]), vec![1]].concat();
+    let body = [array(&[text(topic)]), vec![1]].concat();
     let name = text(topic);
     loop {
-        let answer = client.ask(METADATA, 4, &ask);
-        let place = answer.windows(name.len()).position(|part| part == name);
-        let place = place.expect("the topic is answered");
-        if answer[place - 2..place] == [0, 0] {
+        let response = client.ask(METADATA, 4, &body);
+        let place = response
+            .windows(name.len())
+            .position(|part| part == name)
+            .expect("the response lists the topic");
+        if response[place - 2..place] == [0, 0] {
             return;
         }
     }
 }
 
 #[test]
-fn it_says_when_it_is_ready_answers_and_stops_with_status_0_and_a_mark() {
+fn the_server_prints_a_ready_line_serves_and_shuts_down_cleanly() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &[]);
     let data = dir.path().join("data");
     let ends = format!(", data in {}\n", data.display());
     assert!(server.ready.ends_with(&ends), "{}", server.ready);
     assert_ne!(server.address("PLAINTEXT").port(), 0);
-    let answer = server.connect().ask(API_VERSIONS, 0, &[]);
-    assert_eq!(answer[..2], [0, 0]);
+    let response = server.connect().ask(API_VERSIONS, 0, &[]);
+    assert_eq!(response[..2], [0, 0]);
     assert!(!data.join(".kafka_cleanshutdown").exists());
     let ready = server.ready.clone();
     let log = server.stop();
     assert!(data.join(".kafka_cleanshutdown").exists());
     assert!(log.contains("configuration in effect"), "{log}");
-    // What it said on standard output stands in the log, too.
+    // The ready line is also logged.
     assert!(log.contains(ready.trim_end()), "{log}");
 }
 
 #[test]
-fn a_parked_fetch_does_not_hold_the_stop_up() {
+fn a_parked_fetch_does_not_delay_shutdown() {
     let dir = tempdir().unwrap();
-    // Longer than a test waits: the stop must not depend on it.
+    // Longer than the test's timeout, so shutdown must not rely on it.
     let server = Server::start(dir.path(), &["milena.shutdown.timeout.ms=600000"]);
     let mut client = server.connect();
     create(&mut client, "quiet");
     client.send(FETCH, 4, &long_poll("quiet"));
-    // One that is answered behind it on another connection, so that the first has been read.
+    // A round trip on another connection gives the broker time to read the fetch.
     server.connect().ask(API_VERSIONS, 0, &[]);
     let log = server.stop();
     assert!(!log.contains("cut off"), "{log}");
@@ -75,7 +76,7 @@ fn a_parked_fetch_does_not_hold_the_stop_up() {
 }
 
 #[test]
-fn interrupt_and_the_end_of_the_terminal_stop_as_well() {
+fn sigint_and_sighup_also_shut_down_cleanly() {
     for signal in [Signal::INT, Signal::HUP] {
         let dir = tempdir().unwrap();
         let server = Server::start(dir.path(), &[]);
@@ -86,7 +87,7 @@ fn interrupt_and_the_end_of_the_terminal_stop_as_well() {
 }
 
 #[test]
-fn each_listener_tells_of_itself() {
+fn each_listener_advertises_its_own_endpoint() {
     let dir = tempdir().unwrap();
     let server = Server::start(
         dir.path(),
@@ -99,20 +100,20 @@ fn each_listener_tells_of_itself() {
     );
     let inside = server.address("INSIDE");
     let all = (-1i32).to_be_bytes();
-    let answer = Client::connect(inside).ask(METADATA, 1, &all);
+    let response = Client::connect(inside).ask(METADATA, 1, &all);
     // Brokers: one, with its id, host and port.
     let endpoint = |host: &str, port: u16| {
         let port = i32::from(port).to_be_bytes();
         [text(host), port.to_vec()].concat()
     };
-    assert!(answer[8..].starts_with(&endpoint("127.0.0.1", inside.port())));
-    let answer = server.connect().ask(METADATA, 1, &all);
-    assert!(answer[8..].starts_with(&endpoint("broker.example", 1234)));
+    assert!(response[8..].starts_with(&endpoint("127.0.0.1", inside.port())));
+    let response = server.connect().ask(METADATA, 1, &all);
+    assert!(response[8..].starts_with(&endpoint("broker.example", 1234)));
     server.stop();
 }
 
 #[test]
-fn a_listener_that_is_not_advertised_tells_of_no_broker() {
+fn a_listener_that_is_not_advertised_lists_no_brokers() {
     let dir = tempdir().unwrap();
     let server = Server::start(
         dir.path(),
@@ -123,24 +124,26 @@ fn a_listener_that_is_not_advertised_tells_of_no_broker() {
         ],
     );
     let mut client = Client::connect(server.address("INSIDE"));
-    let answer = client.ask(METADATA, 1, &(-1i32).to_be_bytes());
-    assert_eq!(answer[..4], [0; 4], "brokers");
+    let response = client.ask(METADATA, 1, &(-1i32).to_be_bytes());
+    assert_eq!(response[..4], [0; 4], "brokers");
     server.stop();
 }
 
-/// The sentence of a command that must fail with status 1: the last line of the log, an error.
+/// Runs a command that must exit with status 1. Returns the error on the last line of its log.
 fn refused(command: Command) -> String {
     let (status, errors) = run(command);
     assert_eq!(status, Some(1), "{errors}");
     let line = errors.lines().last().unwrap_or_default();
-    let sentence = line.split_once(" ERROR ");
-    sentence.unwrap_or_else(|| panic!("{errors}")).1.to_owned()
+    line.split_once(" ERROR ")
+        .unwrap_or_else(|| panic!("{errors}"))
+        .1
+        .to_owned()
 }
 
 #[test]
-fn a_mistake_in_the_configuration_is_one_sentence_and_status_1() {
+fn a_configuration_error_is_one_message_and_status_1() {
     let dir = tempdir().unwrap();
-    let told = |overrides: &[&str]| refused(command(dir.path(), overrides));
+    let error_for = |overrides: &[&str]| refused(command(dir.path(), overrides));
     for (overrides, parts) in [
         (
             &["num.partitions=many"][..],
@@ -162,15 +165,18 @@ fn a_mistake_in_the_configuration_is_one_sentence_and_status_1() {
             &["TLS", "ssl.keystore.location"],
         ),
     ] {
-        let sentence = told(overrides);
+        let message = error_for(overrides);
         for part in parts {
-            assert!(sentence.contains(part), "{part} is not in: {sentence}");
+            assert!(message.contains(part), "{part} is not in: {message}");
         }
     }
     let mut no_file = Command::new(env!("CARGO_BIN_EXE_milena"));
     no_file.args(["serve", "--config", "nowhere.properties"]);
     assert!(refused(no_file).contains("nowhere.properties"));
-    assert!(!dir.path().join("data").exists(), "nothing was begun");
+    assert!(
+        !dir.path().join("data").exists(),
+        "no data directory is created"
+    );
     let mut loud = command(dir.path(), &[]);
     loud.args(["--log-level", "loud"]);
     assert_eq!(run(loud).0, Some(1));
@@ -212,18 +218,18 @@ fn a_configuration_is_checked_without_a_start() {
     let (status, values, remarks) = check("num.io.threads=none\n");
     assert_eq!((status, values.as_str()), (Some(1), ""));
     assert!(remarks.starts_with("milena: "), "{remarks}");
-    // Something else than a broker's file is not a broker with every default.
+    // A file in another format is rejected rather than read as all defaults.
     assert_eq!(check("{\"log.dirs\": \"/data\"}").0, Some(1));
     assert_eq!(check("# log.dirs=/data\n").0, Some(0));
     assert_eq!(
         fs::read_dir(dir.path()).unwrap().count(),
         1,
-        "nothing was begun"
+        "no files are created"
     );
 }
 
 #[test]
-fn variables_of_container_images_are_read_when_asked_and_pointed_out_when_not() {
+fn kafka_variables_are_read_with_env_and_cause_a_warning_without_it() {
     let dir = tempdir().unwrap();
     let start = |arguments: &[&str]| {
         let mut command = command(dir.path(), &[]);
@@ -248,8 +254,10 @@ fn variables_of_container_images_are_read_when_asked_and_pointed_out_when_not() 
 fn an_unknown_key_is_a_warning_that_names_the_nearest() {
     let dir = tempdir().unwrap();
     let log = Server::start(dir.path(), &["num.partition=3"]).stop();
-    let line = log.lines().find(|line| line.contains(" num.partition"));
-    let line = line.unwrap_or_else(|| panic!("{log}"));
+    let line = log
+        .lines()
+        .find(|line| line.contains(" num.partition"))
+        .unwrap_or_else(|| panic!("{log}"));
     assert!(
         line.contains("WARN") && line.contains("num.partitions"),
         "{line}"
@@ -257,20 +265,20 @@ fn an_unknown_key_is_a_warning_that_names_the_nearest() {
 }
 
 #[test]
-fn what_another_broker_has_is_not_taken() {
+fn startup_fails_on_the_directory_or_port_of_another_broker() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &[]);
     let other = tempdir().unwrap();
     let same_directory = format!("log.dirs={}", dir.path().join("data").display());
-    let sentence = refused(command(other.path(), &[&same_directory]));
-    assert!(sentence.contains("data"), "{sentence}");
+    let message = refused(command(other.path(), &[&same_directory]));
+    assert!(message.contains("data"), "{message}");
     let port = server.address("PLAINTEXT").port().to_string();
     let same_port = format!("listeners=PLAINTEXT://127.0.0.1:{port}");
-    let sentence = refused(command(other.path(), &[&same_port]));
-    assert!(sentence.contains(&port), "{sentence}");
+    let message = refused(command(other.path(), &[&same_port]));
+    assert!(message.contains(&port), "{message}");
     server.stop();
-    let sentence = refused(command(dir.path(), &["node.id=77"]));
-    assert!(sentence.contains("77"), "{sentence}");
+    let message = refused(command(dir.path(), &["node.id=77"]));
+    assert!(message.contains("77"), "{message}");
 }
 
 #[test]
@@ -293,7 +301,7 @@ fn help_version_and_the_reference_are_printed() {
 }
 
 #[test]
-fn a_client_that_is_cut_off_in_a_request_leaves_nothing() {
+fn truncated_requests_do_not_affect_the_server() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &[]);
     let whole = request(API_VERSIONS, 0, &[]);

@@ -1,4 +1,4 @@
-//! A broker under a service manager: what it tells it, and how it reloads its configuration.
+//! Tests the broker under a service manager: `sd_notify` messages and configuration reloads.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -9,14 +9,14 @@ use tempfile::tempdir;
 use crate::binary::{Server, TIMEOUT};
 
 #[test]
-fn a_service_tells_when_it_is_ready_and_reloads_its_file() {
+fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
     let dir = tempdir().unwrap();
     let socket = dir.path().join("notify");
     let manager = UnixDatagram::bind(&socket).unwrap();
     manager.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let news = || {
+    let next_notification = || {
         let mut text = [0; 200];
-        let length = manager.recv(&mut text).expect("it tells something");
+        let length = manager.recv(&mut text).expect("a notification");
         String::from_utf8_lossy(&text[..length]).into_owned()
     };
     let file = dir.path().join("server.properties");
@@ -29,12 +29,12 @@ fn a_service_tells_when_it_is_ready_and_reloads_its_file() {
     command.arg(&file).env("NOTIFY_SOCKET", &socket);
     command.current_dir(dir.path()).env_remove("RUST_LOG");
     let server = Server::of(command);
-    assert_eq!(news(), "READY=1");
+    assert_eq!(next_notification(), "READY=1");
 
     write("log.retention.ms=2000000\nnum.partitions=7\n");
     server.signal(Signal::HUP);
-    assert!(news().starts_with("RELOADING=1\nMONOTONIC_USEC="));
-    assert_eq!(news(), "READY=1");
+    assert!(next_notification().starts_with("RELOADING=1\nMONOTONIC_USEC="));
+    assert_eq!(next_notification(), "READY=1");
     let described = Command::new(env!("CARGO_BIN_EXE_milena"))
         .args([
             "configs",
@@ -50,7 +50,7 @@ fn a_service_tells_when_it_is_ready_and_reloads_its_file() {
             "--all",
         ])
         .output()
-        .expect("it runs");
+        .expect("run the command");
     let described = String::from_utf8_lossy(&described.stdout).into_owned();
     assert!(
         described.contains("log.retention.ms=2000000"),
@@ -60,15 +60,15 @@ fn a_service_tells_when_it_is_ready_and_reloads_its_file() {
 
     write("log.retention.ms=soon\n");
     server.signal(Signal::HUP);
-    assert!(news().starts_with("RELOADING=1"));
-    assert_eq!(news(), "READY=1");
+    assert!(next_notification().starts_with("RELOADING=1"));
+    assert_eq!(next_notification(), "READY=1");
     server.signal(Signal::TERM);
-    assert_eq!(news(), "STOPPING=1");
+    assert_eq!(next_notification(), "STOPPING=1");
     let (status, log) = server.ended();
     assert!(status.success());
+    assert!(log.contains("require a restart: num.partitions"), "{log}");
     assert!(
-        log.contains("counts from the next start on: num.partitions"),
+        log.contains("reload failed, nothing was changed: "),
         "{log}"
     );
-    assert!(log.contains("nothing was reloaded: "), "{log}");
 }

@@ -1,5 +1,6 @@
-//! What a person, or a crash, left in a log directory: named in a warning, left alone, and the
-//! broker lives. What makes a partition unsafe to serve stops that partition.
+//! Tests startup with unexpected files that an operator or a crash left in a log directory. The
+//! broker names them in a warning, leaves them untouched and keeps running. A partition that is
+//! unsafe to serve goes offline by itself.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -20,23 +21,25 @@ const METADATA: i16 = 3;
 const KAFKA_STORAGE_ERROR: i16 = 56;
 const FIRST: &str = "00000000000000000000.log";
 
-/// Asks for topics until they are there.
+/// Sends Metadata requests until the topics have been auto-created.
 fn create(client: &mut Client, topics: &[&str]) {
     for topic in topics {
-        let ask = [array(&[text(topic)]), vec![1]].concat();
+        let body = [array(&[text(topic)]), vec![1]].concat();
         let name = text(topic);
         loop {
-            let answer = client.ask(METADATA, 4, &ask);
-            let place = answer.windows(name.len()).rposition(|part| part == name);
-            let place = place.expect("the topic is answered");
-            if answer[place - 2..place] == [0, 0] {
+            let response = client.ask(METADATA, 4, &body);
+            let place = response
+                .windows(name.len())
+                .rposition(|part| part == name)
+                .expect("the response lists the topic");
+            if response[place - 2..place] == [0, 0] {
                 break;
             }
         }
     }
 }
 
-/// Produces one record with acks=all; error and offset of the answer.
+/// Produces one record with `acks=all`. Returns the error code and the offset.
 fn produce(client: &mut Client, topic: &str, value: &str) -> (i16, i64) {
     let mut builder = BatchBuilder::new();
     let timestamp = Timestamp(i64::try_from(value.len()).expect("short"));
@@ -50,33 +53,34 @@ fn produce(client: &mut Client, topic: &str, value: &str) -> (i16, i64) {
         &(-1i16).to_be_bytes(),
         &10_000i32.to_be_bytes(),
     ];
-    let answer = client.ask(PRODUCE, 7, &[head.concat(), topics].concat());
+    let response = client.ask(PRODUCE, 7, &[head.concat(), topics].concat());
     let at = 4 + 2 + topic.len() + 4 + 4;
-    let error = i16::from_be_bytes(answer[at..at + 2].try_into().expect("two bytes"));
-    let offset = i64::from_be_bytes(answer[at + 2..at + 10].try_into().expect("eight bytes"));
+    let error = i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"));
+    let offset = i64::from_be_bytes(response[at + 2..at + 10].try_into().expect("eight bytes"));
     (error, offset)
 }
 
-/// Every value from an offset on, or the error.
+/// Returns the values at or after offset `from`, or the error code.
 fn fetch(client: &mut Client, topic: &str, from: i64) -> Result<Vec<String>, i16> {
-    let mut ask = Vec::new();
+    let mut body = Vec::new();
     for number in [-1, 0, 0, i32::MAX] {
-        ask.extend(i32::to_be_bytes(number));
+        body.extend(i32::to_be_bytes(number));
     }
-    ask.push(0);
+    body.push(0);
     let log_start = (-1i64).to_be_bytes();
     let offsets = [from.to_be_bytes(), log_start].concat();
     let partition = [&[0; 4][..], &offsets, &i32::MAX.to_be_bytes()].concat();
-    ask.extend(array(&[[text(topic), array(&[partition])].concat()]));
+    body.extend(array(&[[text(topic), array(&[partition])].concat()]));
     // The first version whose clients know KAFKA_STORAGE_ERROR.
-    let answer = client.ask(FETCH, 6, &ask);
+    let response = client.ask(FETCH, 6, &body);
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
-    let error = i16::from_be_bytes(answer[at..at + 2].try_into().expect("two bytes"));
+    let error = i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"));
     if error != 0 {
         return Err(error);
     }
-    let (mut found, mut scratch) = (Vec::new(), Scratch::new());
-    for batch in batches(&answer[at + 2 + 8 + 8 + 8 + 4 + 4..]) {
+    let mut found = Vec::new();
+    let mut scratch = Scratch::new();
+    for batch in batches(&response[at + 2 + 8 + 8 + 8 + 4 + 4..]) {
         let (header, batch) = batch.expect("a batch");
         let mut reader = records(&header, batch, 1 << 20, &mut scratch).expect("records");
         while let Some(record) = reader.next().expect("a record") {
@@ -90,23 +94,23 @@ fn fetch(client: &mut Client, topic: &str, from: i64) -> Result<Vec<String>, i16
     Ok(found)
 }
 
-/// The end of a partition's log, or the error.
+/// Returns the log end offset of partition 0, or the error code.
 fn end(client: &mut Client, topic: &str) -> Result<i64, i16> {
     let partition = [&[0; 4][..], &(-1i64).to_be_bytes()].concat();
     let topics = array(&[[text(topic), array(&[partition])].concat()]);
-    let ask = [&(-1i32).to_be_bytes()[..], &topics].concat();
-    let answer = client.ask(LIST_OFFSETS, 1, &ask);
+    let body = [&(-1i32).to_be_bytes()[..], &topics].concat();
+    let response = client.ask(LIST_OFFSETS, 1, &body);
     let at = 4 + 2 + topic.len() + 4 + 4;
-    match i16::from_be_bytes(answer[at..at + 2].try_into().expect("two bytes")) {
+    match i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes")) {
         0 => Ok(i64::from_be_bytes(
-            answer[at + 10..at + 18].try_into().expect("eight bytes"),
+            response[at + 10..at + 18].try_into().expect("eight bytes"),
         )),
         error => Err(error),
     }
 }
 
-/// Runs a broker, makes topics with three records each, and ends it in this way.
-fn a_life(dir: &Path, topics: &[&str], how: Signal) {
+/// Runs a broker, creates topics with three records each, and ends it with the signal `how`.
+fn run_broker(dir: &Path, topics: &[&str], how: Signal) {
     let server = Server::start(dir, &[]);
     let mut client = server.connect();
     create(&mut client, topics);
@@ -119,12 +123,14 @@ fn a_life(dir: &Path, topics: &[&str], how: Signal) {
     server.ended();
 }
 
-/// Everything below a directory but what a running broker writes itself, with its bytes.
+/// Returns every file below a directory with its contents, or its target if it is a symlink.
 fn tree(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path).expect("a directory") {
         let path = entry.expect("an entry").path();
-        let kind = fs::symlink_metadata(&path).expect("there").file_type();
+        let kind = fs::symlink_metadata(&path)
+            .expect("stat the file")
+            .file_type();
         if kind.is_dir() {
             found.extend(tree(&path));
         } else if kind.is_symlink() {
@@ -144,13 +150,13 @@ fn values(count: usize) -> Vec<String> {
 }
 
 #[test]
-fn strange_files_are_named_and_left_alone_and_their_partitions_served() {
+fn unexpected_files_are_logged_and_left_untouched_and_their_partitions_are_served() {
     let dir = tempdir().unwrap();
     let data = dir.path().join("data");
     let outside = dir.path().join("precious");
     fs::write(&outside, "not ours").unwrap();
     for how in [Signal::KILL, Signal::TERM] {
-        a_life(dir.path(), &[&format!("t{}", how.as_raw())], how);
+        run_broker(dir.path(), &[&format!("t{}", how.as_raw())], how);
         let topic = format!("t{}", how.as_raw());
         let partition = data.join(format!("{topic}-0"));
         let put = [
@@ -200,9 +206,9 @@ fn strange_files_are_named_and_left_alone_and_their_partitions_served() {
 }
 
 #[test]
-fn a_hundred_strange_files_make_a_few_lines() {
+fn warnings_about_a_hundred_unexpected_files_are_summarized() {
     let dir = tempdir().unwrap();
-    a_life(dir.path(), &["t"], Signal::KILL);
+    run_broker(dir.path(), &["t"], Signal::KILL);
     for n in 0..100 {
         fs::write(dir.path().join(format!("data/note {n}")), "x").unwrap();
         fs::write(dir.path().join(format!("data/t-0/note {n}")), "x").unwrap();
@@ -215,57 +221,58 @@ fn a_hundred_strange_files_make_a_few_lines() {
     assert!(log.contains("90 more"), "{log}");
 }
 
-/// What is done to a partition's directory, and how that is called.
-type Harm = (&'static str, fn(&Path));
+/// A topic name and a function that damages the directory of its partition.
+type Damage = (&'static str, fn(&Path));
 
-fn harms() -> [Harm; 6] {
+fn damages() -> [Damage; 6] {
     [
         ("linked", |path| {
             let elsewhere = path.with_file_name("elsewhere");
-            fs::rename(path, &elsewhere).expect("a harm");
-            symlink(&elsewhere, path).expect("a harm");
+            fs::rename(path, &elsewhere).expect("damage the partition");
+            symlink(&elsewhere, path).expect("damage the partition");
         }),
         ("afile", |path| {
-            fs::remove_dir_all(path).expect("a harm");
-            fs::write(path, "a file").expect("a harm");
+            fs::remove_dir_all(path).expect("damage the partition");
+            fs::write(path, "a file").expect("damage the partition");
         }),
         ("linkedsegment", |path| {
             let elsewhere = path.with_file_name("a segment elsewhere");
-            fs::rename(path.join(FIRST), &elsewhere).expect("a harm");
-            symlink(&elsewhere, path.join(FIRST)).expect("a harm");
+            fs::rename(path.join(FIRST), &elsewhere).expect("damage the partition");
+            symlink(&elsewhere, path.join(FIRST)).expect("damage the partition");
         }),
         ("newermetadata", |path| {
             let newer = "version: 1\ntopic_id: K6EJy_rPQjG_pUpkOpoHFA\nmore: x";
-            fs::write(path.join("partition.metadata"), newer).expect("a harm");
+            fs::write(path.join("partition.metadata"), newer).expect("damage the partition");
         }),
         ("newerepochs", |path| {
-            fs::write(path.join("leader-epoch-checkpoint"), "1\n1\n0 0 more\n").expect("a harm");
+            fs::write(path.join("leader-epoch-checkpoint"), "1\n1\n0 0 more\n")
+                .expect("damage the partition");
         }),
         ("newerbatches", |path| {
-            let mut bytes = fs::read(path.join(FIRST)).expect("a harm");
-            // The magic of the second batch: all three are of one length.
+            let mut bytes = fs::read(path.join(FIRST)).expect("damage the partition");
+            // Change the magic byte of the second batch. All three batches have the same length.
             let second = bytes.len() / 3;
             bytes[second + 16] = 3;
-            fs::write(path.join(FIRST), bytes).expect("a harm");
+            fs::write(path.join(FIRST), bytes).expect("damage the partition");
         }),
     ]
 }
 
 #[test]
-fn what_is_unsafe_to_serve_stops_its_partition_alone_and_is_not_changed() {
-    let harms = harms();
+fn an_unsafe_partition_goes_offline_alone_and_is_not_modified() {
+    let damages = damages();
     let dir = tempdir().unwrap();
     let data = dir.path().join("data");
-    let topics: Vec<&str> = harms.iter().map(|(topic, _)| *topic).collect();
-    a_life(
+    let topics: Vec<&str> = damages.iter().map(|(topic, _)| *topic).collect();
+    run_broker(
         dir.path(),
         &[&topics[..], &["sound"]].concat(),
         Signal::KILL,
     );
-    for (topic, harm) in &harms {
-        harm(&data.join(format!("{topic}-0")));
+    for (topic, damage) in &damages {
+        damage(&data.join(format!("{topic}-0")));
     }
-    let of_harmed = || {
+    let damaged_files = || {
         let mut files = tree(&data);
         files.retain(|(path, _)| {
             let path = path.to_string_lossy();
@@ -273,7 +280,7 @@ fn what_is_unsafe_to_serve_stops_its_partition_alone_and_is_not_changed() {
         });
         files
     };
-    let before = of_harmed();
+    let before = damaged_files();
     for stop in [Signal::TERM, Signal::KILL] {
         let server = Server::start(dir.path(), &[]);
         let mut client = server.connect();
@@ -293,18 +300,18 @@ fn what_is_unsafe_to_serve_stops_its_partition_alone_and_is_not_changed() {
         server.signal(stop);
         let (_, log) = server.ended();
         for topic in &topics {
-            let said = |line: &str| line.contains(&format!("{topic}-0 is offline"));
-            assert!(log.lines().any(said), "{topic}\n{log}");
+            let is_logged = |line: &str| line.contains(&format!("{topic}-0 is offline"));
+            assert!(log.lines().any(is_logged), "{topic}\n{log}");
         }
-        assert_eq!(of_harmed(), before);
+        assert_eq!(damaged_files(), before);
     }
 }
 
 #[test]
-fn segments_put_into_a_closed_log_are_no_part_of_it() {
+fn segments_copied_into_a_cleanly_closed_log_are_ignored() {
     let dir = tempdir().unwrap();
     let partition = dir.path().join("data/t-0");
-    a_life(dir.path(), &["t"], Signal::TERM);
+    run_broker(dir.path(), &["t"], Signal::TERM);
     let foreign = ["00000000000000000001.log", "00000000000000009999.log"];
     let empty = "00000000000000000777.log";
     for name in foreign {
@@ -327,11 +334,11 @@ fn segments_put_into_a_closed_log_are_no_part_of_it() {
 }
 
 #[test]
-fn what_is_half_made_or_half_deleted_is_settled() {
+fn partially_created_and_partially_deleted_partitions_are_recovered() {
     let dir = tempdir().unwrap();
     let data = dir.path().join("data");
     let topics = ["empty", "onlytmp", "nameless", "gone", "torn", "noindexes"];
-    a_life(dir.path(), &topics, Signal::KILL);
+    run_broker(dir.path(), &topics, Signal::KILL);
     let clear = |topic: &str| {
         let path = data.join(format!("{topic}-0"));
         fs::remove_dir_all(&path).unwrap();
@@ -390,7 +397,7 @@ fn what_is_half_made_or_half_deleted_is_settled() {
 }
 
 #[test]
-fn after_a_kill_the_logs_are_said_to_be_recovered_and_nothing_acknowledged_is_lost() {
+fn recovery_after_a_kill_is_logged_and_loses_no_acknowledged_record() {
     let dir = tempdir().unwrap();
     let overrides = [
         "num.recovery.threads.per.data.dir=2",
@@ -409,18 +416,18 @@ fn after_a_kill_the_logs_are_said_to_be_recovered_and_nothing_acknowledged_is_lo
         }
         server.signal(Signal::KILL);
         let (_, log) = server.ended();
-        let said = log.contains("1 of them recovered");
-        assert_eq!(said, run > 0, "{log}");
+        let is_logged = log.contains("1 of them recovered");
+        assert_eq!(is_logged, run > 0, "{log}");
     }
     let server = Server::start(dir.path(), &overrides);
     let found = fetch(&mut server.connect(), "t", 0);
     assert_eq!(found, Ok(values(usize::try_from(count).unwrap())));
     let log = server.stop();
-    let said = |line: &str| {
+    let is_logged = |line: &str| {
         line.contains("opened 1 partitions in")
             && line.contains("after an unclean shutdown, 1 of them recovered")
     };
-    assert!(log.lines().any(said), "{log}");
+    assert!(log.lines().any(is_logged), "{log}");
     let server = Server::start(dir.path(), &overrides);
     assert_eq!(end(&mut server.connect(), "t"), Ok(count));
     let log = server.stop();

@@ -1,4 +1,4 @@
-//! A broker whose listener has TLS, and the clients of this library.
+//! Tests of this library's clients against a broker with a TLS listener.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::embedded_host::start;
 const LONG: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn clients_with_a_certificate_write_and_read_and_others_are_told_why_not() {
+async fn clients_with_a_certificate_are_served_and_others_get_a_tls_error() {
     let key = KeyPair::generate().expect("a key");
     let names = vec!["localhost".to_owned()];
     let params = CertificateParams::new(names).expect("a name");
@@ -33,15 +33,17 @@ async fn clients_with_a_certificate_write_and_read_and_others_are_told_why_not()
     let broker = start(&[&listener[..], &own].concat()).await;
     let server = format!("localhost:{}", broker.listening()[0].1.port());
     let to = |more: &[(&'static str, &str)]| {
-        let common = [("bootstrap.servers", server.as_str())];
-        let all: Vec<(&str, &str)> = common.into_iter().chain(more.iter().copied()).collect();
+        let all: Vec<(&str, &str)> = [("bootstrap.servers", server.as_str())]
+            .into_iter()
+            .chain(more.iter().copied())
+            .collect();
         Client::with(&all).expect("settings")
     };
     let client = to(&[&[("security.protocol", "SSL")], &own[..]].concat());
     let producer = client
         .producer(&[("max.request.size", "3000000")])
         .expect("valid");
-    // More than TLS takes at once, and than is read from a file at once.
+    // Larger than one TLS write and one file read.
     let value = "dear Milena ".repeat(60_000);
     for _ in 0..3 {
         producer
@@ -54,10 +56,10 @@ async fn clients_with_a_certificate_write_and_read_and_others_are_told_why_not()
     consumer
         .assign([TopicPartition::new("letters", 0)])
         .await
-        .expect("free");
+        .expect("assign");
     let mut found = 0;
     while found < 3 {
-        for record in consumer.poll(LONG).await.expect("it reads") {
+        for record in consumer.poll(LONG).await.expect("poll") {
             assert_eq!(record.value.as_deref(), Some(value.as_bytes()));
             found += 1;
         }
@@ -70,11 +72,11 @@ async fn clients_with_a_certificate_write_and_read_and_others_are_told_why_not()
         };
         assert!(why.contains("TLS") || why.contains("certificate"), "{why}");
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test]
-async fn a_login_goes_over_tls_and_outranks_the_certificate() {
+async fn a_sasl_login_over_tls_takes_precedence_over_the_certificate() {
     let key = KeyPair::generate().expect("a key");
     let names = vec!["localhost".to_owned()];
     let params = CertificateParams::new(names).expect("a name");
@@ -111,7 +113,7 @@ async fn a_login_goes_over_tls_and_outranks_the_certificate() {
         ]);
         client.expect("settings")
     };
-    // Only alice may, and her name is in no certificate.
+    // Only alice is authorized, and no certificate has her name.
     let producer = login("secret").producer(&[]).expect("valid");
     producer
         .send(("letters", 0), "dear Milena")
@@ -119,12 +121,12 @@ async fn a_login_goes_over_tls_and_outranks_the_certificate() {
         .expect("stored");
     let admin = login("guess").admin().expect("valid");
     assert!(admin.connect(Duration::from_secs(1)).await.is_err());
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/certificates");
 
-/// Starts broker 1 with a TLS listener that does not ask for client certificates.
+/// Starts broker 1 with a TLS listener that does not request client certificates.
 async fn start_with_fixtures(environment: Environment) -> BrokerHandle {
     let config = ServerConfig::embedded(&[
         ("listeners", "SSL://localhost:0"),
@@ -132,8 +134,9 @@ async fn start_with_fixtures(environment: Environment) -> BrokerHandle {
         ("ssl.keystore.location", &format!("{FIXTURES}/v3.pem")),
         ("ssl.truststore.location", &format!("{FIXTURES}/ca.crt")),
     ]);
-    let started = Broker::spawn(config.expect("a configuration"), environment).await;
-    started.expect("it starts")
+    Broker::spawn(config.expect("a configuration"), environment)
+        .await
+        .expect("start the broker")
 }
 
 /// Sets a key of that listener dynamically.
@@ -142,35 +145,43 @@ async fn set_for_listener(broker: &BrokerHandle, key: &str, value: &str) -> Resu
     let operation = AlterConfigOp::Set(value.to_owned());
     let operations = BTreeMap::from([(format!("listener.name.ssl.{key}"), operation)]);
     let changes = BTreeMap::from([(resource.clone(), operations)]);
-    let admin = broker.client(&[]).expect("settings").admin();
-    let admin = admin.expect("settings");
-    let altered = admin.incremental_alter_configs(changes, false).await;
-    let result = altered.expect("a response")[&resource].clone();
-    result.map_err(|error| error.to_string())
+    let admin = broker
+        .client(&[])
+        .expect("settings")
+        .admin()
+        .expect("settings");
+    admin
+        .incremental_alter_configs(changes, false)
+        .await
+        .expect("a response")[&resource]
+        .clone()
+        .map_err(|error| error.to_string())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dynamic_settings_apply_to_the_first_connection_after_a_restart() {
     let environment = Environment::in_memory();
     let broker = start_with_fixtures(environment.clone()).await;
-    let required = set_for_listener(&broker, "ssl.client.auth", "required").await;
-    required.expect("it is set");
-    broker.stop().await.expect("it stops");
+    set_for_listener(&broker, "ssl.client.auth", "required")
+        .await
+        .expect("set the key");
+    broker.stop().await.expect("stop the broker");
 
     let broker = start_with_fixtures(environment).await;
     let server = format!("localhost:{}", broker.listening()[0].1.port());
-    let without_certificate = Client::with(&[
+    let admin = Client::with(&[
         ("bootstrap.servers", server.as_str()),
         ("security.protocol", "SSL"),
         ("ssl.truststore.location", &format!("{FIXTURES}/ca.crt")),
-    ]);
-    let admin = without_certificate.expect("settings").admin();
+    ])
+    .expect("settings")
+    .admin();
     let connected = admin
         .expect("settings")
         .connect(Duration::from_secs(1))
         .await;
     assert!(connected.is_err(), "the client has no certificate");
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -186,5 +197,5 @@ async fn a_missing_file_is_refused_even_if_only_connections_to_other_nodes_read_
         let existing = set_for_listener(&broker, key, &format!("{FIXTURES}/{file}")).await;
         assert_eq!(existing, Ok(()));
     }
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }

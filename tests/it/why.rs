@@ -1,14 +1,14 @@
-//! `milena why`, as people type it: the binary against a broker, its sentences compared as text. Times
-//! and what is random in ids are left out.
+//! Runs `milena why` against a broker and compares its output as text, with timestamps and random
+//! id suffixes masked.
 
 use expect_test::{Expect, expect};
 
 use crate::binary::until;
 use crate::commands::Cluster;
 
-/// Compares the explanation of something, or how it is refused.
-fn check(cluster: &Cluster, what: &str, expected: &Expect) {
-    let (status, output, errors) = cluster.run(&format!("why {what}"));
+/// Compares the output of `milena why`, or its error, with `expected`.
+fn check(cluster: &Cluster, subject: &str, expected: &Expect) {
+    let (status, output, errors) = cluster.run(&format!("why {subject}"));
     let lines = output.lines().map(|line| {
         let words = line.split(' ').map(|word| {
             let (word, comma) = word
@@ -26,12 +26,12 @@ fn check(cluster: &Cluster, what: &str, expected: &Expect) {
     });
     let status = status.filter(|status| *status != 0);
     let status = status.map(|status| format!("{errors}[status {status}]\n"));
-    let told: String = lines.chain(status).collect();
-    expected.assert_eq(&told);
+    let transcript: String = lines.chain(status).collect();
+    expected.assert_eq(&transcript);
 }
 
 #[test]
-fn a_group_tells_who_came_and_went() {
+fn why_group_lists_joins_and_leaves() {
     let cluster = Cluster::start_with("group.initial.rebalance.delay.ms=0");
     cluster.feed("produce --topic letters", "dear Milena\n");
     cluster.output("consume --topic letters --group readers --from-beginning --max-messages 1");
@@ -57,7 +57,7 @@ fn a_group_tells_who_came_and_went() {
 }
 
 #[test]
-fn a_partition_tells_who_leads_it() {
+fn why_partition_names_the_leader() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic letters --partitions 1");
     check(
@@ -65,7 +65,7 @@ fn a_partition_tells_who_leads_it() {
         "partition letters-0",
         &expect![[r#"
             known since TIME, when broker 1 started
-            now: led by 1, all replicas are in sync: 1
+            now: leader 1, ISR [1]; all replicas are in sync
         "#]],
     );
     check(
@@ -79,27 +79,32 @@ fn a_partition_tells_who_leads_it() {
 }
 
 #[tokio::test]
-async fn a_transactional_id_tells_what_is_open_and_how_the_others_ended() {
+async fn why_transaction_shows_the_open_and_the_completed_transactions() {
     let cluster = Cluster::start();
     cluster.output("topics --create --topic letters --partitions 1");
     let client = milena::client::Client::new(&cluster.address()).expect("an address");
-    let producer = client.producer(&[("transactional.id", "writer")]);
-    let producer = producer.expect("its settings");
-    producer.init_transactions().await.expect("it begins");
-    producer.begin_transaction().expect("one");
-    let sent = producer.send("letters", "dear Milena").await;
-    sent.expect("it is stored");
+    let producer = client
+        .producer(&[("transactional.id", "writer")])
+        .expect("valid settings");
+    producer
+        .init_transactions()
+        .await
+        .expect("init_transactions");
+    producer.begin_transaction().expect("begin_transaction");
+    producer
+        .send("letters", "dear Milena")
+        .await
+        .expect("stored");
     let (_, open, _) = cluster.run("why transaction writer");
     assert!(open.contains("now: a transaction is open for"), "{open}");
     assert!(open.contains("1 partition: letters-0"), "{open}");
-    producer
-        .commit_transaction()
-        .await
-        .expect("it is committed");
-    // Partitions are told after the producer.
+    producer.commit_transaction().await.expect("committed");
+    // The markers are written after the producer has received its response.
     until("the end of the transaction", || {
-        let (_, told, _) = cluster.run("why transaction writer");
-        told.contains("now: no transaction is open").then_some(())
+        let (_, transcript, _) = cluster.run("why transaction writer");
+        transcript
+            .contains("now: no transaction is open")
+            .then_some(())
     });
     check(
         &cluster,

@@ -1,4 +1,5 @@
-//! A temporary directory with configuration files, in which tests run the binary with a controlled environment.
+//! A temporary directory with configuration files, in which tests run the binary with a controlled
+//! environment.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     pub(crate) fn of(command: &mut Command) -> Outcome {
-        let output = command.output().expect("it runs");
+        let output = command.output().expect("run the command");
         Outcome {
             status: output.status.code(),
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),

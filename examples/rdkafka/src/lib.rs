@@ -1,5 +1,5 @@
-//! A program that speaks to Kafka through the `rdkafka` crate, and tests of it that need no Kafka: each
-//! has a broker of its own inside, for less than a millisecond.
+//! A program that uses the `rdkafka` crate, with tests that need no Kafka installation. Each test
+//! starts its own embedded broker, which takes less than a millisecond.
 //!
 //! `cargo test --manifest-path examples/rdkafka/Cargo.toml`
 
@@ -10,7 +10,7 @@ use rdkafka::error::KafkaResult;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{ClientConfig, Message};
 
-/// The program: answers every letter in the topic `letters` with one in the topic `answers`.
+/// The program under test: writes a reply to `answers` for every record in `letters`.
 pub async fn answer_letters(bootstrap_servers: String) -> KafkaResult<()> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap_servers);
@@ -25,8 +25,10 @@ pub async fn answer_letters(bootstrap_servers: String) -> KafkaResult<()> {
         let answer = format!("re: {}", text.unwrap_or_default());
         let record = FutureRecord::to("answers").payload(&answer);
         let record = record.key(letter.key().unwrap_or_default());
-        let sent = producer.send(record, Duration::from_secs(5)).await;
-        sent.map_err(|(error, _)| error)?;
+        producer
+            .send(record, Duration::from_secs(5))
+            .await
+            .map_err(|(error, _)| error)?;
     }
 }
 
@@ -48,42 +50,49 @@ mod tests {
         let program = tokio::spawn(answer_letters(broker.bootstrap_servers().to_owned()));
 
         let letter = ProducerRecord::new("dear F.").key("vienna");
-        let sent = broker.partition("letters", 2).send(letter).await;
-        sent.expect("the broker runs");
+        broker
+            .partition("letters", 2)
+            .send(letter)
+            .await
+            .expect("send the letter");
 
         let mut answers = broker.partition("answers", 0).stream(Offset::ZERO);
-        let answer = answers.next().await.expect("the broker runs");
-        let answer = answer.expect("there is a topic");
+        let answer = answers
+            .next()
+            .await
+            .expect("the broker is running")
+            .expect("read the reply");
         assert_eq!(answer.key, Some("vienna".into()));
         assert_eq!(answer.value, Some("re: dear F.".into()));
 
-        // A consumer that closes says goodbye to its group: it goes before the broker.
+        // A closing consumer sends LeaveGroup, so stop it before the broker.
         program.abort();
-        let end = program.await.expect_err("it never ends by itself");
+        let end = program.await.expect_err("the program runs until aborted");
         assert!(end.is_cancelled(), "{end}");
     }
 
     #[test]
-    fn a_test_without_a_runtime_has_a_broker_as_well() {
+    fn the_test_broker_works_without_an_async_runtime() {
         let broker = TestBroker::start();
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", broker.bootstrap_servers());
-        let producer: BaseProducer = config.create().expect("a configuration");
-        // The topic is made on first use.
+        let producer: BaseProducer = config.create().expect("create the producer");
+        // The topic is created automatically.
         let record = BaseRecord::to("letters")
             .key("prague")
             .payload("dear Milena");
-        producer.send(record).expect("there is room");
-        producer
-            .flush(Duration::from_secs(5))
-            .expect("it is stored");
+        producer.send(record).expect("enqueue the record");
+        producer.flush(Duration::from_secs(5)).expect("flush");
 
         config.set("group.id", "readers");
         config.set("auto.offset.reset", "earliest");
-        let consumer: BaseConsumer = config.create().expect("a configuration");
-        consumer.subscribe(&["letters"]).expect("a name");
-        let letter = consumer.iter().next().expect("it goes on for ever");
-        let letter = letter.expect("it is read");
+        let consumer: BaseConsumer = config.create().expect("create the consumer");
+        consumer.subscribe(&["letters"]).expect("subscribe");
+        let letter = consumer
+            .iter()
+            .next()
+            .expect("the iterator is endless")
+            .expect("read the record");
         assert_eq!(letter.payload(), Some(&b"dear Milena"[..]));
     }
 }

@@ -1,4 +1,4 @@
-//! Two hosts that serve each other over a network that fails: what a caller is told is true.
+//! Checks that `Connector` reports the outcome of each call correctly under network faults.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,21 +25,22 @@ use milena_wire::protocol::{api_key, decode_body, encode_response, parse_request
 const CALLS: i32 = 150;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What each call came to.
+/// The outcome of each call, by call number.
 type Outcomes = BTreeMap<i32, &'static str>;
 
-/// Answers each heartbeat with its generation, and remembers it.
+/// A service that records the generation id of each heartbeat and echoes it in the response.
 #[derive(Clone, Default)]
-struct Numbers(Rc<RefCell<BTreeSet<i32>>>);
+struct EchoService(Rc<RefCell<BTreeSet<i32>>>);
 
-impl Service for Numbers {
+impl Service for EchoService {
     fn may_pipeline(&self, _: &[u8]) -> bool {
         true
     }
 
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply> {
         let request = parse_request(frame).expect("a request");
-        let (id, version) = (request.correlation_id, request.api_version);
+        let id = request.correlation_id;
+        let version = request.api_version;
         let response = if request.api_key == api_key::API_VERSIONS {
             let heartbeat = message!(api_versions_response::ApiVersion {
                 api_key: api_key::HEARTBEAT,
@@ -50,13 +51,17 @@ impl Service for Numbers {
             });
             encode_response(id, version, &versions)
         } else {
-            let heartbeat: HeartbeatRequest = decode_body(request.body, version).expect("one");
+            let heartbeat: HeartbeatRequest =
+                decode_body(request.body, version).expect("a heartbeat");
             let number = heartbeat.generation_id;
-            assert!(self.0.borrow_mut().insert(number), "{number} came twice");
-            let answer = message!(HeartbeatResponse {
+            assert!(
+                self.0.borrow_mut().insert(number),
+                "request {number} was delivered twice"
+            );
+            let response = message!(HeartbeatResponse {
                 throttle_time_ms: number
             });
-            encode_response(id, version, &answer)
+            encode_response(id, version, &response)
         };
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(3)).await;
@@ -71,14 +76,15 @@ fn context() -> ConnectionContext {
         credits: Credits::unlimited(),
         waiting: WaitingBytes::new(usize::MAX),
         shutdown: Shutdown::new(),
-        warnings: Arc::new(RateLimitedWarnings::new("milena::net", RETRY)),
+        warnings: Arc::new(RateLimitedWarnings::new("milena::net", CONNECT_RETRY_DELAY)),
         metrics: Arc::default(),
     }
 }
 
-/// Serves a host for as long as the test runs, and gives what it has heard.
-fn start(host: &SimulatedHost) -> Numbers {
-    let (numbers, mut port) = (Numbers::default(), listen(host));
+/// Serves requests on `host` until the test ends. Returns the service with the received numbers.
+fn start(host: &SimulatedHost) -> EchoService {
+    let numbers = EchoService::default();
+    let mut port = listen(host);
     let service = numbers.clone();
     tokio::task::spawn_local(async move {
         while let Some(transport) = port.recv().await {
@@ -88,7 +94,7 @@ fn start(host: &SimulatedHost) -> Numbers {
     numbers
 }
 
-/// Calls the other host again and again, and gives what each call came to.
+/// Sends `CALLS` requests to host `to` at random intervals and returns their outcomes.
 fn call(from: &SimulatedHost, to: &str, seed: u64) -> JoinHandle<Outcomes> {
     let mut random = Random::new(seed);
     let options = ConnectorOptions {
@@ -102,7 +108,7 @@ fn call(from: &SimulatedHost, to: &str, seed: u64) -> JoinHandle<Outcomes> {
         let mut calls = Vec::new();
         for number in 0..CALLS {
             let connector = connector.clone();
-            calls.push(tokio::task::spawn_local(ask(connector, number)));
+            calls.push(tokio::task::spawn_local(send_heartbeat(connector, number)));
             tokio::time::sleep(Duration::from_millis(random.below(60))).await;
         }
         let mut outcomes = BTreeMap::new();
@@ -113,17 +119,20 @@ fn call(from: &SimulatedHost, to: &str, seed: u64) -> JoinHandle<Outcomes> {
     })
 }
 
-async fn ask(connector: Connector, number: i32) -> &'static str {
+async fn send_heartbeat(connector: Connector, number: i32) -> &'static str {
     let request = message!(HeartbeatRequest {
         generation_id: number
     });
     let begun = Instant::now();
-    let answer = connector.send_within(request, TIMEOUT).await;
+    let response = connector.send_within(request, TIMEOUT).await;
     let took = begun.elapsed();
     assert!(took <= TIMEOUT + Duration::from_millis(1), "{took:?}");
-    match answer {
-        Ok(answer) => {
-            assert_eq!(answer.throttle_time_ms, number, "somebody else's answer");
+    match response {
+        Ok(response) => {
+            assert_eq!(
+                response.throttle_time_ms, number,
+                "response to another request"
+            );
             "answered"
         }
         Err(CallError::NotSent(_)) => "not sent",
@@ -132,8 +141,8 @@ async fn ask(connector: Connector, number: i32) -> &'static str {
     }
 }
 
-/// Lets something fail, or mends it.
-fn disturb(network: &SimulatedNetwork, random: &mut Random) {
+/// Injects a random fault or heals the network.
+fn inject_fault(network: &SimulatedNetwork, random: &mut Random) {
     match random.below(8) {
         0 => network.cut("a", "b"),
         1 => network.cut_one_way("a", "b"),
@@ -144,53 +153,54 @@ fn disturb(network: &SimulatedNetwork, random: &mut Random) {
     }
 }
 
-/// What two hosts tell of the calls they made while the network failed, and its fingerprint.
-async fn disturbed(seed: u64) -> (Outcomes, Outcomes, u64) {
+/// Runs calls in both directions under faults. Returns both hosts' outcomes and the fingerprint.
+async fn run_with_faults(seed: u64) -> (Outcomes, Outcomes, u64) {
     let network = SimulatedNetwork::new(seed);
     let mut random = Random::new(seed);
-    let (a, b) = (network.host("a"), network.host("b"));
-    let (heard_by_a, heard_by_b) = (start(&a), start(&b));
-    let (from_a, from_b) = (call(&a, "b", random.next()), call(&b, "a", random.next()));
+    let a = network.host("a");
+    let b = network.host("b");
+    let received_by_a = start(&a);
+    let received_by_b = start(&b);
+    let from_a = call(&a, "b", random.next());
+    let from_b = call(&b, "a", random.next());
     for _ in 0..40 {
         tokio::time::sleep(Duration::from_millis(random.below(300))).await;
-        disturb(&network, &mut random);
+        inject_fault(&network, &mut random);
     }
-    let (from_a, from_b) = (
-        from_a.await.expect("no panic"),
-        from_b.await.expect("no panic"),
-    );
+    let from_a = from_a.await.expect("no panic");
+    let from_b = from_b.await.expect("no panic");
     network.heal();
-    // Whatever is still on its way arrives.
+    // Let the requests that are still in flight arrive.
     tokio::time::sleep(Duration::from_secs(60)).await;
-    for (outcomes, heard) in [(&from_a, &heard_by_b), (&from_b, &heard_by_a)] {
+    for (outcomes, received) in [(&from_a, &received_by_b), (&from_b, &received_by_a)] {
         for (number, outcome) in outcomes {
-            let was_heard = heard.0.borrow().contains(number);
-            let is_true = match *outcome {
-                "answered" => was_heard,
-                "not sent" => !was_heard,
+            let was_received = received.0.borrow().contains(number);
+            let is_accurate = match *outcome {
+                "answered" => was_received,
+                "not sent" => !was_received,
                 _ => true,
             };
-            assert!(is_true, "seed {seed}: call {number} was {outcome}");
+            assert!(is_accurate, "seed {seed}: call {number} was {outcome}");
         }
     }
     (from_a, from_b, network.fingerprint())
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_are_told_the_truth_whatever_the_network_does() {
+async fn call_outcomes_are_accurate_under_network_faults() {
     let mut seen = BTreeMap::<&str, usize>::new();
     for seed in 0..30 {
-        let (a, b, _) = LocalSet::new().run_until(disturbed(seed)).await;
+        let (a, b, _) = LocalSet::new().run_until(run_with_faults(seed)).await;
         for outcome in a.into_values().chain(b.into_values()) {
             *seen.entry(outcome).or_default() += 1;
         }
     }
-    assert_eq!(seen.len(), 3, "each of them happens: {seen:?}");
+    assert_eq!(seen.len(), 3, "not every outcome occurred: {seen:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_same_seed_gives_the_same_calls() {
-    let first = LocalSet::new().run_until(disturbed(5)).await;
-    let again = LocalSet::new().run_until(disturbed(5)).await;
+    let first = LocalSet::new().run_until(run_with_faults(5)).await;
+    let again = LocalSet::new().run_until(run_with_faults(5)).await;
     assert_eq!(first, again);
 }

@@ -1,7 +1,8 @@
-//! Wakes readers when something has arrived for them, and not when it was sent.
+//! Wakes a blocked reader when its packet arrives.
 //!
-//! One timer for the whole network: whoever reads would else be woken twice for each packet, the first
-//! time only to set a timer. Invariant: who waits for a packet that is on its way is due here.
+//! The whole network shares one timer. Otherwise a reader would be woken twice per packet, the
+//! first time only to set its own timer. Invariant: every in-flight packet that a reader is blocked
+//! on has an entry in [`Deliveries`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -9,28 +10,28 @@ use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::Shared;
+use super::NetworkInner;
 use super::state::FlowId;
 
-/// What is on its way to somebody who waits for it.
+/// The arrival times of the in-flight packets that readers are blocked on.
 #[derive(Default)]
 pub(super) struct Deliveries {
     due: BTreeSet<(Instant, FlowId)>,
-    /// Something is due before all that was known.
-    is_sooner: Arc<Notify>,
+    /// Notified when a new entry is due before all others.
+    rescheduled: Arc<Notify>,
 }
 
 impl Deliveries {
-    /// Something arrives then.
-    pub(super) fn expect(&mut self, at: Instant, flow: FlowId) {
-        let is_sooner = self.due.first().is_none_or(|(first, _)| at < *first);
+    /// Schedules a wake-up of the reader of `flow` at `at`.
+    pub(super) fn schedule(&mut self, at: Instant, flow: FlowId) {
+        let is_earliest = self.due.first().is_none_or(|(first, _)| at < *first);
         self.due.insert((at, flow));
-        if is_sooner {
-            self.is_sooner.notify_one();
+        if is_earliest {
+            self.rescheduled.notify_one();
         }
     }
 
-    /// What has arrived, and is forgotten here.
+    /// Removes and returns the entries that are due at `now`.
     pub(super) fn take_arrived(&mut self, now: Instant) -> BTreeSet<(Instant, FlowId)> {
         let later = self.due.split_off(&(now, FlowId::MAX));
         std::mem::replace(&mut self.due, later)
@@ -40,13 +41,13 @@ impl Deliveries {
         self.due.first().map(|(at, _)| *at)
     }
 
-    pub(super) fn courier(&self) -> Arc<Notify> {
-        Arc::clone(&self.is_sooner)
+    pub(super) fn reschedule_signal(&self) -> Arc<Notify> {
+        Arc::clone(&self.rescheduled)
     }
 }
 
-/// Delivers as long as there is a network.
-pub(super) async fn deliver(network: Weak<Shared>, is_sooner: Arc<Notify>) {
+/// The delivery task. Runs until the network is dropped.
+pub(super) async fn deliver(network: Weak<NetworkInner>, rescheduled: Arc<Notify>) {
     loop {
         let next = {
             let Some(network) = network.upgrade() else {
@@ -56,7 +57,7 @@ pub(super) async fn deliver(network: Weak<Shared>, is_sooner: Arc<Notify>) {
             state.deliver(Instant::now());
             state.deliveries.next()
         };
-        let sooner = is_sooner.notified();
+        let sooner = rescheduled.notified();
         match next {
             None => sooner.await,
             Some(next) => tokio::select! {

@@ -1,4 +1,5 @@
-//! One direction of a simulated connection: packets on their way, and who waits for them.
+//! One direction of a simulated connection: the packets in flight and the blocked reader and
+//! writer.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,50 +12,50 @@ use tokio::time::Instant;
 
 use super::state::LinkId;
 
-/// Bytes that were sent and not read; more wait at the sender.
+/// The maximum number of unread bytes in a flow. Beyond it the writer blocks.
 const WINDOW_BYTES: usize = 256 * 1024;
 
-/// See the module.
+/// An ordered queue of packets, one per write.
 pub(super) struct Flow {
     pub(super) link: LinkId,
     packets: VecDeque<Packet>,
     unread: usize,
-    /// Nobody will read it; whoever writes does not know that yet.
+    /// The reading end is gone. The writer may not have learned that yet.
     is_abandoned: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
 struct Packet {
-    /// None while the link is cut.
+    /// The arrival time, or `None` while the link is cut.
     arrives: Option<Instant>,
     content: Content,
 }
 
-/// What is sent at once.
+/// The payload of one packet.
 pub(super) enum Content {
     Bytes(Bytes),
     /// No bytes follow.
     End(End),
 }
 
-/// What the other end has done.
+/// How the sender ended the flow.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// It sends nothing more.
+    /// It shut down its write half.
     Shutdown,
-    /// It does not read any more, either.
+    /// It closed both halves.
     Closed,
-    /// It is gone.
+    /// It crashed, or the connection was reset.
     Reset,
 }
 
-/// What reading or writing comes to.
+/// The result of a read or write attempt.
 pub(super) enum Progress {
     Done(usize),
     Failed(io::ErrorKind),
-    /// Not yet; perhaps at this moment, else when it is woken. Who reads is woken in any case.
-    Later(Option<Instant>),
+    /// Would block. A writer retries at the given time, if any; a reader is always woken.
+    WouldBlock(Option<Instant>),
 }
 
 impl Flow {
@@ -69,8 +70,8 @@ impl Flow {
         }
     }
 
-    /// Sends something that arrives then, and after what was sent before it. Gives when, if somebody
-    /// waits for it.
+    /// Queues a packet that arrives at `arrives`, but not before earlier packets. Returns the
+    /// arrival time if a blocked reader must be woken then.
     pub(super) fn push(&mut self, content: Content, arrives: Option<Instant>) -> Option<Instant> {
         if let Content::Bytes(bytes) = &content {
             self.unread += bytes.len();
@@ -81,12 +82,12 @@ impl Flow {
         let previous = self.packets.back().and_then(|packet| packet.arrives);
         let arrives = arrives.map(|arrives| previous.map_or(arrives, |at| at.max(arrives)));
         self.packets.push_back(Packet { arrives, content });
-        // Who waits for an earlier packet looks again when that one arrives.
+        // A reader blocked on an earlier packet polls again when that one arrives.
         let is_awaited = self.packets.len() == 1 && self.reader.is_some();
         arrives.filter(|_| is_awaited)
     }
 
-    /// Reads what has arrived.
+    /// Reads the bytes that have arrived by `now`.
     pub(super) fn read(
         &mut self,
         buffer: &mut ReadBuf<'_>,
@@ -123,23 +124,23 @@ impl Flow {
         }
         if read == 0 && buffer.remaining() > 0 {
             self.reader = Some(waker.clone());
-            return Progress::Later(self.packets.front().and_then(|packet| packet.arrives));
+            return Progress::WouldBlock(self.packets.front().and_then(|packet| packet.arrives));
         }
         self.unread -= read;
         self.wake_writer();
         Progress::Done(read)
     }
 
-    /// How many bytes may be sent before others are read.
-    pub(super) fn room(&self) -> usize {
+    /// Returns how many more bytes fit in the window.
+    pub(super) fn window_available(&self) -> usize {
         WINDOW_BYTES.saturating_sub(self.unread)
     }
 
-    pub(super) fn wait_for_room(&mut self, waker: &Waker) {
+    pub(super) fn wait_for_window(&mut self, waker: &Waker) {
         self.writer = Some(waker.clone());
     }
 
-    /// How it ends and when that arrives, if it was ended.
+    /// Returns how the flow was ended, if it was, and when the reader learns of it.
     pub(super) fn end(&self) -> Option<(End, Option<Instant>)> {
         let last = self.packets.back()?;
         match last.content {
@@ -148,14 +149,14 @@ impl Flow {
         }
     }
 
-    /// The link is cut: what has not arrived does not.
+    /// Holds back the packets that are still in flight, because the link was cut.
     pub(super) fn hold(&mut self, now: Instant) {
         for packet in &mut self.packets {
             packet.arrives = packet.arrives.filter(|arrives| *arrives <= now);
         }
     }
 
-    /// The link is open again: what was held back goes on, each packet after a delay.
+    /// Resumes the delivery of held packets, each after a new delay.
     pub(super) fn release(&mut self, now: Instant, mut delay: impl FnMut() -> Duration) {
         let mut previous = now;
         for packet in &mut self.packets {
@@ -168,7 +169,7 @@ impl Flow {
         self.wake_reader();
     }
 
-    /// Who was to read it is gone.
+    /// Discards all packets, because the reading end is gone.
     pub(super) fn abandon(&mut self) {
         self.is_abandoned = true;
         self.packets = VecDeque::new();
@@ -178,8 +179,8 @@ impl Flow {
         self.is_abandoned
     }
 
-    /// Loses what was not read, and says so at once.
-    pub(super) fn break_off(&mut self, now: Instant) {
+    /// Discards the unread packets and delivers a reset immediately.
+    pub(super) fn reset(&mut self, now: Instant) {
         self.packets.clear();
         self.push(Content::End(End::Reset), Some(now));
         self.wake_reader();

@@ -1,7 +1,7 @@
-//! What a simulated network decides: who is reachable, and which bytes arrive when.
+//! The state of a simulated network: hosts, ports, links and the packets in flight.
 //!
-//! Each direction of a connection is a [`Flow`] of packets, one for each write. Invariants: packets of a
-//! flow arrive in the order in which they were sent; while its link is cut, none does.
+//! Each direction of a connection is a [`Flow`] of packets, one per write. Invariants: the packets
+//! of a flow arrive in the order they were sent, and none arrives while its link is cut.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,15 +21,15 @@ use super::flow::{Content, End, Flow, Progress};
 use milena_net::Stream;
 use milena_storage::disk::seeded::Random;
 
-/// The first port that is given to who asks for none.
-const FREE_PORTS: u16 = 49_152;
+/// The start of the ephemeral port range.
+const EPHEMERAL_PORTS_START: u16 = 49_152;
 
 pub(super) type HostId = u16;
-/// The two flows of a connection differ in the last bit.
+/// The ids of a connection's two flows differ only in the lowest bit.
 pub(super) type FlowId = u64;
-/// From one host to another.
+/// A directed link: `(from, to)`.
 pub(super) type LinkId = (HostId, HostId);
-/// Where a port's connections go; closed when nobody listens any more.
+/// The accept queue of a port. Closed when the listener is dropped.
 type Port = mpsc::Sender<Box<dyn Stream>>;
 
 struct Host {
@@ -43,7 +43,6 @@ struct Link {
     delay: Option<RangeInclusive<Duration>>,
 }
 
-/// See the module.
 pub(super) struct State {
     random: Random,
     hosts: Vec<Host>,
@@ -57,7 +56,7 @@ pub(super) struct State {
     pub(super) deliveries: Deliveries,
     began: Option<Instant>,
     history: DefaultHasher,
-    /// How often something was written, and how many bytes.
+    /// The number of writes and of bytes written.
     sent: (u64, u64),
 }
 
@@ -87,26 +86,29 @@ impl State {
         self.sent
     }
 
-    fn remember(&mut self, now: Instant, what: impl Hash) {
+    fn record_event(&mut self, now: Instant, event: impl Hash) {
         let began = *self.began.get_or_insert(now);
         (now - began).hash(&mut self.history);
-        what.hash(&mut self.history);
+        event.hash(&mut self.history);
     }
 }
 
 /// Hosts and ports.
 impl State {
-    /// The host of this name; new if it was never named.
+    /// Returns the id of host `name`, and adds the host if it is new.
     pub(super) fn host(&mut self, name: &str) -> HostId {
-        let place = self.hosts.iter().position(|host| host.name == name);
-        let place = place.unwrap_or_else(|| {
-            self.hosts.push(Host {
-                name: name.to_owned(),
-                last_port: FREE_PORTS,
+        let index = self
+            .hosts
+            .iter()
+            .position(|host| host.name == name)
+            .unwrap_or_else(|| {
+                self.hosts.push(Host {
+                    name: name.to_owned(),
+                    last_port: EPHEMERAL_PORTS_START,
+                });
+                self.hosts.len() - 1
             });
-            self.hosts.len() - 1
-        });
-        HostId::try_from(place).expect("a simulation has fewer than 65,536 hosts")
+        HostId::try_from(index).expect("a simulation has fewer than 65,536 hosts")
     }
 
     pub(super) fn hosts(&self) -> impl Iterator<Item = HostId> + use<> {
@@ -123,22 +125,23 @@ impl State {
         IpAddr::from([10, 1, high, low])
     }
 
-    /// Whom a host means by a name or an address.
-    pub(super) fn find(&self, asker: HostId, name: &str) -> io::Result<HostId> {
+    /// Resolves a name or an IP address as seen from host `from`.
+    pub(super) fn find(&self, from: HostId, name: &str) -> io::Result<HostId> {
         let address = name.parse::<IpAddr>().ok();
         let is_own = |address: IpAddr| address.is_loopback() || address.is_unspecified();
         if name == "localhost" || address.is_some_and(is_own) {
-            return Ok(asker);
+            return Ok(from);
         }
         let named = |host: &HostId| {
             let known = self.hosts.get(usize::from(*host));
             address == Some(self.address(*host)) || known.is_some_and(|host| host.name == name)
         };
-        let unknown = || io::Error::new(io::ErrorKind::NotFound, "no host has this name");
+        let unknown = || io::Error::new(io::ErrorKind::NotFound, "unknown host");
         self.hosts().find(named).ok_or_else(unknown)
     }
 
-    /// The host that a new connection to `name` reaches. Unlike [`find`](State::find), it follows stale name records.
+    /// The host that a new connection to `name` reaches. Unlike [`find`](State::find), it follows
+    /// stale name records.
     pub(super) fn destination(&self, from: HostId, name: &str) -> io::Result<HostId> {
         match self.stale_names.get(name) {
             Some(host) => Ok(*host),
@@ -157,7 +160,9 @@ impl State {
     pub(super) fn free_port(&mut self, host: HostId) -> u16 {
         let address = self.address(host);
         let last = self.hosts[usize::from(host)].last_port;
-        let ports = (last..=u16::MAX).skip(1).chain(FREE_PORTS..=last);
+        let ports = (last..=u16::MAX)
+            .skip(1)
+            .chain(EPHEMERAL_PORTS_START..=last);
         let is_free = |port: &u16| !self.ports.contains_key(&SocketAddr::new(address, *port));
         let port = ports.into_iter().find(is_free).unwrap_or(last);
         self.hosts[usize::from(host)].last_port = port;
@@ -168,7 +173,7 @@ impl State {
         self.ports.insert(address, port);
     }
 
-    /// The port, if somebody listens there.
+    /// Returns the accept queue of `address` if it has a listener.
     pub(super) fn port(&self, address: SocketAddr) -> Option<Port> {
         let port = self.ports.get(&address)?;
         (!port.is_closed()).then(|| port.clone())
@@ -177,7 +182,7 @@ impl State {
 
 /// Links.
 impl State {
-    /// For one link, or for all.
+    /// Sets the delay of one link, or of all links if `link` is `None`.
     pub(super) fn set_delay(&mut self, link: Option<LinkId>, delay: RangeInclusive<Duration>) {
         match link {
             Some(link) => self.links.entry(link).or_default().delay = Some(delay),
@@ -192,31 +197,31 @@ impl State {
         self.links.get(&link).is_some_and(|link| link.is_cut)
     }
 
-    /// How long a packet is on its way; none arrives where the link is cut.
+    /// Draws a random delay for one packet. Returns `None` if the link is cut.
     pub(super) fn draw_delay(&mut self, link: LinkId) -> Option<Duration> {
         if self.is_cut(link) {
             return None;
         }
-        let special = self.links.get(&link).and_then(|link| link.delay.as_ref());
-        let (shortest, longest) = special.unwrap_or(&self.delay).clone().into_inner();
+        let link_delay = self.links.get(&link).and_then(|link| link.delay.as_ref());
+        let (shortest, longest) = link_delay.unwrap_or(&self.delay).clone().into_inner();
         let spread = longest.saturating_sub(shortest).as_micros();
         let spread = u64::try_from(spread).unwrap_or(u64::MAX - 1);
         Some(shortest + Duration::from_micros(self.random.below(spread + 1)))
     }
 
-    /// What is on its way stays there.
+    /// Cuts a link and holds back the packets in flight on it.
     pub(super) fn cut(&mut self, link: LinkId, now: Instant) {
-        self.remember(now, ("cut", link));
+        self.record_event(now, ("cut", link));
         self.links.entry(link).or_default().is_cut = true;
-        let flows = self.flows.values_mut();
-        flows
+        self.flows
+            .values_mut()
             .filter(|flow| flow.link == link)
             .for_each(|flow| flow.hold(now));
     }
 
-    /// Forgets everything about links; what was held back goes on.
+    /// Removes all link faults and stale names, and resumes the delivery of held packets.
     pub(super) fn heal(&mut self, now: Instant) {
-        self.remember(now, "heal");
+        self.record_event(now, "heal");
         self.links.clear();
         self.restore_names();
         let mut flows = std::mem::take(&mut self.flows);
@@ -224,7 +229,7 @@ impl State {
             let link = flow.link;
             flow.release(now, || self.draw_delay(link).unwrap_or_default());
         }
-        // A writer may wait for news that were held back.
+        // A blocked writer may be waiting for a close or reset that was held back.
         flows.values_mut().for_each(Flow::wake_writer);
         self.flows = flows;
     }
@@ -232,17 +237,16 @@ impl State {
 
 /// Connections.
 impl State {
-    /// A new connection: the flow there, and the flow back.
+    /// Creates a connection and returns its outgoing and incoming flow.
     pub(super) fn connect(&mut self, link: LinkId, now: Instant) -> (FlowId, FlowId) {
-        self.remember(now, ("connect", link));
-        let there = self.next_flow;
+        self.record_event(now, ("connect", link));
+        let outgoing = self.next_flow;
         self.next_flow += 2;
-        self.flows.insert(there, Flow::new(link));
-        self.flows.insert(there + 1, Flow::new((link.1, link.0)));
-        (there, there + 1)
+        self.flows.insert(outgoing, Flow::new(link));
+        self.flows.insert(outgoing + 1, Flow::new((link.1, link.0)));
+        (outgoing, outgoing + 1)
     }
 
-    /// Reads what has arrived.
     pub(super) fn read(
         &mut self,
         flow: FlowId,
@@ -254,13 +258,13 @@ impl State {
             Some(flow) => flow.read(buffer, now, waker),
             None => Progress::Done(0),
         };
-        if let Progress::Later(Some(at)) = progress {
-            self.deliveries.expect(at, flow);
+        if let Progress::WouldBlock(Some(at)) = progress {
+            self.deliveries.schedule(at, flow);
         }
         progress
     }
 
-    /// Wakes those for whom something has arrived.
+    /// Wakes the readers whose packets have arrived.
     pub(super) fn deliver(&mut self, now: Instant) {
         for (_, flow) in self.deliveries.take_arrived(now) {
             if let Some(flow) = self.flows.get_mut(&flow) {
@@ -269,8 +273,8 @@ impl State {
         }
     }
 
-    /// Sends bytes, as many as there is room for. That nobody reads them any more is known when word of
-    /// it has come back.
+    /// Sends as many bytes as fit in the window. Fails only once the peer's close or reset has
+    /// arrived on the reverse flow.
     pub(super) fn write(
         &mut self,
         flow: FlowId,
@@ -278,8 +282,8 @@ impl State {
         now: Instant,
         waker: &Waker,
     ) -> Progress {
-        let news = self.flows.get(&(flow ^ 1)).and_then(Flow::end);
-        match news {
+        let peer_end = self.flows.get(&(flow ^ 1)).and_then(Flow::end);
+        match peer_end {
             Some((End::Reset, Some(at))) if at <= now => {
                 return Progress::Failed(io::ErrorKind::ConnectionReset);
             }
@@ -294,29 +298,29 @@ impl State {
         if to.end().is_some() {
             return Progress::Failed(io::ErrorKind::BrokenPipe);
         }
-        let part = bytes.len().min(to.room());
+        let part = bytes.len().min(to.window_available());
         if part == 0 && !bytes.is_empty() {
-            to.wait_for_room(waker);
-            return Progress::Later(news.and_then(|(_, at)| at).filter(|at| *at > now));
+            to.wait_for_window(waker);
+            return Progress::WouldBlock(peer_end.and_then(|(_, at)| at).filter(|at| *at > now));
         }
         let bytes = Bytes::copy_from_slice(&bytes[..part]);
-        self.remember(now, (flow, &bytes));
+        self.record_event(now, (flow, &bytes));
         self.sent.0 += 1;
         self.sent.1 += part as u64;
         self.send(flow, Content::Bytes(bytes), now);
         Progress::Done(part)
     }
 
-    /// Says that nothing more will come.
+    /// Sends an end-of-stream marker on `flow`.
     pub(super) fn end(&mut self, flow: FlowId, end: End, now: Instant) {
         let known = self.flows.get(&flow).and_then(Flow::end);
-        // Who had only stopped sending may still close.
+        // A half-close may still be followed by a full close or a reset.
         if known.is_none_or(|(known, _)| known == End::Shutdown && end != known) {
             self.send(flow, Content::End(end), now);
         }
     }
 
-    /// An end of a connection is not there any more.
+    /// Closes the end of a connection that reads from `incoming`.
     pub(super) fn close(&mut self, incoming: FlowId, now: Instant) {
         self.abandon(incoming);
         let outgoing = incoming ^ 1;
@@ -334,10 +338,11 @@ impl State {
         }
     }
 
-    /// Breaks the connections between two hosts, of which both ends are told at once; or all of one host
-    /// that is gone, and then word of it travels as everything does.
+    /// Resets the connections between `host` and `other`, which both ends see immediately. Without
+    /// `other`, `host` has crashed: all its connections are reset, and each reset travels like a
+    /// normal packet.
     pub(super) fn reset(&mut self, host: HostId, other: Option<HostId>, now: Instant) {
-        self.remember(now, ("reset", host, other));
+        self.record_event(now, ("reset", host, other));
         if other.is_none() {
             let address = self.address(host);
             self.ports.retain(|port, _| port.ip() != address);
@@ -346,7 +351,7 @@ impl State {
         for (id, (from, to)) in flows.collect::<Vec<_>>() {
             match other {
                 Some(other) if (from, to) == (host, other) || (to, from) == (host, other) => {
-                    self.break_off(id, now);
+                    self.reset_flow(id, now);
                 }
                 None if to == host => self.abandon(id),
                 None if from == host => self.end(id, End::Reset, now),
@@ -355,13 +360,13 @@ impl State {
         }
     }
 
-    /// Loses what was not read, and says so at once.
-    fn break_off(&mut self, flow: FlowId, now: Instant) {
+    /// Discards the unread packets of `flow` and delivers a reset immediately.
+    fn reset_flow(&mut self, flow: FlowId, now: Instant) {
         if let Some(flow) = self.flows.get_mut(&flow) {
-            flow.break_off(now);
+            flow.reset(now);
         }
-        if let Some(back) = self.flows.get_mut(&(flow ^ 1)) {
-            back.wake_writer();
+        if let Some(reverse) = self.flows.get_mut(&(flow ^ 1)) {
+            reverse.wake_writer();
         }
     }
 
@@ -372,10 +377,10 @@ impl State {
         let arrives = self.draw_delay(link).map(|delay| now + delay);
         let awaited = self.flows.get_mut(&flow);
         if let Some(at) = awaited.and_then(|to| to.push(content, arrives)) {
-            self.deliveries.expect(at, flow);
+            self.deliveries.schedule(at, flow);
         }
-        if let Some(back) = self.flows.get_mut(&(flow ^ 1)) {
-            back.wake_writer();
+        if let Some(reverse) = self.flows.get_mut(&(flow ^ 1)) {
+            reverse.wake_writer();
         }
     }
 }

@@ -15,7 +15,7 @@ use super::flow::{End, Progress};
 use super::state::FlowId;
 use milena_net::Stream;
 
-/// See the module. Reads and writes as a socket does; dropping it closes the connection.
+/// One end of a simulated connection. Behaves like a socket; dropping it closes the connection.
 pub struct SimulatedStream {
     network: SimulatedNetwork,
     incoming: FlowId,
@@ -44,7 +44,7 @@ impl SimulatedStream {
     }
 }
 
-/// Tries to write until it is done, or must wait.
+/// Retries `attempt` until it completes or has to wait for a wake-up or the timer.
 fn poll_progress(
     timer: &mut Option<Pin<Box<Sleep>>>,
     cx: &mut Context<'_>,
@@ -54,8 +54,8 @@ fn poll_progress(
         match attempt(cx, Instant::now()) {
             Progress::Done(bytes) => return Poll::Ready(Ok(bytes)),
             Progress::Failed(kind) => return Poll::Ready(Err(kind.into())),
-            Progress::Later(None) => return Poll::Pending,
-            Progress::Later(Some(due)) => {
+            Progress::WouldBlock(None) => return Poll::Pending,
+            Progress::WouldBlock(Some(due)) => {
                 let sleep = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(due)));
                 if sleep.deadline() != due {
                     sleep.as_mut().reset(due);
@@ -78,7 +78,7 @@ impl AsyncRead for SimulatedStream {
         match state.read(self.incoming, buffer, Instant::now(), cx.waker()) {
             Progress::Done(_) => Poll::Ready(Ok(())),
             Progress::Failed(kind) => Poll::Ready(Err(kind.into())),
-            Progress::Later(_) => Poll::Pending,
+            Progress::WouldBlock(_) => Poll::Pending,
         }
     }
 }
@@ -104,7 +104,7 @@ impl AsyncWrite for SimulatedStream {
     ) -> Poll<io::Result<usize>> {
         match slices {
             [slice] => self.poll_write(cx, slice),
-            // What is written at once travels together.
+            // A vectored write is sent as one packet.
             slices => {
                 let slices: Vec<&[u8]> = slices.iter().map(|slice| &**slice).collect();
                 self.poll_write(cx, &slices.concat())

@@ -14,22 +14,23 @@ pub(super) fn millis(range: RangeInclusive<u64>) -> RangeInclusive<Duration> {
     Duration::from_millis(*range.start())..=Duration::from_millis(*range.end())
 }
 
-/// What connects to this port of the host.
+/// Listens on `PORT` and returns the accepted connections.
 pub(super) fn listen(host: &SimulatedHost) -> mpsc::UnboundedReceiver<Transport> {
-    let address = host.resolve("localhost", PORT).expect("its own");
-    let listener = host.listen(address, &ListenOptions::default());
-    let listener = listener.expect("nobody else listens");
+    let address = host.resolve("localhost", PORT).expect("localhost resolves");
+    let listener = host
+        .listen(address, &ListenOptions::default())
+        .expect("the port is free");
     let limits = QuotaLimits {
         total: 1000,
         per_address: 1000,
         overrides: HashMap::new(),
     };
     let quota = ConnectionQuota::new(limits, ConnectionMetrics::default());
-    let warnings = Arc::new(RateLimitedWarnings::new("milena::net", RETRY));
+    let warnings = Arc::new(RateLimitedWarnings::new("milena::net", CONNECT_RETRY_DELAY));
     let (sender, accepted) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         let hand_over = |accepted: milena_net::listener::Accepted| {
-            let transport = accepted.stream.into_transport().expect("no socket");
+            let transport = accepted.stream.into_transport().expect("not a socket");
             let _ = sender.send(transport);
         };
         let run = listener.run(quota, Shutdown::new(), warnings, hand_over);
@@ -53,9 +54,13 @@ struct Pair {
 async fn pair(seed: u64) -> Pair {
     let network = SimulatedNetwork::new(seed);
     let mut port = listen(&network.host("b"));
-    let a = network.host("a").open("b", PORT).await.expect("it listens");
+    let a = network
+        .host("a")
+        .open("b", PORT)
+        .await
+        .expect("b is listening");
     let Some(Transport::Stream(b)) = port.recv().await else {
-        panic!("no stream came");
+        panic!("no connection was accepted");
     };
     Pair {
         network,
@@ -71,14 +76,14 @@ async fn read(stream: &mut (impl tokio::io::AsyncRead + Unpin), length: usize) -
     String::from_utf8(bytes).expect("text")
 }
 
-/// Whether nothing comes of it for a day.
-async fn is_silent(waiting: impl Future) -> bool {
+/// Returns whether the future is still pending after a simulated day.
+async fn stays_pending(waiting: impl Future) -> bool {
     let day = Duration::from_secs(24 * 3600);
     tokio::time::timeout(day, waiting).await.is_err()
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_arrive_in_order_after_a_while_and_the_end_after_them() {
+async fn bytes_arrive_in_order_after_the_delay_followed_by_eof() {
     let Pair {
         network,
         mut a,
@@ -99,12 +104,12 @@ async fn bytes_arrive_in_order_after_a_while_and_the_end_after_them() {
     assert_eq!(read(&mut b, 10).await, "0123456789");
     assert!((100..=901).contains(&begun.elapsed().as_millis()));
     assert_eq!(b.read(&mut [0; 1]).await.expect("closed, not reset"), 0);
-    let error = b.write_all(b"who is there?").await.expect_err("nobody");
+    let error = b.write_all(b"after close").await.expect_err("a is closed");
     assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_is_silence_until_it_is_healed() {
+async fn a_cut_link_holds_bytes_until_it_is_healed() {
     let Pair {
         network,
         mut a,
@@ -115,12 +120,14 @@ async fn a_cut_is_silence_until_it_is_healed() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     a.write_all(b"on its way").await.expect("open");
     network.cut("a", "b");
-    a.write_all(b", later").await.expect("nobody knows");
+    a.write_all(b", later")
+        .await
+        .expect("a cut does not fail writes");
     drop(a);
     assert_eq!(read(&mut b, 6).await, "before");
-    assert!(is_silent(b.read_u8()).await);
-    assert!(b.write_all(b"nobody knows").await.is_ok());
-    assert!(is_silent(network.host("a").open("b", PORT)).await);
+    assert!(stays_pending(b.read_u8()).await);
+    assert!(b.write_all(b"unnoticed").await.is_ok());
+    assert!(stays_pending(network.host("a").open("b", PORT)).await);
     network.heal();
     assert_eq!(read(&mut b, 17).await, "on its way, later");
     assert_eq!(b.read(&mut [0; 1]).await.expect("closed"), 0);
@@ -141,33 +148,33 @@ async fn a_link_may_be_cut_one_way_and_slow_the_other() {
     b.write_all(b"back").await.expect("open");
     assert_eq!(read(&mut a, 4).await, "back");
     assert_eq!(begun.elapsed().as_secs(), 7);
-    assert!(is_silent(b.read_u8()).await);
+    assert!(stays_pending(b.read_u8()).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_read_holds_the_writer_back() {
+async fn a_slow_reader_blocks_the_writer() {
     let Pair { mut a, mut b, .. } = pair(4).await;
-    let much = vec![b'x'; 1 << 20];
-    assert!(is_silent(a.write_all(&much)).await);
+    let payload = vec![b'x'; 1 << 20];
+    assert!(stays_pending(a.write_all(&payload)).await);
     let reading = tokio::spawn(async move {
         let mut all = Vec::new();
         b.read_to_end(&mut all).await.expect("closed, not reset");
         all.len()
     });
-    a.write_all(&much).await.expect("it is read");
+    a.write_all(&payload).await.expect("b is reading");
     drop(a);
-    assert!(reading.await.expect("no panic") > much.len());
+    assert!(reading.await.expect("no panic") > payload.len());
 
     let Pair { mut a, b, .. } = pair(4).await;
-    let writing = tokio::spawn(async move { a.write_all(&much).await });
+    let writing = tokio::spawn(async move { a.write_all(&payload).await });
     tokio::time::sleep(Duration::from_secs(1)).await;
     drop(b);
-    let error = writing.await.expect("no panic").expect_err("nobody reads");
+    let error = writing.await.expect("no panic").expect_err("b is closed");
     assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_crashed_is_noticed_unless_the_link_is_cut_and_may_listen_again() {
+async fn a_crash_resets_connections_once_the_link_heals_and_frees_the_port() {
     let Pair {
         network,
         port,
@@ -177,28 +184,30 @@ async fn who_crashed_is_noticed_unless_the_link_is_cut_and_may_listen_again() {
     network.isolate("b");
     network.crash("b");
     drop((port, b));
-    a.write_all(b"are you there?").await.expect("nobody knows");
-    assert!(is_silent(a.read_u8()).await);
+    a.write_all(b"are you there?")
+        .await
+        .expect("the reset is held back");
+    assert!(stays_pending(a.read_u8()).await);
     network.heal();
-    let error = a.read_u8().await.expect_err("it is gone");
+    let error = a.read_u8().await.expect_err("b crashed");
     assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
     let client = network.host("a");
-    let error = client.open("b", PORT).await.expect_err("nobody listens");
+    let error = client
+        .open("b", PORT)
+        .await
+        .expect_err("the port is closed");
     assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     let _port = listen(&network.host("b"));
     assert!(
         client.open("10.1.0.0", PORT).await.is_ok(),
         "the first host"
     );
-    let error = client
-        .open("c", PORT)
-        .await
-        .expect_err("nobody has the name");
+    let error = client.open("c", PORT).await.expect_err("unknown host");
     assert_eq!(error.kind(), io::ErrorKind::NotFound);
 }
 
 #[tokio::test(start_paused = true)]
-async fn broken_connections_are_told_to_both_ends() {
+async fn a_reset_fails_both_ends() {
     let Pair {
         network,
         port: _port,
@@ -238,7 +247,7 @@ async fn a_connection_made_through_a_stale_name_stays_with_the_wrong_host() {
     }
 }
 
-/// Two hosts that answer each other over a link that fails, and what it came to.
+/// Runs an echo exchange over a failing link. Returns the fingerprint and the elapsed time.
 async fn conversation(seed: u64) -> (u64, Duration) {
     let begun = Instant::now();
     let Pair {

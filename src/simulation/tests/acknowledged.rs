@@ -1,4 +1,5 @@
-//! Scenarios in which acknowledged records or committed metadata are at risk: replaced disks and deposed leaders.
+//! Scenarios in which acknowledged records or committed metadata are at risk: replaced disks and
+//! deposed leaders.
 
 use std::rc::Rc;
 
@@ -11,25 +12,25 @@ use super::placement::{admin, connect, create};
 use super::plan::{host, is_broker};
 use super::*;
 use crate::broker::BrokerHandle;
-use crate::simulation::node::AT_WORK;
+use crate::simulation::node::CURRENT_NODE;
 use milena_actors::runtime::probe::{self, Event, Point};
 use milena_metadata::PartitionImage;
 use milena_wire::model::BrokerId;
 
-/// Longer than a broker session, and than any election.
+/// Longer than a broker session timeout or a controller election.
 const SESSION: Duration = Duration::from_secs(12);
 
 fn three_nodes(simulation: &Simulation) -> [Node; 3] {
     [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")))
 }
 
-/// Returns at the moment when the node on `host` next reaches `point`.
+/// Completes when the node on `host` next reaches `point`.
 fn reached(host: &'static str, point: Point) -> impl Future<Output = ()> {
     let signal = Rc::new(Notify::new());
     let observer = Rc::clone(&signal);
     probe::observe(move |event| {
         if matches!(event, Event::Reached(reached) if reached == point)
-            && AT_WORK.with(|node| node == host)
+            && CURRENT_NODE.with(|node| node == host)
         {
             observer.notify_one();
         }
@@ -47,8 +48,13 @@ fn letters(broker: &BrokerHandle) -> PartitionImage {
 /// The number of committed records at the leader of `letters`.
 async fn committed(brokers: &[BrokerHandle]) -> i64 {
     let leader = &brokers[letters(&brokers[0]).leader.0 as usize - 1];
-    let offsets = leader.partition("letters", 0).offsets().await;
-    offsets.unwrap().end.0
+    leader
+        .partition("letters", 0)
+        .offsets()
+        .await
+        .unwrap()
+        .end
+        .0
 }
 
 #[test]
@@ -134,7 +140,7 @@ fn lower_min_isr_behind_a_paused_leader(seed: u64) {
     });
 }
 
-/// Broker 1 or 2 with two log directories, or their controller, node 11.
+/// Returns the configuration of broker 1 or 2, or of their dedicated controller, node 11.
 fn dedicated(id: usize) -> ServerConfig {
     let (roles, listener) = if is_broker(id) {
         ("broker", format!("PLAINTEXT://{}:9092", host(id)))
@@ -235,7 +241,7 @@ fn a_record_that_was_visible_after_a_kill_survives_a_loss_of_power() {
 }
 
 #[test]
-fn an_empty_partition_is_led_again_when_the_directory_that_failed_at_its_opening_returns() {
+fn an_empty_partition_regains_its_leader_when_its_failed_directory_returns() {
     Simulation::run(1, async |simulation| {
         let [mut controller, mut one, mut two] = [11, 1, 2].map(|id| simulation.node(&host(id)));
         let _controller = controller.start(dedicated(11)).await.unwrap();

@@ -1,4 +1,5 @@
-//! The administrative workloads of a trial: reassignments, preferred elections, voter changes and setting changes.
+//! The administrative workloads of a trial: reassignments, preferred elections, voter changes and
+//! setting changes.
 
 use std::time::Duration;
 
@@ -39,13 +40,14 @@ const TOPICS: [&str; 8] = [
 ];
 const PARTITIONS: u64 = 3;
 const MIN_ISR: &str = "min.insync.replicas";
-/// What may come of a move: it is begun, or unknown, there is none to cancel, or canceling it would
-/// need an unclean election.
-const MOVED: [i16; 4] = [0, 7, 39, 85];
-/// What may come of an election: it was held, nobody knows, the first replica cannot lead, or does.
-const ELECTED: [i16; 4] = [0, 7, 80, 84];
+/// The expected results of a reassignment: NONE, REQUEST_TIMED_OUT, INVALID_REPLICA_ASSIGNMENT
+/// (cancelling would need an unclean election) and NO_REASSIGNMENT_IN_PROGRESS.
+const REASSIGNMENT_RESULTS: [i16; 4] = [0, 7, 39, 85];
+/// The expected results of a preferred election: NONE, REQUEST_TIMED_OUT,
+/// PREFERRED_LEADER_NOT_AVAILABLE and ELECTION_NOT_NEEDED.
+const ELECTION_RESULTS: [i16; 4] = [0, 7, 80, 84];
 
-/// Has a partition moved to these brokers, or its move canceled. The error is Kafka's code.
+/// Reassigns a partition to `replicas`, or cancels its reassignment. Returns the error code.
 pub(super) async fn reassign(
     client: &Client,
     (topic, partition): (&str, i32),
@@ -59,16 +61,16 @@ pub(super) async fn reassign(
         name: topic.into(),
         partitions: vec![partition],
     });
-    let ask = message!(AlterPartitionReassignmentsRequest {
+    let request = message!(AlterPartitionReassignmentsRequest {
         topics: vec![topic],
         timeout_ms: 10_000,
     });
-    let told = client.send(ask).await?;
-    let partition = told.responses.first().map(|topic| &topic.partitions[0]);
-    Ok(partition.map_or(told.error_code, |partition| partition.error_code))
+    let response = client.send(request).await?;
+    let partition = response.responses.first().map(|topic| &topic.partitions[0]);
+    Ok(partition.map_or(response.error_code, |partition| partition.error_code))
 }
 
-/// A random replica list.
+/// Draws a random replica list.
 fn draw_replicas(trial: &Trial) -> Vec<i32> {
     let simulation = &trial.simulation;
     let mut all: Vec<i32> = (1..=trial.cluster.brokers.get()).collect();
@@ -80,7 +82,8 @@ fn draw_replicas(trial: &Trial) -> Vec<i32> {
     drawn.collect()
 }
 
-/// Moves partitions, also to more or fewer replicas, and to other directories, cancels some of it, and has first replicas lead.
+/// Starts and cancels reassignments, some of which change the replication factor, moves replicas
+/// between log directories, and holds preferred leader elections.
 pub(super) async fn move_replicas(trial: &Trial) {
     let client = trial.client("mover");
     while trial.goes_on() {
@@ -103,8 +106,8 @@ pub(super) async fn move_replicas(trial: &Trial) {
                 if let Ok(error) = reassign(&client, (topic, partition), replicas).await {
                     // These topics exist only if a workload uses them.
                     let is_unused = error == 3 && (topic.starts_with("__") || topic == "moves");
-                    let is_right = MOVED.contains(&error) || is_unused;
-                    assert!(is_right, "{topic}-{partition}: error {error}");
+                    let is_expected = REASSIGNMENT_RESULTS.contains(&error) || is_unused;
+                    assert!(is_expected, "{topic}-{partition}: error {error}");
                 }
             }
         }
@@ -124,21 +127,21 @@ pub(super) async fn change_directory(
             partitions: vec![partition],
         })],
     });
-    let ask = message!(AlterReplicaLogDirsRequest {
+    let request = message!(AlterReplicaLogDirsRequest {
         dirs: vec![directory]
     });
     let client = Client::of(simulation, "mover", &format!("broker-{broker}"), 9092);
-    // Whatever becomes of it.
-    let _ = client.send(ask).await;
+    // Any outcome is acceptable.
+    let _ = client.send(request).await;
 }
 
-/// Has moves between directories take long enough for something to happen meanwhile.
+/// Throttles moves between log directories, so that faults can hit a move in progress.
 pub(super) async fn throttle_moves(simulation: &Simulation, bytes_per_second: u64) {
     let key = "replica.alter.log.dirs.io.max.bytes.per.second";
     set_for_all_brokers(simulation, key, bytes_per_second).await;
 }
 
-/// The same for replicas that catch up, of the topics that ask for it.
+/// Sets the leader or the follower replication throttle, for topics with throttled replicas.
 pub(super) async fn throttle_replication(simulation: &Simulation, bytes_per_second: u64) {
     let key = match simulation.below(2) {
         0 => "leader.replication.throttled.rate",
@@ -178,23 +181,26 @@ async fn elect(client: &Client, (topic, partition): (&str, i32)) {
         topic: topic.into(),
         partitions: vec![partition],
     });
-    let ask = message!(ElectLeadersRequest {
+    let request = message!(ElectLeadersRequest {
         election_type: 0i8,
         topic_partitions: Some(vec![partitions]),
         timeout_ms: 10_000,
     });
-    let Ok(told) = client.send(ask).await else {
+    let Ok(response) = client.send(request).await else {
         return;
     };
-    for topic in told.replica_election_results {
+    for topic in response.replica_election_results {
         for result in topic.partition_result {
             let error = result.error_code;
-            assert!(ELECTED.contains(&error) || error == 3, "error {error}");
+            assert!(
+                ELECTION_RESULTS.contains(&error) || error == 3,
+                "error {error}"
+            );
         }
     }
 }
 
-/// Takes the vote of one node after the other away for a while.
+/// Repeatedly removes a random voter from the quorum and adds it back.
 pub(super) async fn change_voters(trial: &Trial) {
     let simulation = &trial.simulation;
     while trial.goes_on() {
@@ -212,10 +218,13 @@ pub(super) async fn change_voters(trial: &Trial) {
             9093,
         );
         let remove = message!(RemoveRaftVoterRequest { voter_id: voter });
-        let removed = client.send(remove).await.map(|told| told.error_code);
-        log::info!("the vote of {voter} is taken away: {removed:?}");
+        let removed = client
+            .send(remove)
+            .await
+            .map(|response| response.error_code);
+        log::info!("removing voter {voter}: {removed:?}");
         trial.breathe(20_000).await;
-        // It may have been taken away, whatever was answered. 126: it votes.
+        // The removal may have succeeded despite an error. 126 is DUPLICATE_VOTER.
         while !matches!(add_voter(&client, voter).await, Ok(0 | 126)) {
             trial.breathe(5000).await;
         }
@@ -236,7 +245,7 @@ async fn add_voter(client: &Client, voter: i32) -> Result<i16, CallError> {
     Ok(client.send(add).await?.error_code)
 }
 
-/// The sorted node ids of the voters; empty if the request fails.
+/// Returns the sorted node ids of the voters, or an empty list if the request fails.
 pub(super) async fn describe_voters(client: &Client) -> Vec<usize> {
     let request = message!(DescribeQuorumRequest {
         topics: vec![message!(TopicData {
@@ -244,11 +253,17 @@ pub(super) async fn describe_voters(client: &Client) -> Vec<usize> {
             partitions: vec![message!(PartitionData { partition_index: 0 })],
         })],
     });
-    let response = client.send(request).await;
-    let topics = response.map(|it| it.topics).unwrap_or_default();
-    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let voters = partitions.flat_map(|partition| &partition.current_voters);
-    let mut voters: Vec<usize> = voters.map(|voter| voter.replica_id as usize).collect();
+    let topics = client
+        .send(request)
+        .await
+        .map(|it| it.topics)
+        .unwrap_or_default();
+    let mut voters: Vec<usize> = topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .flat_map(|partition| &partition.current_voters)
+        .map(|voter| voter.replica_id as usize)
+        .collect();
     voters.sort_unstable();
     voters
 }
@@ -264,7 +279,8 @@ pub(super) async fn elect_unclean(client: &Client) {
 }
 
 impl Machines {
-    /// Changes a setting through every broker, as an operator in an outage would, and waits briefly for the responses.
+    /// Changes a setting through every broker, as an operator in an outage would, and waits briefly
+    /// for the responses.
     pub(super) async fn change_setting(&self) {
         let simulation = &self.simulation;
         let (topic, setting) = match simulation.below(8) {

@@ -1,6 +1,7 @@
-//! The brokers as a client of a trial knows them: a connection to each, and who leads what.
+//! Request routing for the clients of a trial: one connection per broker, and a cache of partition
+//! leaders and group coordinators.
 //!
-//! Invariant: whoever was asked in vain is looked for anew.
+//! Invariant: a failed request invalidates the cache entry that it used.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,30 +17,30 @@ use milena_wire::model::TopicId;
 use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_wire::protocol::messages::{FindCoordinatorRequest, MetadataRequest, model_uuid};
 
-/// How long a broker may take to say who leads.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of Metadata and FindCoordinator requests.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What somebody leads.
+/// The partition or group whose leader or coordinator receives a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Led {
     Partition(&'static str, i32),
     Group(String),
 }
 
-/// See the module.
+/// Routes one client's requests to the brokers.
 pub(super) struct Brokers {
     connections: Vec<Connector>,
-    /// Where each is in `connections`, and its epoch.
+    /// The index in `connections` and the leader epoch of each known leader.
     leaders: RefCell<BTreeMap<Led, (usize, i32)>>,
-    /// The newest epoch of each partition that was heard of; who tells of an older one is behind.
+    /// The highest leader epoch seen for each partition. Metadata with a lower one is stale.
     epochs: RefCell<BTreeMap<(TopicId, i32), i32>>,
-    /// Who is asked next for a leader; one of the first three, which are always there.
-    turn: Cell<usize>,
+    /// The broker for the next lookup: one of the first three, which never leave the cluster.
+    current: Cell<usize>,
 }
 
 impl Brokers {
-    /// The brokers on these hosts, as a client sees them that is called `name`. Where there are several,
-    /// they are 1, 2, 3 and so on.
+    /// Connects the client `name` to `hosts`. If there are several, they must be the brokers 1, 2,
+    /// 3 and so on, in that order.
     pub(super) fn new(simulation: &Simulation, name: &str, hosts: &[(&str, u16)]) -> Brokers {
         let network = Arc::new(simulation.network().host(name));
         let connect = |(host, port): &(&str, u16)| {
@@ -48,7 +49,7 @@ impl Brokers {
                 request_timeout: Duration::from_secs(20),
                 ..ConnectorOptions::default()
             };
-            // Only pauses between attempts depend on it.
+            // Only used for the jitter of the reconnect backoff.
             let seed = simulation.number().to_le_bytes();
             let random = move || [seed, seed].concat().try_into().unwrap_or_default();
             let network = network.clone();
@@ -58,72 +59,72 @@ impl Brokers {
             connections: hosts.iter().map(connect).collect(),
             leaders: RefCell::default(),
             epochs: RefCell::default(),
-            turn: Cell::new(0),
+            current: Cell::new(0),
         }
     }
 
-    /// Any of them, another one after each that did not answer.
+    /// Sends a request to any broker, and switches to the next broker after a failure.
     pub(super) async fn ask_any<R>(&self, request: R) -> Result<R::Response, CallError>
     where
         R: RequestResponsePair + Send + 'static,
     {
-        let told = self.connections[self.turn.get()].send(request).await;
-        if told.is_err() {
-            self.take_turns();
+        let response = self.connections[self.current.get()].send(request).await;
+        if response.is_err() {
+            self.rotate();
         }
-        told
+        response
     }
 
-    /// Whoever leads that.
-    pub(super) async fn ask<R>(&self, led: &Led, request: R) -> Result<R::Response, CallError>
+    /// Sends a request to the leader or coordinator of `target`.
+    pub(super) async fn ask<R>(&self, target: &Led, request: R) -> Result<R::Response, CallError>
     where
         R: RequestResponsePair + Send + 'static,
     {
-        let (leader, _) = self.leader(led).await?;
-        let told = self.connections[leader].send(request).await;
-        if told.is_err() {
-            self.look_again(led);
+        let (leader, _) = self.leader(target).await?;
+        let response = self.connections[leader].send(request).await;
+        if response.is_err() {
+            self.look_again(target);
         }
-        told
+        response
     }
 
-    /// The one that was asked is not it any more, or fails.
-    pub(super) fn look_again(&self, led: &Led) {
-        self.leaders.borrow_mut().remove(led);
+    /// Removes the cached leader of `target`, so that the next request looks it up again.
+    pub(super) fn look_again(&self, target: &Led) {
+        self.leaders.borrow_mut().remove(target);
     }
 
-    fn take_turns(&self) {
-        self.turn
-            .set((self.turn.get() + 1) % self.connections.len().min(3));
+    fn rotate(&self) {
+        self.current
+            .set((self.current.get() + 1) % self.connections.len().min(3));
     }
 
-    /// The epoch of the leader that would be asked; -1 for none.
-    pub(super) async fn epoch(&self, led: &Led) -> Result<i32, CallError> {
-        Ok(self.leader(led).await?.1)
+    /// Returns the epoch of the leader that would receive a request, or -1 if there is none.
+    pub(super) async fn epoch(&self, target: &Led) -> Result<i32, CallError> {
+        Ok(self.leader(target).await?.1)
     }
 
-    async fn leader(&self, led: &Led) -> Result<(usize, i32), CallError> {
+    async fn leader(&self, target: &Led) -> Result<(usize, i32), CallError> {
         if self.connections.len() == 1 {
             return Ok((0, -1));
         }
-        let known = self.leaders.borrow().get(led).copied();
+        let known = self.leaders.borrow().get(target).copied();
         if let Some(known) = known {
             return Ok(known);
         }
-        let told = match led {
+        let response = match target {
             Led::Partition(topic, partition) => self.find_leader(topic, *partition).await,
             Led::Group(group) => self.find_coordinator(group).await.map(|id| (id, -1)),
         };
-        let leader = told.and_then(|(id, epoch)| {
+        let leader = response.and_then(|(id, epoch)| {
             let at = usize::try_from(id).ok().and_then(|id| id.checked_sub(1));
-            let leader = at.map(|at| (at, epoch));
-            leader.ok_or_else(|| CallError::NotSent("nobody leads".to_owned()))
+            at.map(|at| (at, epoch))
+                .ok_or_else(|| CallError::NotSent("no leader".to_owned()))
         });
         match &leader {
-            Ok(leader) => drop(self.leaders.borrow_mut().insert(led.clone(), *leader)),
-            Err(_) => self.take_turns(),
+            Ok(leader) => drop(self.leaders.borrow_mut().insert(target.clone(), *leader)),
+            Err(_) => self.rotate(),
         }
-        // Nothing was sent to the one that is looked for.
+        // The lookup failed, so the actual request was never sent.
         leader.map_err(|error| CallError::NotSent(error.to_string()))
     }
 
@@ -131,21 +132,26 @@ impl Brokers {
         let topic = message!(MetadataRequestTopic {
             name: Some(topic.into()),
         });
-        let ask = message!(MetadataRequest {
+        let request = message!(MetadataRequest {
             topics: Some(vec![topic]),
         });
-        let asked = self.connections[self.turn.get()].send_within(ask, LOOK_TIMEOUT);
-        let told = asked.await?;
-        let Some(topic) = told.topics.first() else {
+        let response = self.connections[self.current.get()]
+            .send_within(request, LOOKUP_TIMEOUT)
+            .await?;
+        let Some(topic) = response.topics.first() else {
             return Ok((-1, -1));
         };
-        let mut partitions = topic.partitions.iter();
-        let Some(found) = partitions.find(|found| found.partition_index == partition) else {
+        let Some(found) = topic
+            .partitions
+            .iter()
+            .find(|found| found.partition_index == partition)
+        else {
             return Ok((-1, -1));
         };
         let mut epochs = self.epochs.borrow_mut();
-        let newest = epochs.entry((model_uuid(topic.topic_id), partition));
-        let newest = newest.or_insert(found.leader_epoch);
+        let newest = epochs
+            .entry((model_uuid(topic.topic_id), partition))
+            .or_insert(found.leader_epoch);
         if found.leader_epoch < *newest {
             return Ok((-1, -1));
         }
@@ -154,11 +160,15 @@ impl Brokers {
     }
 
     async fn find_coordinator(&self, group: &str) -> Result<i32, CallError> {
-        let ask = message!(FindCoordinatorRequest {
+        let request = message!(FindCoordinatorRequest {
             coordinator_keys: vec![group.into()],
         });
-        let asked = self.connections[self.turn.get()].send_within(ask, LOOK_TIMEOUT);
-        let told = asked.await?;
-        Ok(told.coordinators.first().map_or(-1, |found| found.node_id))
+        let response = self.connections[self.current.get()]
+            .send_within(request, LOOKUP_TIMEOUT)
+            .await?;
+        Ok(response
+            .coordinators
+            .first()
+            .map_or(-1, |found| found.node_id))
     }
 }

@@ -1,4 +1,4 @@
-//! A client on the simulated network: each call is one request, and may end in any way.
+//! A minimal client on the simulated network. Each call is a single request without retries.
 
 use std::time::Duration;
 
@@ -26,41 +26,41 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::record::{BatchBuilder, Scratch, batches, records, verify_crc};
 
-/// A record as the trial writes it: its key, if it has one, and a number.
+/// A record of a trial: an optional key and a unique value.
 pub(super) type Written = (Option<u64>, u64);
 
-/// A topic, by both of its names.
+/// A topic's name and id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Topic {
     pub(super) name: &'static str,
     pub(super) id: Uuid,
 }
 
-/// A member of a group, as it knows itself.
+/// A group member's own view of its id and epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Membership {
     pub(super) id: String,
     pub(super) epoch: i32,
 }
 
-/// See the module.
+/// Builds requests and routes them to the right broker.
 pub(super) struct Client(Brokers);
 
 impl Client {
-    /// A client of `broker-1`, and of those that are in a cluster with it.
+    /// Creates a client of `broker-1` and the other brokers of its cluster.
     pub(super) fn new(simulation: &Simulation, name: &str, brokers: usize) -> Client {
-        // A fourth one may join.
+        // A fourth broker may join later.
         let hosts = ["broker-1", "broker-2", "broker-3", "broker-4"].map(|host| (host, 9092));
         let count = if brokers == 1 { 1 } else { 4 };
         Client(Brokers::new(simulation, name, &hosts[..count]))
     }
 
-    /// A client of this broker alone.
+    /// Creates a client that talks to one broker only.
     pub(super) fn of(simulation: &Simulation, name: &str, broker: &str, port: u16) -> Client {
         Client(Brokers::new(simulation, name, &[(broker, port)]))
     }
 
-    /// Any other request, of any broker.
+    /// Sends a request to any broker.
     pub(super) async fn send<R>(&self, request: R) -> Result<R::Response, CallError>
     where
         R: RequestResponsePair + Send + 'static,
@@ -68,7 +68,7 @@ impl Client {
         self.0.ask_any(request).await
     }
 
-    /// A request of whoever leads a partition.
+    /// Sends a request to the leader of a partition.
     pub(super) async fn send_to_leader<R>(
         &self,
         (topic, partition): (&'static str, i32),
@@ -77,31 +77,31 @@ impl Client {
     where
         R: RequestResponsePair + Send + 'static,
     {
-        let led = Led::Partition(topic, partition);
-        self.0.ask(&led, request).await
+        let target = Led::Partition(topic, partition);
+        self.0.ask(&target, request).await
     }
 
-    /// After an error it looks for who leads a partition now.
+    /// Invalidates the cached leader of a partition unless `error` is NONE.
     pub(super) fn heed_leader(&self, (topic, partition): (&'static str, i32), error: i16) {
-        self.heed(&Led::Partition(topic, partition), error);
+        self.invalidate_on_error(&Led::Partition(topic, partition), error);
     }
 
-    /// A new idempotent producer.
+    /// Requests a producer id for an idempotent producer.
     pub(super) async fn new_producer(&self) -> Result<ProducerId, CallError> {
-        let ask = message!(InitProducerIdRequest {
+        let request = message!(InitProducerIdRequest {
             transaction_timeout_ms: 60_000,
             producer_id: -1,
             producer_epoch: -1,
         });
-        let told = self.0.ask_any(ask).await?;
-        match told.error_code {
-            0 => Ok(ProducerId(told.producer_id)),
+        let response = self.0.ask_any(request).await?;
+        match response.error_code {
+            0 => Ok(ProducerId(response.producer_id)),
             error => Err(CallError::NotSent(format!("error {error}"))),
         }
     }
 
-    /// One batch with acks=all, of a producer and a sequence if it is an idempotent one's: the error
-    /// code, and the offset of the first record.
+    /// Produces one batch with `acks=all`. `producer` holds the id and base sequence of an
+    /// idempotent producer. Returns the error code and the base offset.
     pub(super) async fn produce(
         &self,
         topic: Topic,
@@ -119,7 +119,7 @@ impl Client {
             let key = key.as_ref().map(<[u8; 8]>::as_slice);
             builder.append(now, key, Some(&value.to_be_bytes()), &[]);
         }
-        let led = Led::Partition(topic.name, partition);
+        let target = Led::Partition(topic.name, partition);
         let partition = message!(PartitionProduceData {
             index: partition,
             records: Some(builder.build().expect("a small batch")),
@@ -129,18 +129,18 @@ impl Client {
             topic_id: wire_uuid(topic.id),
             partition_data: vec![partition],
         });
-        let ask = message!(ProduceRequest {
+        let request = message!(ProduceRequest {
             acks: -1,
             timeout_ms: 10_000,
             topic_data: vec![data],
         });
-        let told = self.0.ask(&led, ask).await?;
-        let partition = &told.responses[0].partition_responses[0];
-        self.heed(&led, partition.error_code);
+        let response = self.0.ask(&target, request).await?;
+        let partition = &response.responses[0].partition_responses[0];
+        self.invalidate_on_error(&target, partition.error_code);
         Ok((partition.error_code, partition.base_offset))
     }
 
-    /// What there is from an offset on; waits so long when there is nothing.
+    /// Fetches from offset `from`, waiting up to `wait` for records.
     pub(super) async fn fetch(
         &self,
         topic: Topic,
@@ -151,7 +151,7 @@ impl Client {
         self.fetch_isolated((topic, partition), from, wait, 0).await
     }
 
-    /// The same; at level 1 only up to the first transaction that is open.
+    /// Like `fetch`, with an isolation level. Level 1 reads only up to the last stable offset.
     pub(super) async fn fetch_isolated(
         &self,
         (topic, partition): (Topic, i32),
@@ -159,8 +159,8 @@ impl Client {
         wait: Duration,
         isolation_level: i8,
     ) -> Result<PartitionData, CallError> {
-        let led = Led::Partition(topic.name, partition);
-        let epoch = self.0.epoch(&led).await?;
+        let target = Led::Partition(topic.name, partition);
+        let epoch = self.0.epoch(&target).await?;
         let partition = message!(FetchPartition {
             partition: partition,
             current_leader_epoch: epoch,
@@ -174,7 +174,7 @@ impl Client {
             topic_id: wire_uuid(topic.id),
             partitions: vec![partition],
         });
-        let ask = message!(FetchRequest {
+        let request = message!(FetchRequest {
             replica_id: -1,
             max_wait_ms: i32::try_from(wait.as_millis()).expect("a short time"),
             min_bytes: 1,
@@ -183,17 +183,18 @@ impl Client {
             session_epoch: -1,
             topics: vec![topic],
         });
-        let mut told = self.0.ask(&led, ask).await?;
-        let mut topic = told.responses.pop();
+        let mut response = self.0.ask(&target, request).await?;
+        let mut topic = response.responses.pop();
         let partition = topic.as_mut().and_then(|topic| topic.partitions.pop());
         let error = partition
             .as_ref()
             .map_or(-1, |partition| partition.error_code);
-        self.heed(&led, error);
-        partition.ok_or_else(|| CallError::NotSent(format!("error {}", told.error_code)))
+        self.invalidate_on_error(&target, error);
+        partition.ok_or_else(|| CallError::NotSent(format!("error {}", response.error_code)))
     }
 
-    /// Records, or OFFSET_OUT_OF_RANGE. Also when all is well a first replica may just take over.
+    /// Fetches with retries until the result is records or OFFSET_OUT_OF_RANGE. Even in a healthy
+    /// cluster, leadership may be moving to the preferred replica.
     pub(super) async fn fetch_in_the_end(
         &self,
         topic: Topic,
@@ -209,51 +210,51 @@ impl Client {
         panic!("{}-{partition} cannot be read", topic.name);
     }
 
-    /// Has the coordinator of a group looked for, which makes the topic of offsets the first time; the
-    /// error code.
+    /// Sends FindCoordinator, which creates `__consumer_offsets` on first use. Returns the error
+    /// code.
     pub(super) async fn find_coordinator(&self, group: &str) -> Result<i16, CallError> {
-        let ask = message!(FindCoordinatorRequest {
+        let request = message!(FindCoordinatorRequest {
             coordinator_keys: vec![group.into()],
         });
-        let told = self.0.ask_any(ask).await?;
-        Ok(told.coordinators[0].error_code)
+        let response = self.0.ask_any(request).await?;
+        Ok(response.coordinators[0].error_code)
     }
 
-    /// A sign of life of a member, and what it holds now, if it says so.
+    /// Sends ConsumerGroupHeartbeat, optionally with the partitions that the member owns.
     pub(super) async fn heartbeat(
         &self,
         group: &str,
         member: &Membership,
         topic: Topic,
-        held: Option<&[i32]>,
+        owned: Option<&[i32]>,
     ) -> Result<ConsumerGroupHeartbeatResponse, CallError> {
         let joins = member.epoch == 0;
-        let held = held.map(|partitions| {
-            let held = message!(TopicPartitions {
+        let owned = owned.map(|partitions| {
+            let owned = message!(TopicPartitions {
                 topic_id: wire_uuid(topic.id),
                 partitions: partitions.to_vec(),
             });
             if partitions.is_empty() {
                 Vec::new()
             } else {
-                vec![held]
+                vec![owned]
             }
         });
-        let ask = message!(ConsumerGroupHeartbeatRequest {
+        let request = message!(ConsumerGroupHeartbeatRequest {
             group_id: group.into(),
             member_id: member.id.as_str().into(),
             member_epoch: member.epoch,
             rebalance_timeout_ms: if joins { 60_000 } else { -1 },
             subscribed_topic_names: joins.then(|| vec![topic.name.into()]),
-            topic_partitions: held,
+            topic_partitions: owned,
         });
-        let led = Led::Group(group.to_owned());
-        let told = self.0.ask(&led, ask).await?;
-        self.heed(&led, told.error_code);
-        Ok(told)
+        let target = Led::Group(group.to_owned());
+        let response = self.0.ask(&target, request).await?;
+        self.invalidate_on_error(&target, response.error_code);
+        Ok(response)
     }
 
-    /// Commits an offset; the error code.
+    /// Commits an offset and returns the error code.
     pub(super) async fn commit(
         &self,
         group: &str,
@@ -271,20 +272,20 @@ impl Client {
             topic_id: wire_uuid(topic.id),
             partitions: vec![partition],
         });
-        let ask = message!(OffsetCommitRequest {
+        let request = message!(OffsetCommitRequest {
             group_id: group.into(),
             generation_id_or_member_epoch: member.epoch,
             member_id: member.id.as_str().into(),
             topics: vec![topic],
         });
-        let led = Led::Group(group.to_owned());
-        let told = self.0.ask(&led, ask).await?;
-        let error = told.topics[0].partitions[0].error_code;
-        self.heed(&led, error);
+        let target = Led::Group(group.to_owned());
+        let response = self.0.ask(&target, request).await?;
+        let error = response.topics[0].partitions[0].error_code;
+        self.invalidate_on_error(&target, error);
         Ok(error)
     }
 
-    /// The committed offset of a partition; -1 for none.
+    /// Returns the committed offset of a partition, or -1 if there is none.
     pub(super) async fn committed(
         &self,
         group: &str,
@@ -296,18 +297,18 @@ impl Client {
             topic_id: wire_uuid(topic.id),
             partition_indexes: vec![partition],
         });
-        let led = Led::Group(group.to_owned());
+        let target = Led::Group(group.to_owned());
         let group = message!(OffsetFetchRequestGroup {
             group_id: group.into(),
             member_epoch: -1,
             topics: Some(vec![topic]),
         });
-        let ask = message!(OffsetFetchRequest {
+        let request = message!(OffsetFetchRequest {
             groups: vec![group]
         });
-        let told = self.0.ask(&led, ask).await?;
-        let group = &told.groups[0];
-        self.heed(&led, group.error_code);
+        let response = self.0.ask(&target, request).await?;
+        let group = &response.groups[0];
+        self.invalidate_on_error(&target, group.error_code);
         let partition = group.topics.first().map(|topic| &topic.partitions[0]);
         match partition {
             Some(partition) if group.error_code == 0 && partition.error_code == 0 => {
@@ -319,22 +320,28 @@ impl Client {
 }
 
 impl Client {
-    /// After an error it looks for who leads now.
-    fn heed(&self, led: &Led, error: i16) {
+    /// Invalidates the cached leader of `target` unless `error` is NONE.
+    fn invalidate_on_error(&self, target: &Led, error: i16) {
         if error != 0 {
-            self.0.look_again(led);
+            self.0.look_again(target);
         }
     }
 }
 
-/// The records of whole batches from an offset on, and the offset behind the last batch.
+/// Decodes the complete batches. Returns the records at or after `from`, and the next fetch offset.
 pub(super) fn read(bytes: Option<&Bytes>, from: i64) -> (Vec<(i64, Written)>, i64) {
-    let (mut found, mut scratch, mut next) = (Vec::new(), Scratch::new(), from);
+    let mut found = Vec::new();
+    let mut scratch = Scratch::new();
+    let mut next = from;
     for batch in batches(bytes.map_or(&[], |bytes| bytes)) {
         let Ok((header, batch)) = batch else {
             break;
         };
-        assert!(verify_crc(batch), "damaged at {}", header.base_offset);
+        assert!(
+            verify_crc(batch),
+            "CRC mismatch at offset {}",
+            header.base_offset
+        );
         let mut reader = records(&header, batch, 1 << 20, &mut scratch).expect("records");
         while let Some(record) = reader.next().expect("a record") {
             let offset = header.base_offset.0 + i64::from(record.offset_delta);

@@ -1,4 +1,4 @@
-//! Three nodes that are one cluster, with one replica of each partition.
+//! Tests of the metadata quorum in a cluster of three nodes, with replication factor 1.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,17 +18,17 @@ use milena_wire::protocol::messages::{
 
 const VOTERS: &str = "1@broker-1:9093,2@broker-2:9093,3@broker-3:9093";
 
-/// How long until a client asks once more.
+/// The backoff before a client retries.
 const RETRY: Duration = Duration::from_millis(20);
-/// How long a broker may take to see what is committed, be it that its links were just healed.
+/// How long a broker may take to apply committed metadata, even just after its links were healed.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
-/// The configuration of a node that runs on `host`.
+/// Returns the configuration of a combined broker and controller on `host`.
 fn config_on(host: &str, id: usize) -> ServerConfig {
     config_with(host, id, &[])
 }
 
-/// The same with more settings.
+/// Like `config_on`, with additional settings.
 pub(super) fn config_with(host: &str, id: usize, more: &[(&str, &str)]) -> ServerConfig {
     let listeners = format!("PLAINTEXT://{host}:9092,CONTROLLER://{host}:9093");
     let id = id.to_string();
@@ -45,7 +45,7 @@ pub(super) fn config_with(host: &str, id: usize, more: &[(&str, &str)]) -> Serve
     config
 }
 
-/// Starts the brokers 1 to 3 together, with more settings.
+/// Starts brokers 1 to 3 concurrently, with additional settings.
 pub(super) async fn start_three(nodes: &mut [Node; 3], more: &[(&str, &str)]) -> [BrokerHandle; 3] {
     let config = |id| config_with(&format!("broker-{id}"), id, more);
     let [one, two, three] = nodes;
@@ -65,8 +65,9 @@ struct Cluster {
 
 impl Cluster {
     async fn form(simulation: Simulation) -> Cluster {
-        let nodes = (1..=3).map(|id| simulation.node(&format!("broker-{id}")));
-        let nodes = nodes.collect();
+        let nodes = (1..=3)
+            .map(|id| simulation.node(&format!("broker-{id}")))
+            .collect();
         let mut cluster = Cluster {
             simulation,
             nodes,
@@ -99,8 +100,8 @@ impl Cluster {
         self.brokers[id - 1] = None;
     }
 
-    /// Somebody who asks the controller listener of a node.
-    fn tool(&self, id: usize, port: u16) -> Connector {
+    /// Connects to a port of node `id`, as an admin tool would.
+    fn admin_connection(&self, id: usize, port: u16) -> Connector {
         let network = Arc::new(self.simulation.network().host("tool"));
         let options = ConnectorOptions::default();
         let random = Arc::new(|| [7; 16]);
@@ -117,21 +118,21 @@ impl Cluster {
             topic_name: "__cluster_metadata".into(),
             partitions: vec![partition],
         });
-        let ask = message!(DescribeQuorumRequest {
+        let request = message!(DescribeQuorumRequest {
             topics: vec![topic]
         });
-        let mut told = self.tool(id, port).send(ask).await.unwrap();
-        told.topics.remove(0).partitions.remove(0)
+        let mut response = self.admin_connection(id, port).send(request).await.unwrap();
+        response.topics.remove(0).partitions.remove(0)
     }
 
-    /// Who leads the quorum, as this node tells.
+    /// Returns the quorum leader according to node `id`.
     async fn leader_as_seen_by(&self, id: usize) -> Option<usize> {
-        let told = self.describe_quorum(id, 9093).await;
-        let voters = told.current_voters.len();
-        (voters == 3).then(|| usize::try_from(told.leader_id).unwrap())
+        let response = self.describe_quorum(id, 9093).await;
+        let voters = response.current_voters.len();
+        (voters == 3).then(|| usize::try_from(response.leader_id).unwrap())
     }
 
-    /// The leader that all of them know; waits until they do.
+    /// Waits until all running nodes agree on the quorum leader, and returns it.
     async fn leader(&self) -> usize {
         for _ in 0..100 {
             let mut seen = Vec::new();
@@ -145,10 +146,10 @@ impl Cluster {
             }
             self.simulation.pass(Duration::from_millis(50)).await;
         }
-        panic!("nobody leads");
+        panic!("no quorum leader was elected");
     }
 
-    /// Another node than this one.
+    /// Returns the id of a node other than `id`.
     fn other_than(id: usize) -> usize {
         id % 3 + 1
     }
@@ -161,36 +162,36 @@ impl Cluster {
         self.brokers.iter().flatten()
     }
 
-    fn sees(&self, id: usize, topic: &str) -> bool {
+    fn has_topic(&self, id: usize, topic: &str) -> bool {
         self.broker(id).list_topics().contains(&topic.to_owned())
     }
 
-    /// Creates a topic on one broker, which answers when it sees it; the others do soon.
+    /// Creates a topic through broker `id` and waits until every running broker has it.
     async fn create_topic(&self, id: usize, name: &str) {
-        // Who was asked when the leader went away does not know.
+        // The outcome is unknown if the controller fails while the request is in flight.
         while let Err(error) = self.broker(id).create_topic(name, 3, &[]).await {
             match error {
                 CreateTopicError::Exists(_) => break,
-                // Time passes only when nobody has anything to do.
+                // Sleep, because simulated time advances only while all tasks are idle.
                 CreateTopicError::Undecided { .. } => self.simulation.pass(RETRY).await,
                 error => panic!("{error}"),
             }
         }
-        assert!(self.sees(id, name), "{name} on broker {id}");
+        assert!(self.has_topic(id, name), "{name} on broker {id}");
         self.wait_for(name).await;
     }
 
-    /// Waits until every broker that runs sees a topic.
+    /// Waits until the topic is in the metadata of every running broker.
     async fn wait_for(&self, name: &str) {
         for _ in 0..200 {
             let mut running = (1..=3).filter(|id| self.brokers[id - 1].is_some());
-            if running.all(|id| self.sees(id, name)) {
+            if running.all(|id| self.has_topic(id, name)) {
                 return;
             }
             self.simulation.pass(CATCH_UP / 200).await;
         }
         let mut missing =
-            (1..=3).filter(|id| self.brokers[id - 1].is_some() && !self.sees(*id, name));
+            (1..=3).filter(|id| self.brokers[id - 1].is_some() && !self.has_topic(*id, name));
         panic!("broker {:?} does not see {name}", missing.next());
     }
 }
@@ -210,58 +211,67 @@ fn three_fresh_nodes_become_one_cluster_in_which_any_broker_creates_topics() {
 }
 
 #[test]
-fn a_controller_tells_tools_who_votes_and_clients_never_see_how_nodes_talk() {
+fn describe_cluster_lists_the_voters_and_client_listeners_reject_node_requests() {
     Simulation::run(2, async |simulation| {
         let cluster = Cluster::form(simulation).await;
         let leader = cluster.leader().await;
-        let ask = message!(DescribeClusterRequest { endpoint_type: 2 });
-        let told: DescribeClusterResponse = cluster.tool(1, 9093).send(ask).await.unwrap();
-        assert_eq!(told.controller_id, i32::try_from(leader).unwrap());
-        let brokers = told.brokers.iter();
-        let brokers = brokers.map(|broker| (broker.broker_id, broker.host.as_str(), broker.port));
+        let request = message!(DescribeClusterRequest { endpoint_type: 2 });
+        let response: DescribeClusterResponse = cluster
+            .admin_connection(1, 9093)
+            .send(request)
+            .await
+            .unwrap();
+        assert_eq!(response.controller_id, i32::try_from(leader).unwrap());
+        let brokers = response
+            .brokers
+            .iter()
+            .map(|broker| (broker.broker_id, broker.host.as_str(), broker.port));
         let expected = [
             (1, "broker-1", 9093),
             (2, "broker-2", 9093),
             (3, "broker-3", 9093),
         ];
         assert_eq!(brokers.collect::<Vec<_>>(), expected);
-        assert_eq!(*told.cluster_id, *cluster.broker(1).cluster_id());
+        assert_eq!(*response.cluster_id, *cluster.broker(1).cluster_id());
         let api_key = NODE_REQUEST;
-        let ask = EncodedRequest {
+        let request = EncodedRequest {
             api_key,
             versions: (0, 0),
             bytes: 0,
             body: Box::new(|_| Ok(Vec::new())),
         };
-        let refused = cluster.tool(1, 9092);
-        let refused = refused.send_encoded(ask, Duration::from_secs(1)).await;
+        let refused = cluster.admin_connection(1, 9092);
+        let refused = refused.send_encoded(request, Duration::from_secs(1)).await;
         assert_eq!(refused, Err(CallError::UnsupportedVersion { api_key }));
     });
 }
 
 #[test]
-fn every_node_tells_how_far_the_voters_are_and_nonsense_changes_nothing() {
+fn every_node_describes_the_quorum_and_rejects_malformed_node_requests() {
     Simulation::run(9, async |simulation| {
         let cluster = Cluster::form(simulation).await;
         cluster.create_topic(1, "letters").await;
         for id in 1..=3 {
             for port in [9092, 9093] {
-                let told = cluster.describe_quorum(id, port).await;
-                let ends = told.current_voters.iter().map(|voter| voter.log_end_offset);
-                assert_eq!(ends.collect::<Vec<_>>(), [told.high_watermark; 3]);
+                let response = cluster.describe_quorum(id, port).await;
+                let ends = response
+                    .current_voters
+                    .iter()
+                    .map(|voter| voter.log_end_offset);
+                assert_eq!(ends.collect::<Vec<_>>(), [response.high_watermark; 3]);
             }
         }
-        let nonsense = [&b""[..], &[0], &[1, 255, 255], &[2, 0, 0], &[9; 100]];
-        for body in nonsense {
-            let ask = EncodedRequest {
+        let malformed = [&b""[..], &[0], &[1, 255, 255], &[2, 0, 0], &[9; 100]];
+        for body in malformed {
+            let request = EncodedRequest {
                 api_key: NODE_REQUEST,
                 versions: (0, 0),
                 bytes: body.len(),
                 body: Box::new(move |_| Ok(vec![body.into()])),
             };
-            let tool = cluster.tool(1, 9093);
-            let told = tool.send_encoded(ask, Duration::from_secs(1)).await;
-            let refused = read_answer(told.unwrap().body).unwrap_err();
+            let admin = cluster.admin_connection(1, 9093);
+            let response = admin.send_encoded(request, Duration::from_secs(1)).await;
+            let refused = read_answer(response.unwrap().body).unwrap_err();
             assert_eq!(
                 refused.code,
                 ErrorCode::InvalidRequest,
@@ -274,7 +284,7 @@ fn every_node_tells_how_far_the_voters_are_and_nonsense_changes_nothing() {
 }
 
 #[test]
-fn when_the_leader_is_killed_another_one_leads_and_it_comes_back_as_a_follower() {
+fn a_killed_quorum_leader_is_replaced_and_rejoins_as_a_follower() {
     for seed in 0..number("MILENA_SEEDS", 2) {
         Simulation::run(seed, async |simulation| {
             let mut cluster = Cluster::form(simulation.clone()).await;
@@ -288,7 +298,7 @@ fn when_the_leader_is_killed_another_one_leads_and_it_comes_back_as_a_follower()
             assert!(took < 2_500, "seed {seed}: {took} ms");
             let leader = cluster.leader().await;
             cluster.start(killed).await;
-            assert!(cluster.sees(killed, "before") && cluster.sees(killed, "meanwhile"));
+            assert!(cluster.has_topic(killed, "before") && cluster.has_topic(killed, "meanwhile"));
             assert_eq!(cluster.leader().await, leader, "seed {seed}");
             cluster.create_topic(killed, "after").await;
         });
@@ -296,7 +306,7 @@ fn when_the_leader_is_killed_another_one_leads_and_it_comes_back_as_a_follower()
 }
 
 #[test]
-fn what_is_asked_just_after_the_controller_has_died_goes_to_the_next_one() {
+fn a_request_right_after_a_controller_failure_reaches_the_new_controller() {
     for seed in 0..5 {
         Simulation::run(seed, async |simulation| {
             let mut cluster = Cluster::form(simulation.clone()).await;
@@ -310,7 +320,7 @@ fn what_is_asked_just_after_the_controller_has_died_goes_to_the_next_one() {
 }
 
 #[test]
-fn no_change_fails_because_the_controller_is_stopped() {
+fn config_changes_succeed_during_a_controlled_shutdown_of_the_controller() {
     for seed in 0..number("MILENA_SEEDS", 5) {
         Simulation::run(seed, async |simulation| {
             let cluster = Cluster::form(simulation).await;
@@ -333,7 +343,7 @@ fn no_change_fails_because_the_controller_is_stopped() {
 }
 
 #[test]
-fn a_node_without_a_majority_names_no_leader() {
+fn a_node_without_a_majority_reports_no_leader() {
     // One of the three is the leader.
     for left in 1..=3 {
         Simulation::run(1, async |simulation| {
@@ -342,14 +352,14 @@ fn a_node_without_a_majority_names_no_leader() {
                 cluster.kill(id).await;
             }
             simulation.pass(Duration::from_secs(4)).await;
-            let told = cluster.describe_quorum(left, 9092).await;
-            assert_eq!(told.error_code, ErrorCode::LeaderNotAvailable.code());
+            let response = cluster.describe_quorum(left, 9092).await;
+            assert_eq!(response.error_code, ErrorCode::LeaderNotAvailable.code());
         });
     }
 }
 
 #[test]
-fn a_leader_that_was_without_a_majority_for_a_while_decides_again() {
+fn the_quorum_commits_again_after_it_regains_its_majority() {
     for seed in 0..number("MILENA_SEEDS", 4) {
         Simulation::run(seed, async |simulation| {
             let mut cluster = Cluster::form(simulation.clone()).await;
@@ -364,19 +374,20 @@ fn a_leader_that_was_without_a_majority_for_a_while_decides_again() {
             assert!(refused.is_err(), "seed {seed}");
             let started = cluster.start(others[0]);
             let started = tokio::time::timeout(Duration::from_secs(20), started).await;
-            assert!(started.is_ok(), "seed {seed}: it is not let in");
+            assert!(started.is_ok(), "seed {seed}: the node did not rejoin");
             cluster.create_topic(others[0], "kept").await;
         });
     }
 }
 
 #[test]
-fn a_broker_that_is_cut_off_changes_nothing_and_catches_up_when_the_links_are_healed() {
+fn an_isolated_leader_commits_nothing_and_catches_up_after_healing() {
     Simulation::run(4, async |simulation| {
         let cluster = Cluster::form(simulation.clone()).await;
         let cut_off = cluster.leader().await;
         for other in (1..=3).filter(|id| *id != cut_off) {
-            let (one, other) = (format!("broker-{cut_off}"), format!("broker-{other}"));
+            let one = format!("broker-{cut_off}");
+            let other = format!("broker-{other}");
             simulation.network().cut(&one, &other);
         }
         let other = Cluster::other_than(cut_off);
@@ -392,18 +403,18 @@ fn a_broker_that_is_cut_off_changes_nothing_and_catches_up_when_the_links_are_he
             }
         };
         let (lost, ()) = tokio::join!(lost, kept);
-        assert!(lost.is_err() && !cluster.sees(cut_off, "lost"));
-        assert!(!cluster.sees(cut_off, "kept"));
+        assert!(lost.is_err() && !cluster.has_topic(cut_off, "lost"));
+        assert!(!cluster.has_topic(cut_off, "kept"));
         simulation.network().heal();
         simulation.pass(Duration::from_secs(5)).await;
-        assert!(cluster.sees(cut_off, "kept"));
-        assert!((1..=3).all(|id| !cluster.sees(id, "lost")));
+        assert!(cluster.has_topic(cut_off, "kept"));
+        assert!((1..=3).all(|id| !cluster.has_topic(id, "lost")));
         cluster.create_topic(cut_off, "after").await;
     });
 }
 
 #[test]
-fn a_cluster_is_there_again_after_all_of_it_was_killed() {
+fn a_cluster_recovers_after_all_nodes_were_killed() {
     Simulation::run(5, async |simulation| {
         let mut cluster = Cluster::form(simulation).await;
         let id = cluster.broker(1).cluster_id().to_owned();
@@ -415,14 +426,14 @@ fn a_cluster_is_there_again_after_all_of_it_was_killed() {
         cluster.start_all().await;
         let took = cluster.simulation.now().0 - begun;
         assert!(took < 3_000, "{took} ms");
-        assert!((1..=3).all(|node| cluster.sees(node, "letters")));
+        assert!((1..=3).all(|node| cluster.has_topic(node, "letters")));
         assert!(cluster.running().all(|broker| broker.cluster_id() == id));
         cluster.create_topic(3, "more").await;
     });
 }
 
 #[test]
-fn a_node_that_lost_its_disk_is_let_in_again() {
+fn a_node_that_lost_its_disk_rejoins() {
     Simulation::run(6, async |simulation| {
         let mut cluster = Cluster::form(simulation.clone()).await;
         cluster.create_topic(1, "letters").await;
@@ -430,9 +441,9 @@ fn a_node_that_lost_its_disk_is_let_in_again() {
         cluster.kill(lost).await;
         cluster.nodes[lost - 1] = simulation.node(&format!("broker-{lost}"));
         cluster.start(lost).await;
-        assert!(cluster.sees(lost, "letters"));
+        assert!(cluster.has_topic(lost, "letters"));
         simulation.pass(Duration::from_secs(5)).await;
-        // It votes again: one of the others may go.
+        // The node is a voter again, so the quorum survives the loss of another one.
         let leader = cluster.leader().await;
         cluster.kill(leader).await;
         cluster.create_topic(lost, "more").await;
@@ -440,7 +451,7 @@ fn a_node_that_lost_its_disk_is_let_in_again() {
 }
 
 #[test]
-fn nodes_that_lose_their_disks_one_after_the_other_are_let_in_again() {
+fn nodes_that_lose_their_disks_one_by_one_rejoin() {
     Simulation::run(31, async |simulation| {
         let mut cluster = Cluster::form(simulation.clone()).await;
         for id in [2, 1, 3] {
@@ -449,38 +460,38 @@ fn nodes_that_lose_their_disks_one_after_the_other_are_let_in_again() {
             cluster.nodes[id - 1] = simulation.node(&format!("broker-{id}"));
             let started = cluster.start(id);
             let started = tokio::time::timeout(Duration::from_secs(60), started).await;
-            assert!(started.is_ok(), "{id} is not let in");
-            // It votes again: the next one may lose its own.
+            assert!(started.is_ok(), "node {id} did not rejoin");
+            // Wait for the node to catch up before the next one loses its disk.
             cluster.wait_for(&format!("before-{id}")).await;
         }
     });
 }
 
 #[test]
-fn a_stranger_is_told_why_it_is_one() {
+fn registration_is_rejected_for_a_duplicate_node_id_or_a_foreign_cluster_id() {
     Simulation::run(7, async |simulation| {
         let _cluster = Cluster::form(simulation.clone()).await;
         let refusal = |started: Result<BrokerHandle, StartError>| match started {
             Err(StartError::Registration(reason)) => reason,
             Err(error) => panic!("{error}"),
-            Ok(_) => panic!("it is let in"),
+            Ok(_) => panic!("the registration was accepted"),
         };
         let mut stranger = simulation.node("stranger");
         let same_id = refusal(stranger.start(config_on("stranger", 2)).await);
         let expected = "node.id=2 is in use by another broker; give this one its own";
         assert_eq!(same_id, expected);
-        // It was a cluster of its own before.
+        // Give the node a data directory with another cluster id.
         let alone = ServerConfig::embedded(&[("node.id", "2")]).unwrap();
         let broker = stranger.start(alone).await.unwrap();
         let own = broker.cluster_id().to_owned();
         broker.stop().await.unwrap();
-        let of_another = refusal(stranger.start(config_on("stranger", 2)).await);
-        assert!(of_another.contains(&own), "{of_another}");
+        let foreign_cluster = refusal(stranger.start(config_on("stranger", 2)).await);
+        assert!(foreign_cluster.contains(&own), "{foreign_cluster}");
     });
 }
 
 #[test]
-fn a_cluster_runs_the_same_way_again() {
+fn a_cluster_run_is_deterministic() {
     let run = || {
         Simulation::run(8, async |simulation| {
             let mut cluster = Cluster::form(simulation.clone()).await;
@@ -497,12 +508,13 @@ fn a_cluster_runs_the_same_way_again() {
     assert!(run() == run());
 }
 
-/// Does something that may fail to a cluster of which all nodes run.
-async fn disturb(cluster: &mut Cluster) {
+/// Injects one random fault into a cluster in which all nodes are running.
+async fn inject_fault(cluster: &mut Cluster) {
     let simulation = cluster.simulation.clone();
     let below = |bound: u64| usize::try_from(simulation.below(bound)).unwrap();
     let node = 1 + below(3);
-    let (one, other) = (format!("broker-{node}"), Cluster::other_than(node));
+    let one = format!("broker-{node}");
+    let other = Cluster::other_than(node);
     let other = format!("broker-{other}");
     match below(5) {
         0 => cluster.kill(node).await,
@@ -517,7 +529,7 @@ async fn disturb(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_topic_that_was_created_is_there_whatever_happens_to_one_node_after_another() {
+fn created_topics_survive_a_series_of_single_node_faults() {
     let from = number("MILENA_SEED_FROM", 0);
     for seed in from..from + number("MILENA_SEEDS", 2) {
         eprintln!("seed {seed}");
@@ -525,12 +537,12 @@ fn a_topic_that_was_created_is_there_whatever_happens_to_one_node_after_another(
             let mut cluster = Cluster::form(simulation.clone()).await;
             let mut created = Vec::new();
             for round in 0..6 {
-                disturb(&mut cluster).await;
+                inject_fault(&mut cluster).await;
                 for number in 0..simulation.below(6) {
                     let running: Vec<_> = cluster.running().collect();
-                    let asked = usize::try_from(simulation.below(running.len() as u64)).unwrap();
+                    let index = usize::try_from(simulation.below(running.len() as u64)).unwrap();
                     let name = format!("topic-{round}-{number}");
-                    if running[asked].create_topic(&name, 1, &[]).await.is_ok() {
+                    if running[index].create_topic(&name, 1, &[]).await.is_ok() {
                         created.push(name);
                     }
                 }

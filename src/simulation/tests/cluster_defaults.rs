@@ -1,4 +1,4 @@
-//! Nodes whose files disagree about `min.insync.replicas` or the defaults of new topics.
+//! Tests of nodes whose configuration files disagree about `min.insync.replicas` or topic defaults.
 
 use super::client::{Client, Topic};
 use super::cluster::{config_with, start_three};
@@ -88,9 +88,10 @@ fn an_added_broker_without_the_key_enforces_the_minimum_of_the_cluster() {
     for is_dedicated in [false, true] {
         Simulation::run(1, async |simulation| {
             let mut nodes = three_nodes(&simulation);
-            let _brokers = match is_dedicated {
-                true => start_dedicated(&mut nodes, &[(MIN_ISR, "2")]).await,
-                false => start_three(&mut nodes, &[(MIN_ISR, "2")]).await,
+            let _brokers = if is_dedicated {
+                start_dedicated(&mut nodes, &[(MIN_ISR, "2")]).await
+            } else {
+                start_three(&mut nodes, &[(MIN_ISR, "2")]).await
             };
             let mut added = simulation.node("broker-4");
             let four = added.start(with_role(4, "broker", &[])).await.unwrap();
@@ -109,15 +110,17 @@ fn an_added_broker_without_the_key_enforces_the_minimum_of_the_cluster() {
 }
 
 #[test]
-fn the_minimum_cannot_be_set_for_one_broker_and_a_deletion_restores_that_of_the_files() {
+fn min_isr_cannot_be_set_per_broker_and_deleting_it_restores_the_static_value() {
     Simulation::run(2, async |simulation| {
         let mut nodes = three_nodes(&simulation);
         let brokers = start_three(&mut nodes, &[(MIN_ISR, "2")]).await;
         let refused = ErrorCode::InvalidConfig.code();
         assert_eq!(alter(&simulation, "3", Some("1")).await, refused);
         assert_eq!(alter(&simulation, "", Some("1")).await, 0);
-        let restarted = nodes[0].start(config_with("broker-1", 1, &[(MIN_ISR, "2")]));
-        let _one = restarted.await.unwrap();
+        let _one = nodes[0]
+            .start(config_with("broker-1", 1, &[(MIN_ISR, "2")]))
+            .await
+            .unwrap();
         simulation.pass(SETTLE).await;
         assert_eq!(cluster_value(&brokers[2]).as_deref(), Some("1"));
         assert_eq!(alter(&simulation, "", None).await, 0);
@@ -126,7 +129,7 @@ fn the_minimum_cannot_be_set_for_one_broker_and_a_deletion_restores_that_of_the_
 }
 
 #[test]
-fn a_file_sets_the_minimum_once_and_a_later_edit_is_reported() {
+fn the_static_min_isr_is_adopted_once_and_a_later_edit_logs_a_warning() {
     Simulation::run(3, async |simulation| {
         warnings::capture();
         let mut nodes = three_nodes(&simulation);

@@ -1,5 +1,5 @@
-//! Replicas of a compacted topic that were away, are new, or were cut back: each compacts for itself, and all have the
-//! same table.
+//! Tests of compacted replicas that were offline, are new or were truncated. Each replica compacts
+//! independently, but all must have the same latest value for each key.
 
 use super::cluster::{config_with, start_three};
 use super::placement::{admin, create, move_to};
@@ -15,9 +15,9 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.cleaner.delete.retention.ms", "1000"),
     ("unclean.leader.election.enable", "true"),
 ];
-/// Longer than a segment is written to, than the cleaner waits, and than tombstones stay.
-const WHILE: Duration = Duration::from_secs(3);
-/// The key that is written to only so that the cleaner has work.
+/// Longer than the segment roll time, the cleaner backoff and the tombstone retention.
+const SETTLE: Duration = Duration::from_secs(3);
+/// A key that is written only to give the cleaner work.
 const FILLER: &str = "filler";
 
 struct Cluster {
@@ -31,7 +31,7 @@ impl Cluster {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let brokers = start_three(&mut nodes, SETTINGS).await;
         create(&admin(&simulation), replicas).await;
-        simulation.pass(WHILE).await;
+        simulation.pass(SETTLE).await;
         Cluster {
             simulation,
             nodes,
@@ -39,48 +39,49 @@ impl Cluster {
         }
     }
 
-    fn on(&self, id: usize) -> PartitionHandle {
+    fn partition_on(&self, id: usize) -> PartitionHandle {
         self.brokers[id - 1].partition("letters", 0)
     }
 
     async fn kill(&mut self, id: usize) {
         self.nodes[id - 1].kill().await;
-        self.simulation.pass(WHILE).await;
+        self.simulation.pass(SETTLE).await;
     }
 
     async fn start(&mut self, id: usize) {
         let config = config_with(&format!("broker-{id}"), id, SETTINGS);
         self.brokers[id - 1] = self.nodes[id - 1].start(config).await.unwrap();
-        self.simulation.pass(4 * WHILE).await;
+        self.simulation.pass(4 * SETTLE).await;
     }
 
     async fn move_to(&self, replicas: &[i32]) {
         move_to(&self.simulation, &admin(&self.simulation), replicas).await;
-        self.simulation.pass(WHILE).await;
+        self.simulation.pass(SETTLE).await;
     }
 
     async fn put(&self, leader: usize, key: &str) {
         let record = ProducerRecord::new("value").key(key);
-        self.on(leader).send(record).await.unwrap();
+        self.partition_on(leader).send(record).await.unwrap();
     }
 
     async fn delete(&self, leader: usize, key: &str) {
         let record = ProducerRecord::tombstone(key);
-        self.on(leader).send(record).await.unwrap();
+        self.partition_on(leader).send(record).await.unwrap();
     }
 
-    /// Has every replica that runs compacted, round after round.
+    /// Triggers several rounds of compaction on every running replica.
     async fn compact(&self, leader: usize) {
         for _ in 0..6 {
             self.put(leader, FILLER).await;
-            self.simulation.pass(WHILE).await;
+            self.simulation.pass(SETTLE).await;
         }
     }
 
-    /// The keys of the records that a consumer gets, and whether each has a value.
+    /// Returns the key of each record that a consumer reads, and whether the record has a value.
     async fn records(&self, leader: usize) -> Vec<(String, bool)> {
-        let end = self.on(leader).offsets().await.unwrap().end;
-        let (mut stream, mut found) = (self.on(leader).stream(Offset::ZERO), Vec::new());
+        let end = self.partition_on(leader).offsets().await.unwrap().end;
+        let mut stream = self.partition_on(leader).stream(Offset::ZERO);
+        let mut found = Vec::new();
         loop {
             let record = stream.next().await.unwrap().unwrap();
             let key = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
@@ -95,19 +96,22 @@ impl Cluster {
 }
 
 #[test]
-fn a_replica_that_copied_a_compacted_log_begins_where_that_does() {
+fn a_new_replica_of_a_compacted_log_has_the_same_log_start_offset() {
     Simulation::run(1, async |simulation| {
         let mut cluster = Cluster::with_replicas(simulation, &[1]).await;
         cluster.compact(1).await;
         cluster.move_to(&[2]).await;
         cluster.kill(2).await;
         cluster.start(2).await;
-        assert_eq!(cluster.on(2).offsets().await.unwrap(), Offset(0)..Offset(6));
+        assert_eq!(
+            cluster.partition_on(2).offsets().await.unwrap(),
+            Offset(0)..Offset(6)
+        );
     });
 }
 
 #[test]
-fn a_tombstone_stays_until_the_replica_that_was_away_has_it() {
+fn a_tombstone_is_retained_until_the_offline_replica_has_it() {
     Simulation::run(2, async |simulation| {
         let mut cluster = Cluster::with_replicas(simulation, &[1, 2]).await;
         cluster.put(1, "deleted").await;
@@ -123,15 +127,16 @@ fn a_tombstone_stays_until_the_replica_that_was_away_has_it() {
 }
 
 #[test]
-fn a_former_leader_is_cut_back_by_one_that_copied_a_compacted_log() {
+fn a_former_leader_truncates_to_a_leader_that_copied_a_compacted_log() {
     Simulation::run(3, async |simulation| {
         let mut cluster = Cluster::with_replicas(simulation.clone(), &[1, 2]).await;
         cluster.put(1, "committed").await;
         simulation.network().isolate("broker-1");
-        let lost = tokio::time::timeout(WHILE, cluster.put(1, "uncommitted"));
-        lost.await.unwrap_err();
+        tokio::time::timeout(SETTLE, cluster.put(1, "uncommitted"))
+            .await
+            .unwrap_err();
         cluster.kill(1).await;
-        simulation.pass(4 * WHILE).await;
+        simulation.pass(4 * SETTLE).await;
         simulation.network().heal();
         cluster.compact(2).await;
         cluster.move_to(&[3, 1]).await;
@@ -142,7 +147,7 @@ fn a_former_leader_is_cut_back_by_one_that_copied_a_compacted_log() {
 }
 
 #[test]
-fn what_a_replica_gets_after_it_was_cut_back_is_compacted_as_new() {
+fn records_appended_after_a_truncation_are_compacted() {
     Simulation::run(4, async |simulation| {
         let mut cluster = Cluster::with_replicas(simulation, &[1, 2]).await;
         cluster.put(1, "deleted").await;

@@ -1,8 +1,9 @@
-//! The cluster-wide invariants of a trial, and the convergence that must follow each round of faults.
+//! The cluster-wide invariants of a trial, and the convergence that must follow each round of
+//! faults.
 //!
-//! At all times, brokers agree on the metadata of each version and on the leader of each leader epoch. Soon after a round,
-//! every partition has a leader and a full ISR, every voter votes, and the replicas are equal: byte for byte, or key by
-//! key for compacted topics.
+//! At all times, brokers agree on the metadata of each version and on the leader of each leader
+//! epoch. Soon after a round, every partition has a leader and a full ISR, every voter votes, and
+//! the replicas are equal: byte for byte, or key by key for compacted topics.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -42,8 +43,10 @@ impl MetadataHistory {
         if self.checked.insert(node, image.version) == Some(image.version) {
             return;
         }
-        let first = self.images.entry(image.version);
-        let first = first.or_insert_with(|| Arc::clone(image));
+        let first = self
+            .images
+            .entry(image.version)
+            .or_insert_with(|| Arc::clone(image));
         assert!(
             first == image,
             "node {node} has different metadata at version {}: {image:?} instead of {first:?}",
@@ -59,25 +62,33 @@ impl MetadataHistory {
     }
 }
 
-/// A partition for people.
-type Name = String;
+/// A human-readable description of a partition.
+type PartitionDescription = String;
 
-/// Something about a partition that is not as it should be.
-fn find(image: &Image, is_wrong: impl Fn(&PartitionImage) -> bool) -> Option<Name> {
-    let topics = image.topics.values();
-    let mut partitions = topics.flat_map(|topic| {
-        let partitions = topic.partitions.iter().zip(0..);
-        partitions.map(move |(partition, index)| (topic, partition, index))
+/// Describes the first partition for which `is_wrong` is true.
+fn find_partition(
+    image: &Image,
+    is_wrong: impl Fn(&PartitionImage) -> bool,
+) -> Option<PartitionDescription> {
+    let mut partitions = image.topics.values().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .zip(0..)
+            .map(move |(partition, index)| (topic, partition, index))
     });
-    let found = partitions.find(|(_, partition, _)| is_wrong(partition));
-    found.map(|(topic, partition, index)| format!("{}-{index}: {partition:?}", topic.name))
+    partitions
+        .find(|(_, partition, _)| is_wrong(partition))
+        .map(|(topic, partition, index)| format!("{}-{index}: {partition:?}", topic.name))
 }
 
 impl Machines {
     /// The brokers that are up.
     fn brokers(&self) -> impl Iterator<Item = (usize, &BrokerHandle)> {
-        let brokers = self.machines.iter().filter(|it| is_broker(it.id));
-        brokers.filter_map(|machine| Some((machine.id, machine.handle()?)))
+        self.machines
+            .iter()
+            .filter(|it| is_broker(it.id))
+            .filter_map(|machine| Some((machine.id, machine.handle()?)))
     }
 
     pub(super) fn check_invariants(&self) {
@@ -98,22 +109,25 @@ impl Machines {
         if self.replaced_disk.is_some() {
             self.elect_last_known_replicas().await;
         }
-        self.wait_until("it is led", LED_WITHIN, is_led).await;
+        self.wait_until("every partition has a leader", LED_WITHIN, is_led)
+            .await;
         let is_complete = |partition: &PartitionImage| {
-            let is_at_rest = !partition.special().is_reassigning();
-            is_at_rest && partition.isr.len() == partition.replicas.len()
+            let is_stable = !partition.special().is_reassigning();
+            is_stable && partition.isr.len() == partition.replicas.len()
         };
-        let what = "all replicas are in sync";
-        self.wait_until(what, IN_SYNC_WITHIN, is_complete).await;
+        let description = "all replicas are in sync";
+        self.wait_until(description, IN_SYNC_WITHIN, is_complete)
+            .await;
         self.compare_replicas().await;
         self.state.is_converging.set(false);
     }
 
-    /// Does what an operator must do if a replaced disk held the last ISR member of a partition, and the other replica was
-    /// killed so early in a start that the controller no longer vouches for it. The durability checks still apply.
+    /// Holds an unclean election, as an operator must if a replaced disk held the last ISR member
+    /// of a partition and the other replica was killed so early in its startup that it is no longer
+    /// an eligible leader. The durability checks still apply.
     async fn elect_last_known_replicas(&self) {
         let is_offline = |partition: &PartitionImage| partition.leader == BrokerId::NONE;
-        if find(&self.first().image(), is_offline).is_some() {
+        if find_partition(&self.first().image(), is_offline).is_some() {
             self.simulation.pass(LED_WITHIN).await;
             elect_unclean(&Client::new(&self.simulation, "operator", 1)).await;
         }
@@ -134,15 +148,17 @@ impl Machines {
 
     async fn wait_until(
         &self,
-        what: &str,
+        description: &str,
         bound: Duration,
-        is_so: impl Fn(&PartitionImage) -> bool,
+        condition: impl Fn(&PartitionImage) -> bool,
     ) {
         let begun = self.simulation.now().0;
         loop {
             self.check_invariants();
-            let mut images = self.brokers().map(|(id, broker)| (id, broker.image()));
-            let wrong = images.find_map(|(id, image)| Some((id, find(&image, |it| !is_so(it))?)));
+            let wrong = self
+                .brokers()
+                .map(|(id, broker)| (id, broker.image()))
+                .find_map(|(id, image)| Some((id, find_partition(&image, |it| !condition(it))?)));
             let Some((id, partition)) = wrong else {
                 return;
             };
@@ -150,13 +166,13 @@ impl Machines {
             let is_late = waited > i64::try_from(bound.as_millis()).unwrap();
             assert!(
                 !is_late,
-                "after {waited} ms broker {id} does not see that {what}: {partition}"
+                "after {waited} ms broker {id} does not see that {description}: {partition}"
             );
             self.simulation.pass(TICK).await;
         }
     }
 
-    /// What is committed is on every replica.
+    /// Checks that every replica has the committed records.
     async fn compare_replicas(&self) {
         let mut committed = Vec::new();
         let image = self.first().image();
@@ -165,12 +181,14 @@ impl Machines {
                 continue;
             };
             for (partition, index) in topic.partitions.iter().zip(0..) {
-                let leader = self
+                let handle = self
                     .brokers()
-                    .find(|(id, _)| *id as i32 == partition.leader.0);
-                let handle = leader.expect("it runs").1.partition(name, index);
+                    .find(|(id, _)| *id as i32 == partition.leader.0)
+                    .expect("the leader is running")
+                    .1
+                    .partition(name, index);
                 let offsets = handle.offsets().await;
-                // A move that was asked before may have taken a replica away that the first broker still counts.
+                // An earlier reassignment may have removed a replica that broker 1 still lists.
                 let is_newest = self.brokers().all(|(_, broker)| {
                     let image = broker.image();
                     let known = image.topic(name).and_then(|topic| topic.partition(index));
@@ -184,45 +202,53 @@ impl Machines {
         let files: Vec<_> = self.machines.iter().map(|it| it.node.files()).collect();
         for (topic, index, partition, offsets) in committed {
             let name = format!("{topic}-{index}");
-            let ids = partition.replicas.iter().map(|id| id.0 as usize);
-            let copies = ids.map(|id| (id, stored(&files[id - 1], &name)));
-            match COMPACTED.contains(&topic) {
-                true => compare_keys(&name, copies.collect(), offsets.end),
-                false => compare_bytes(&name, copies.collect(), &offsets),
+            let copies = partition
+                .replicas
+                .iter()
+                .map(|id| id.0 as usize)
+                .map(|id| (id, stored(&files[id - 1], &name)));
+            if COMPACTED.contains(&topic) {
+                compare_keys(&name, copies.collect(), offsets.end);
+            } else {
+                compare_bytes(&name, copies.collect(), &offsets);
             }
         }
     }
 }
 
-/// The batches that a broker has of a partition.
+/// A broker id and the batches of its replica.
 type Replica<'f> = (usize, Vec<(BatchHeader, &'f [u8])>);
 
-/// At the end of a move between directories both have the log for a moment.
+/// Returns a replica's batches. At the end of a move between log directories both briefly hold the
+/// log, so this takes the longer copy.
 fn stored<'f>(
     files: &'f BTreeMap<PathBuf, Vec<u8>>,
     partition: &str,
 ) -> Vec<(BatchHeader, &'f [u8])> {
     let stored_in = |directory| {
         let directory = Path::new(directory).join(partition);
-        let from_there = files.range(directory.clone()..);
-        let inside = from_there.take_while(|(path, _)| path.starts_with(&directory));
-        let segments = inside.filter(|(path, _)| path.extension().is_some_and(|end| end == "log"));
-        let found = segments.flat_map(|(_, bytes)| batches(bytes).map_while(Result::ok));
-        found.collect::<Vec<_>>()
+        files
+            .range(directory.clone()..)
+            .take_while(|(path, _)| path.starts_with(&directory))
+            .filter(|(path, _)| path.extension().is_some_and(|end| end == "log"))
+            .flat_map(|(_, bytes)| batches(bytes).map_while(Result::ok))
+            .collect::<Vec<_>>()
     };
     std::cmp::max_by_key(stored_in("/one"), stored_in("/two"), Vec::len)
 }
 
-/// Batches that are at least in part between these offsets are the same.
+/// Checks that the batches that overlap `offsets` are identical on all replicas.
 fn compare_bytes(name: &str, mut replicas: Vec<Replica<'_>>, offsets: &Range<Offset>) {
     for (_, batches) in &mut replicas {
         batches.retain(|(it, _)| it.last_offset() >= offsets.start && it.base_offset < offsets.end);
     }
-    // Each deletes for itself what is too old, and a DeleteRecords that was never answered may have reached some.
+    // Each replica applies retention itself, and a failed DeleteRecords may have reached only some.
     if name.starts_with("passing") || name.starts_with("trimmed") {
         replicas.retain(|(_, batches)| !batches.is_empty());
-        let firsts = replicas.iter().map(|(_, batches)| batches[0].0.base_offset);
-        let common = firsts.max();
+        let common = replicas
+            .iter()
+            .map(|(_, batches)| batches[0].0.base_offset)
+            .max();
         for (_, batches) in &mut replicas {
             batches.retain(|(header, _)| Some(header.base_offset) >= common);
         }
@@ -240,19 +266,20 @@ fn compare_bytes(name: &str, mut replicas: Vec<Replica<'_>>, offsets: &Range<Off
 
 /// The newest record of a key.
 #[derive(Debug, PartialEq, Eq)]
-struct Newest {
+struct LatestRecord {
     offset: Offset,
     value: Option<Vec<u8>>,
-    /// It goes without a successor if its transaction was aborted.
+    /// A record of an aborted transaction is compacted away even without a newer record.
     is_transactional: bool,
 }
 
-fn table(batches: &[(BatchHeader, &[u8])]) -> BTreeMap<Vec<u8>, Newest> {
-    let (mut table, mut scratch) = (BTreeMap::new(), Scratch::new());
+fn table(batches: &[(BatchHeader, &[u8])]) -> BTreeMap<Vec<u8>, LatestRecord> {
+    let mut table = BTreeMap::new();
+    let mut scratch = Scratch::new();
     for (header, batch) in batches.iter().filter(|(header, _)| !header.is_control()) {
         let mut reader = records(header, batch, 1 << 20, &mut scratch).expect("records");
         while let Some(record) = reader.next().expect("a record") {
-            let newest = Newest {
+            let newest = LatestRecord {
                 offset: header.base_offset + i64::from(record.offset_delta),
                 value: record.value.map(<[u8]>::to_vec),
                 is_transactional: header.is_transactional(),
@@ -263,10 +290,13 @@ fn table(batches: &[(BatchHeader, &[u8])]) -> BTreeMap<Vec<u8>, Newest> {
     table
 }
 
-/// What is committed as the newest of a key on one replica, every other has, or something newer.
+/// Checks that each key's latest committed record on any replica, or a newer one, is on all of
+/// them.
 fn compare_keys(name: &str, replicas: Vec<Replica<'_>>, end: Offset) {
-    let tables = replicas.iter().map(|(id, batches)| (id, table(batches)));
-    let tables: Vec<_> = tables.collect();
+    let tables: Vec<_> = replicas
+        .iter()
+        .map(|(id, batches)| (id, table(batches)))
+        .collect();
     let all = tables.iter().flat_map(|(_, table)| table);
     for (key, newest) in all.filter(|(_, it)| it.offset < end && !it.is_transactional) {
         for (id, table) in &tables {

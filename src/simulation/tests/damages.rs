@@ -1,4 +1,4 @@
-//! A medium that turns bits under one replica while others have the same batches whole.
+//! Tests the repair of a replica with flipped bits from the intact copies on other brokers.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::simulation::Node;
 
 const LOG: &str = "letters-0/00000000000000000000.log";
 
-/// Three brokers with one partition, which the first one leads.
+/// Starts three brokers and creates a topic with one partition, replicated to all of them.
 async fn three(simulation: &Simulation) -> ([Node; 3], [BrokerHandle; 3]) {
     let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
     let [one, two, three] = &mut nodes;
@@ -19,8 +19,10 @@ async fn three(simulation: &Simulation) -> ([Node; 3], [BrokerHandle; 3]) {
         three.start(config_of(3)),
     );
     let brokers = [started.0, started.1, started.2].map(Result::unwrap);
-    let created = brokers[0].create_topic("letters", 1, &[("segment.bytes", "1048576")]);
-    created.await.unwrap();
+    brokers[0]
+        .create_topic("letters", 1, &[("segment.bytes", "1048576")])
+        .await
+        .unwrap();
     simulation.pass(Duration::from_secs(2)).await;
     (nodes, brokers)
 }
@@ -59,46 +61,46 @@ fn flip(node: &Node, text: &str) {
 }
 
 #[test]
-fn a_follower_that_lacks_a_batch_that_is_damaged_at_its_leader_gets_it_all_the_same() {
+fn a_follower_catches_up_although_a_batch_is_corrupt_on_the_leader() {
     Simulation::run(1, async |simulation| {
         let (mut nodes, brokers) = three(&simulation).await;
         write(&brokers[leader(&brokers[0]).0], "first").await;
-        let away = (leader(&brokers[0]).0 + 1) % 3;
-        nodes[away].kill().await;
+        let offline = (leader(&brokers[0]).0 + 1) % 3;
+        nodes[offline].kill().await;
         simulation.pass(Duration::from_secs(15)).await;
-        let here = (away + 1) % 3;
-        let (leading, _) = leader(&brokers[here]);
-        write(&brokers[leading], "second").await;
-        let whole = logs(&nodes[leading]);
-        flip(&nodes[leading], "second 3");
-        assert_ne!(logs(&nodes[leading]), whole);
+        let online = (offline + 1) % 3;
+        let (leader_index, _) = leader(&brokers[online]);
+        write(&brokers[leader_index], "second").await;
+        let intact = logs(&nodes[leader_index]);
+        flip(&nodes[leader_index], "second 3");
+        assert_ne!(logs(&nodes[leader_index]), intact);
 
-        let back = nodes[away].start(config_of(away + 1)).await.unwrap();
+        let restarted = nodes[offline].start(config_of(offline + 1)).await.unwrap();
         simulation.pass(Duration::from_secs(60)).await;
-        assert_eq!(leader(&back).1, 3, "all are in sync");
+        assert_eq!(leader(&restarted).1, 3, "the ISR is not complete");
         for node in &nodes {
-            assert_eq!(logs(node), whole);
+            assert_eq!(logs(node), intact);
         }
     });
 }
 
 #[test]
-fn what_a_follower_finds_damaged_in_its_own_log_comes_from_the_leader() {
+fn a_follower_repairs_a_corrupt_batch_from_the_leader() {
     Simulation::run(2, async |simulation| {
         let (nodes, brokers) = three(&simulation).await;
-        let (leading, _) = leader(&brokers[0]);
-        let letters = brokers[leading].partition("letters", 0);
-        // The scrubber reads segments that are complete.
+        let (leader_index, _) = leader(&brokers[0]);
+        let letters = brokers[leader_index].partition("letters", 0);
+        // The scrubber only reads closed segments.
         for number in 0..5 {
             let text = format!("{number}").repeat(300_000);
             letters.send(text.as_str()).await.unwrap();
         }
         simulation.pass(Duration::from_secs(2)).await;
-        let whole = logs(&nodes[leading]);
-        let following = &nodes[(leading + 1) % 3];
-        flip(following, "0000");
-        assert_ne!(logs(following), whole);
+        let intact = logs(&nodes[leader_index]);
+        let follower = &nodes[(leader_index + 1) % 3];
+        flip(follower, "0000");
+        assert_ne!(logs(follower), intact);
         simulation.pass(Duration::from_secs(400)).await;
-        assert_eq!(logs(following), whole);
+        assert_eq!(logs(follower), intact);
     });
 }

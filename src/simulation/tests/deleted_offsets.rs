@@ -41,8 +41,10 @@ fn a_new_coordinator_removes_the_offsets_of_deleted_and_recreated_topics() {
         other.delete_topic("recreated").await.unwrap();
         other.create_topic("recreated", 1, &[]).await.unwrap();
         let host = format!("broker-{id}");
-        let restarted = nodes[id - 1].start(config_with(&host, id, SETTINGS)).await;
-        let _restarted = restarted.unwrap();
+        let _restarted = nodes[id - 1]
+            .start(config_with(&host, id, SETTINGS))
+            .await
+            .unwrap();
         simulation.pass(SETTLE).await;
         // The newest version of OffsetFetch hides topics without an id, so this one needs one.
         other.create_topic("deleted", 1, &[]).await.unwrap();
@@ -57,8 +59,11 @@ fn a_new_coordinator_removes_the_offsets_of_deleted_and_recreated_topics() {
         });
         let coordinator = Client::of(&simulation, "tool", &host, 9092);
         let response = coordinator.send(request).await.unwrap();
-        let topics = response.groups[0].topics.iter();
-        let topics: Vec<_> = topics.map(|topic| topic.topic_id).collect();
+        let topics: Vec<_> = response.groups[0]
+            .topics
+            .iter()
+            .map(|topic| topic.topic_id)
+            .collect();
         let kept = image.topic("kept").unwrap().id;
         assert_eq!(topics, [milena_wire::protocol::messages::wire_uuid(kept)]);
     });

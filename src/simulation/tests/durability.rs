@@ -1,6 +1,7 @@
-//! Checks from inside the brokers that committed records survive, whether or not a client ever reads them again.
+//! Checks from inside the brokers that committed records survive, whether or not a client ever
+//! reads them again.
 //!
-//! `reach` passes it the events of all nodes. The topic that allows unclean elections is exempt.
+//! It receives the probe events of all nodes. The topic that allows unclean elections is exempt.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ type HighWatermarks = BTreeMap<(TopicId, i32), Offset>;
 pub(super) struct Durability {
     /// The highest high watermark of each partition on any replica.
     committed: HighWatermarks,
-    /// The same when each node was last started.
+    /// The value of `committed` at each node's latest start.
     committed_at_start: BTreeMap<usize, HighWatermarks>,
     violation: Option<String>,
 }

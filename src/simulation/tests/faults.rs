@@ -185,7 +185,8 @@ impl Machines {
         }
     }
 
-    /// Replaces at most one node's disk in a round, and never that of the only voter. Other nodes are only killed.
+    /// Replaces at most one node's disk in a round, and never that of the only voter. Other nodes
+    /// are only killed.
     async fn replace_disk(&mut self, id: usize) {
         let is_outage = self.simulation.below(3) == 0;
         let killed = if is_outage { self.ids() } else { vec![id] };
@@ -209,7 +210,8 @@ impl Machines {
         self.reconnect_clients().await;
     }
 
-    /// Resets the connections of the trial's clients, which do not check which broker they have reached.
+    /// Resets the connections of the trial's clients, which do not check which broker they have
+    /// reached.
     async fn reconnect_clients(&self) {
         self.simulation.pass(CONNECT_TIME).await;
         let network = self.simulation.network();

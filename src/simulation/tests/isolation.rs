@@ -1,4 +1,5 @@
-//! A broker that cannot serve stops acting as leader and reports why; one that only lacks controllers keeps serving.
+//! A broker that cannot serve stops acting as leader and reports why; one that only lacks
+//! controllers keeps serving.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use milena_wire::protocol::messages::{
     wire_uuid,
 };
 
-/// The default `broker.session.timeout.ms`, and one second.
+/// The default `broker.session.timeout.ms` plus one second, in seconds.
 const SESSION_OVER: u64 = 10;
 /// How long each operation takes on a disk that hangs.
 const HANG: Duration = Duration::from_secs(60);
@@ -105,7 +106,7 @@ async fn with_dedicated_controller(
 }
 
 #[test]
-fn a_leader_that_is_cut_off_sends_its_clients_elsewhere() {
+fn an_isolated_leader_redirects_its_clients() {
     for_controller_and_other(async |scenario, id| {
         let partition = scenario.partition_led_by(id, "letters");
         for other in others(id) {
@@ -131,7 +132,7 @@ fn a_leader_that_is_cut_off_sends_its_clients_elsewhere() {
 }
 
 #[test]
-fn a_group_coordinator_that_is_cut_off_sends_its_members_elsewhere() {
+fn an_isolated_group_coordinator_redirects_its_members() {
     Simulation::run(2, async |simulation| {
         let scenario = Scenario::with_topic(&simulation).await;
         find_coordinator(&scenario, 1, "readers").await;

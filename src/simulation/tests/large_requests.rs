@@ -1,4 +1,4 @@
-//! Administrative requests that are too large for one turn of the controller.
+//! Tests of admin requests that are too large for the controller to process in one step.
 
 use super::cluster::start_three;
 use super::placement::admin;

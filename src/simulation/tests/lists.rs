@@ -1,8 +1,8 @@
-//! Whether changes of the metadata are linearizable: administrators append numbers to one list in a topic's
-//! configuration, each through another broker, and read it there.
+//! Checks that metadata changes are linearizable. Clients append unique numbers to one list-valued
+//! topic configuration, each through a different broker, and read it back.
 //!
-//! The list keeps the order in which the changes took effect, so no order has to be searched for. Reads may be
-//! behind, as in Kafka, but never show what does not stay.
+//! The list records the order in which the changes took effect, so the checker need not search for
+//! one. As in Kafka, reads may be stale, but they never show a change that is later lost.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,10 +20,10 @@ use milena_wire::protocol::messages::incremental_alter_configs_request::{
 use milena_wire::protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
 const TOPIC: &str = "latest";
-/// It throttles nobody: its entries name a broker that is not there.
+/// A list-valued key. Its entries name a broker that does not exist, so nothing is throttled.
 const KEY: &str = "leader.replication.throttled.replicas";
 const NO_BROKER: &str = ":9";
-const OF_TOPIC: i8 = 2;
+const TOPIC_RESOURCE: i8 = 2;
 const APPEND: i8 = 2;
 
 #[derive(Debug, Clone, Copy)]
@@ -33,14 +33,14 @@ struct Append {
     outcome: Outcome,
 }
 
-/// What was appended, by number, and the longest list that was read.
+/// The appends by number, and the longest list read so far.
 #[derive(Debug, Default)]
 pub(super) struct List {
     appends: RefCell<BTreeMap<u64, Append>>,
     longest: RefCell<Vec<u64>>,
 }
 
-/// Appends and reads through one broker, as long as the trial goes on; more often while something is wrong.
+/// Appends and reads through one broker until the trial ends, more often during faults.
 pub(super) async fn append_through(trial: &Trial, broker: &str) {
     let client = Client::of(&trial.simulation, "lister", broker, 9092);
     while trial.goes_on() {
@@ -48,7 +48,8 @@ pub(super) async fn append_through(trial: &Trial, broker: &str) {
         if !trial.cluster.has_faults.get() && trial.simulation.below(20) > 0 {
             continue;
         }
-        let (number, begun) = (trial.new_values(1)[0], trial.now());
+        let number = trial.new_values(1)[0];
+        let begun = trial.now();
         let outcome = append(&client, number).await;
         let append = Append {
             begun,
@@ -57,15 +58,15 @@ pub(super) async fn append_through(trial: &Trial, broker: &str) {
         };
         trial.list.appends.borrow_mut().insert(number, append);
         if let Some(read) = read(&client).await {
-            trial.list.note(read);
+            trial.list.record_read(read);
         }
     }
 }
 
 async fn append(client: &Client, number: u64) -> Outcome {
-    let ask = message!(IncrementalAlterConfigsRequest {
+    let request = message!(IncrementalAlterConfigsRequest {
         resources: vec![message!(AlterConfigsResource {
-            resource_type: OF_TOPIC,
+            resource_type: TOPIC_RESOURCE,
             resource_name: TOPIC.into(),
             configs: vec![message!(AlterableConfig {
                 name: KEY.into(),
@@ -74,8 +75,8 @@ async fn append(client: &Client, number: u64) -> Outcome {
             })],
         })],
     });
-    let told = client.send(ask).await;
-    match told.map(|told| told.responses[0].error_code) {
+    let response = client.send(request).await;
+    match response.map(|response| response.responses[0].error_code) {
         Ok(0) => Outcome::Ok,
         Ok(7) | Err(CallError::OutcomeUnknown(_)) => Outcome::Unknown,
         Ok(_) | Err(_) => Outcome::Failed,
@@ -83,15 +84,15 @@ async fn append(client: &Client, number: u64) -> Outcome {
 }
 
 async fn read(client: &Client) -> Option<Vec<u64>> {
-    let ask = message!(DescribeConfigsRequest {
+    let request = message!(DescribeConfigsRequest {
         resources: vec![message!(DescribeConfigsResource {
-            resource_type: OF_TOPIC,
+            resource_type: TOPIC_RESOURCE,
             resource_name: TOPIC.into(),
             configuration_keys: Some(vec![KEY.into()]),
         })],
     });
-    let told = client.send(ask).await.ok()?;
-    let list = told.results[0].configs.first()?.value.as_deref()?;
+    let response = client.send(request).await.ok()?;
+    let list = response.results[0].configs.first()?.value.as_deref()?;
     let numbers = list
         .split(',')
         .filter_map(|one| one.strip_suffix(NO_BROKER));
@@ -99,7 +100,7 @@ async fn read(client: &Client) -> Option<Vec<u64>> {
 }
 
 impl List {
-    fn note(&self, read: Vec<u64>) {
+    fn record_read(&self, read: Vec<u64>) {
         let mut longest = self.longest.borrow_mut();
         if !longest.starts_with(&read) {
             assert!(read.starts_with(&longest), "{read:?} after {longest:?}");
@@ -107,21 +108,21 @@ impl List {
         }
     }
 
-    /// At the end of a trial. Who has appended finds everything before it.
+    /// Checks the final list. A broker that acknowledged an append has applied all earlier ones.
     pub(super) async fn judge(&self, trial: &Trial) {
         let client = trial.client("judge");
         while append(&client, 0).await != Outcome::Ok {
             trial.breathe(1000).await;
         }
-        let mut list = read(&client).await.expect("the broker answers");
+        let mut list = read(&client).await.expect("read the final list");
         assert_eq!(list.pop(), Some(0));
         assert!(list.starts_with(&self.longest.borrow()), "{list:?}");
         assert_eq!(misplaced(&self.appends.borrow(), &list), None, "{list:?}");
     }
 }
 
-/// A number that was acknowledged and is missing, was refused and is there, or stands behind one that was
-/// begun after its end.
+/// Returns a number that was acknowledged but is missing, was rejected but is present, or follows a
+/// number whose append started after its own had completed.
 fn misplaced(appends: &BTreeMap<u64, Append>, list: &[u64]) -> Option<u64> {
     let mut last_begun = Timestamp(0);
     let wrong = list.iter().find(|number| {
@@ -138,7 +139,7 @@ fn misplaced(appends: &BTreeMap<u64, Append>, list: &[u64]) -> Option<u64> {
 }
 
 #[test]
-fn what_is_lost_refused_or_out_of_order_is_noticed() {
+fn lost_rejected_and_reordered_appends_are_detected() {
     let append = |begun, ended, outcome| Append {
         begun: Timestamp(begun),
         ended: Timestamp(ended),

@@ -1,4 +1,4 @@
-//! Three whole brokers of which one dies, falls silent or stops: how soon others lead what it led.
+//! Tests how quickly leadership fails over when one of three brokers dies, is isolated or stops.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,10 +14,10 @@ use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::messages::DescribeClusterRequest;
 
 const PARTITIONS: i32 = 6;
-/// How exactly times are measured.
+/// The resolution of the time measurements.
 const TICK: Duration = Duration::from_millis(5);
-/// Errors after which a client tries again: nobody leads, another one does, too few are in sync, too
-/// slow.
+/// UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT,
+/// NOT_ENOUGH_REPLICAS and NOT_ENOUGH_REPLICAS_AFTER_APPEND.
 const RETRIABLE: [i16; 6] = [3, 5, 6, 7, 19, 20];
 
 fn config_of(id: usize) -> ServerConfig {
@@ -30,15 +30,15 @@ fn config_of(id: usize) -> ServerConfig {
 
 type Brokers = Rc<RefCell<[Option<Rc<BrokerHandle>>; 3]>>;
 
-/// The cluster, with a topic of which everybody has a replica.
-struct Trio {
+/// Three brokers and a topic that is replicated to all of them.
+struct Cluster {
     simulation: Simulation,
     nodes: [Node; 3],
     brokers: Brokers,
 }
 
-impl Trio {
-    async fn form(simulation: &Simulation) -> Trio {
+impl Cluster {
+    async fn form(simulation: &Simulation) -> Cluster {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let [one, two, three] = &mut nodes;
         let started = tokio::join!(
@@ -46,20 +46,22 @@ impl Trio {
             two.start(config_of(2)),
             three.start(config_of(3)),
         );
-        let started = [started.0, started.1, started.2];
-        let brokers = started.map(|broker| Some(Rc::new(broker.unwrap())));
-        let trio = Trio {
+        let brokers =
+            [started.0, started.1, started.2].map(|broker| Some(Rc::new(broker.unwrap())));
+        let cluster = Cluster {
             simulation: simulation.clone(),
             nodes,
             brokers: Rc::new(RefCell::new(brokers)),
         };
-        let broker = trio.broker(1);
+        let broker = cluster.broker(1);
         broker
             .create_topic("letters", PARTITIONS, &[])
             .await
             .unwrap();
-        trio.wait_until("all are in sync", are_in_sync).await;
-        trio
+        cluster
+            .wait_until("all replicas are in sync", are_in_sync)
+            .await;
+        cluster
     }
 
     fn broker(&self, id: usize) -> Rc<BrokerHandle> {
@@ -76,30 +78,31 @@ impl Trio {
         self.nodes[id - 1].kill().await;
     }
 
-    /// The node whose controller decides.
+    /// Returns the id of the active controller.
     async fn controller(&self) -> usize {
-        let ask = message!(DescribeClusterRequest { endpoint_type: 2 });
+        let request = message!(DescribeClusterRequest { endpoint_type: 2 });
         let tool = Client::of(&self.simulation, "tool", "broker-1", 9093);
-        let told = tool.send(ask).await.unwrap();
-        usize::try_from(told.controller_id).unwrap()
+        let response = tool.send(request).await.unwrap();
+        usize::try_from(response.controller_id).unwrap()
     }
 
-    /// How long it takes until every broker that runs sees this.
-    async fn wait_until(&self, what: &str, is_so: impl Fn(&Image) -> bool) -> Duration {
+    /// Waits until `condition` holds in the metadata of every running broker. Returns the time
+    /// taken.
+    async fn wait_until(&self, description: &str, condition: impl Fn(&Image) -> bool) -> Duration {
         let begun = self.simulation.now();
         for _ in 0..12_000 {
             let running = self.brokers.borrow().clone();
             if running
                 .iter()
                 .flatten()
-                .all(|broker| is_so(&broker.image()))
+                .all(|broker| condition(&broker.image()))
             {
                 let took = self.simulation.now().0 - begun.0;
                 return Duration::from_millis(took.cast_unsigned());
             }
             self.simulation.pass(TICK).await;
         }
-        panic!("a minute later it is not so that {what}");
+        panic!("timed out after a minute waiting until {description}");
     }
 }
 
@@ -111,11 +114,10 @@ fn are_in_sync(image: &Image) -> bool {
 fn is_led_without(dead: usize) -> impl Fn(&Image) -> bool {
     move |image| {
         let topic = image.topic("letters").unwrap();
-        let leaders = topic.partitions.iter().map(|each| each.leader);
-        let (none, dead) = (BrokerId::NONE, id(dead));
-        leaders
-            .into_iter()
-            .all(|leader| leader != none && leader != dead)
+        topic
+            .partitions
+            .iter()
+            .all(|partition| partition.leader != BrokerId::NONE && partition.leader != id(dead))
     }
 }
 
@@ -131,76 +133,90 @@ fn for_each_seed(scenario: impl AsyncFn(u64, Simulation)) {
 }
 
 #[test]
-fn others_lead_at_once_what_a_killed_broker_led_and_it_is_let_in_again() {
+fn leadership_fails_over_quickly_from_a_killed_broker_which_can_rejoin() {
     for_each_seed(async |seed, simulation| {
-        let mut trio = Trio::form(&simulation).await;
-        let controller = trio.controller().await;
+        let mut cluster = Cluster::form(&simulation).await;
+        let controller = cluster.controller().await;
         simulation
             .pass(Duration::from_millis(simulation.below(5_000)))
             .await;
         let killed = controller % 3 + 1;
-        trio.kill(killed).await;
-        let took = trio.wait_until("others lead", is_led_without(killed)).await;
+        cluster.kill(killed).await;
+        let took = cluster
+            .wait_until("leadership has moved", is_led_without(killed))
+            .await;
         eprintln!("seed {seed}: {took:?} after a broker was killed");
         assert!(took < Duration::from_secs(1), "seed {seed}: {took:?}");
-        trio.start(killed).await;
-        trio.wait_until("all are in sync", are_in_sync).await;
+        cluster.start(killed).await;
+        cluster
+            .wait_until("all replicas are in sync", are_in_sync)
+            .await;
 
-        // An election comes first.
-        trio.kill(controller).await;
-        let took = trio
-            .wait_until("others lead", is_led_without(controller))
+        // This time a controller election precedes the fail-over.
+        cluster.kill(controller).await;
+        let took = cluster
+            .wait_until("leadership has moved", is_led_without(controller))
             .await;
         eprintln!("seed {seed}: {took:?} after the controller was killed");
         assert!(took < Duration::from_secs(3), "seed {seed}: {took:?}");
-        trio.start(controller).await;
-        trio.wait_until("all are in sync", are_in_sync).await;
+        cluster.start(controller).await;
+        cluster
+            .wait_until("all replicas are in sync", are_in_sync)
+            .await;
     });
 }
 
 #[test]
-fn a_broker_that_falls_silent_leads_nothing_after_its_session_and_comes_back_when_it_can() {
+fn an_isolated_broker_loses_its_leaderships_after_the_session_timeout_and_rejoins() {
     for_each_seed(async |seed, simulation| {
-        let trio = Trio::form(&simulation).await;
+        let cluster = Cluster::form(&simulation).await;
         let silent = 1 + usize::try_from(simulation.below(3)).unwrap();
         simulation.network().isolate(&format!("broker-{silent}"));
-        let cut_off = trio.brokers.borrow_mut()[silent - 1].take();
-        let took = trio.wait_until("others lead", is_led_without(silent)).await;
-        eprintln!("seed {seed}: {took:?} after a broker fell silent");
+        let cut_off = cluster.brokers.borrow_mut()[silent - 1].take();
+        let took = cluster
+            .wait_until("leadership has moved", is_led_without(silent))
+            .await;
+        eprintln!("seed {seed}: {took:?} after a broker was isolated");
         assert!(took < Duration::from_secs(10), "seed {seed}: {took:?}");
         simulation.network().heal();
-        trio.brokers.borrow_mut()[silent - 1] = cut_off;
+        cluster.brokers.borrow_mut()[silent - 1] = cut_off;
         let is_back = |image: &Image| !image.brokers[&id(silent)].fenced;
-        let took = trio.wait_until("it is back", is_back).await;
+        let took = cluster.wait_until("the broker is unfenced", is_back).await;
         assert!(took < Duration::from_secs(10), "seed {seed}: {took:?}");
-        trio.wait_until("all are in sync", are_in_sync).await;
+        cluster
+            .wait_until("all replicas are in sync", are_in_sync)
+            .await;
     });
 }
 
 #[test]
-fn a_connection_that_breaks_fences_nobody() {
+fn a_connection_reset_fences_no_broker() {
     for_each_seed(async |seed, simulation| {
-        let trio = Trio::form(&simulation).await;
+        let cluster = Cluster::form(&simulation).await;
         let epochs = |image: &Image| {
             let topic = image.topic("letters").unwrap();
-            let epochs = topic.partitions.iter().map(|each| each.leader_epoch);
-            epochs.collect::<Vec<_>>()
+            topic
+                .partitions
+                .iter()
+                .map(|each| each.leader_epoch)
+                .collect::<Vec<_>>()
         };
-        let before = epochs(&trio.broker(1).image());
+        let before = epochs(&cluster.broker(1).image());
         for (one, other) in [(1, 2), (2, 3), (3, 1), (2, 3)] {
-            let (one, other) = (format!("broker-{one}"), format!("broker-{other}"));
+            let one = format!("broker-{one}");
+            let other = format!("broker-{other}");
             simulation.network().reset(&one, &other);
             simulation
                 .pass(Duration::from_millis(simulation.below(2_000)))
                 .await;
         }
         simulation.pass(Duration::from_secs(20)).await;
-        assert_eq!(epochs(&trio.broker(1).image()), before, "seed {seed}");
+        assert_eq!(epochs(&cluster.broker(1).image()), before, "seed {seed}");
     });
 }
 
-/// Writes numbers with acks=all to wherever the metadata says, until `ends`, and gives those that were
-/// acknowledged, by partition. None waits for more than a second.
+/// Produces numbers with `acks=all` to the current leaders until `ends` is set, and returns the
+/// acknowledged ones with their partitions. Panics if a write takes a second or more.
 async fn produce(
     simulation: Simulation,
     brokers: Brokers,
@@ -224,8 +240,9 @@ async fn produce(
                 .flatten()
                 .next()
                 .map(|broker| broker.image());
-            let topic_seen = seen.and_then(|image| image.topic("letters").cloned());
-            let leader = topic_seen.and_then(|seen| Some(seen.partition(partition)?.leader.0));
+            let leader = seen
+                .and_then(|image| image.topic("letters").cloned())
+                .and_then(|seen| Some(seen.partition(partition)?.leader.0));
             let leader = leader.and_then(|leader| usize::try_from(leader - 1).ok());
             let Some(client) = leader.and_then(|leader| clients.get(leader)) else {
                 continue;
@@ -235,7 +252,7 @@ async fn produce(
             match client.produce(topic, partition, &written, now, None).await {
                 Ok((0, _)) => break acknowledged.push((partition, value)),
                 Ok((error, _)) => assert!(RETRIABLE.contains(&error), "error {error}"),
-                // The connection ended.
+                // The connection was closed.
                 Err(_) => {}
             }
         }
@@ -246,58 +263,64 @@ async fn produce(
 }
 
 #[test]
-fn a_rolling_restart_loses_nothing_and_clients_see_no_error_that_is_final() {
+fn a_rolling_restart_loses_no_records_and_causes_only_retriable_errors() {
     for_each_seed(async |seed, simulation| {
-        let mut trio = Trio::form(&simulation).await;
+        let mut cluster = Cluster::form(&simulation).await;
         let topic = Topic {
             name: "letters",
-            id: trio.broker(1).image().topic("letters").unwrap().id,
+            id: cluster.broker(1).image().topic("letters").unwrap().id,
         };
         let ends = Rc::new(Cell::new(false));
         let producer = produce(
             simulation.clone(),
-            Rc::clone(&trio.brokers),
+            Rc::clone(&cluster.brokers),
             topic,
             Rc::clone(&ends),
         );
         let producer = tokio::task::spawn_local(producer);
         for id in [2, 3, 1] {
             simulation.pass(Duration::from_secs(1)).await;
-            let stopping = trio.brokers.borrow_mut()[id - 1].take().unwrap();
+            let stopping = cluster.brokers.borrow_mut()[id - 1].take().unwrap();
             let begun = simulation.now().0;
             stopping.shutdown().await.unwrap();
             let took = simulation.now().0 - begun;
             eprintln!("seed {seed}: broker {id} stopped in {took} ms");
             assert!(took < 1_000, "seed {seed}: {took} ms");
-            let took = trio.wait_until("others lead", is_led_without(id)).await;
+            let took = cluster
+                .wait_until("leadership has moved", is_led_without(id))
+                .await;
             assert!(took < Duration::from_millis(100), "seed {seed}: {took:?}");
-            // Nobody waits for it meanwhile.
+            // Writes must not wait for the stopped broker.
             simulation.pass(Duration::from_secs(2)).await;
-            trio.start(id).await;
-            trio.wait_until("all are in sync", are_in_sync).await;
+            cluster.start(id).await;
+            cluster
+                .wait_until("all replicas are in sync", are_in_sync)
+                .await;
         }
         ends.set(true);
         let acknowledged = producer.await.unwrap();
         assert!(acknowledged.len() > 100, "{}", acknowledged.len());
         let mut found = Vec::new();
         for partition in 0..PARTITIONS {
-            let image = trio.broker(1).image();
+            let image = cluster.broker(1).image();
             let leader = image.topic("letters").unwrap().partitions[partition as usize].leader;
             let client = Client::of(&simulation, "reader", &format!("broker-{leader}"), 9092);
             let mut next = 0;
             loop {
-                let fetched = client.fetch(topic, partition, next, Duration::ZERO);
-                let fetched = fetched.await.unwrap();
-                let (records, behind) = read(fetched.records.as_ref(), next);
+                let fetched = client
+                    .fetch(topic, partition, next, Duration::ZERO)
+                    .await
+                    .unwrap();
+                let (records, next_offset) = read(fetched.records.as_ref(), next);
                 found.extend(
                     records
                         .into_iter()
                         .map(|(_, (_, value))| (partition, value)),
                 );
-                if behind == next {
+                if next_offset == next {
                     break;
                 }
-                next = behind;
+                next = next_offset;
             }
         }
         let lost = acknowledged.iter().find(|written| !found.contains(written));
@@ -306,29 +329,33 @@ fn a_rolling_restart_loses_nothing_and_clients_see_no_error_that_is_final() {
 }
 
 #[test]
-fn a_broker_that_stops_sends_its_producers_on_before_it_closes_their_connections() {
+fn a_stopping_broker_redirects_producers_before_it_closes_their_connections() {
     for_each_seed(async |seed, simulation| {
-        let trio = Trio::form(&simulation).await;
-        let (stopping, name) = (trio.broker(1), "letters");
+        let cluster = Cluster::form(&simulation).await;
+        let stopping = cluster.broker(1);
+        let name = "letters";
         let id = stopping.image().topic(name).unwrap().id;
         let client = Client::of(&simulation, "producer", "broker-1", 9092);
         let late = async {
-            trio.wait_until("others lead", is_led_without(1)).await;
+            cluster
+                .wait_until("leadership has moved", is_led_without(1))
+                .await;
             simulation.pass(Duration::from_millis(50)).await;
-            let (topic, now) = (Topic { name, id }, simulation.now());
+            let topic = Topic { name, id };
+            let now = simulation.now();
             client.produce(topic, 0, &[(None, 1)], now, None).await
         };
-        let (_, told) = tokio::join!(stopping.shutdown(), late);
+        let (_, response) = tokio::join!(stopping.shutdown(), late);
         let moved = ErrorCode::NotLeaderOrFollower.code();
-        assert_eq!(told.map(|(error, _)| error), Ok(moved), "seed {seed}");
+        assert_eq!(response.map(|(error, _)| error), Ok(moved), "seed {seed}");
     });
 }
 
 #[test]
-fn brokers_that_all_stop_wait_for_nobody() {
+fn stopping_all_brokers_does_not_wait_for_a_quorum() {
     for_each_seed(async |seed, simulation| {
-        let mut trio = Trio::form(&simulation).await;
-        let brokers = trio.brokers.take().map(Option::unwrap);
+        let mut cluster = Cluster::form(&simulation).await;
+        let brokers = cluster.brokers.take().map(Option::unwrap);
         let begun = simulation.now().0;
         let stopped = tokio::join!(
             brokers[0].shutdown(),
@@ -339,7 +366,7 @@ fn brokers_that_all_stop_wait_for_nobody() {
         eprintln!("seed {seed}: all at once stopped in {took} ms");
         assert!(stopped.0.and(stopped.1).and(stopped.2).is_ok());
         assert!(took < 3_000, "seed {seed}: {took} ms");
-        let [one, two, three] = &mut trio.nodes;
+        let [one, two, three] = &mut cluster.nodes;
         let begun = simulation.now().0;
         let started = tokio::join!(
             one.start(config_of(1)),
@@ -359,32 +386,34 @@ fn brokers_that_all_stop_wait_for_nobody() {
 }
 
 #[test]
-fn two_of_three_that_were_killed_go_on_without_the_third() {
+fn two_of_three_killed_nodes_recover_without_the_third() {
     for_each_seed(async |seed, simulation| {
-        let mut trio = Trio::form(&simulation).await;
+        let mut cluster = Cluster::form(&simulation).await;
         for id in 1..=3 {
-            trio.kill(id).await;
+            cluster.kill(id).await;
         }
-        let [one, two, _] = &mut trio.nodes;
+        let [one, two, _] = &mut cluster.nodes;
         let (one, two) = tokio::join!(one.start(config_of(1)), two.start(config_of(2)));
         let [one, two] = [one, two].map(|broker| Some(Rc::new(broker.unwrap())));
-        *trio.brokers.borrow_mut() = [one, two, None];
-        let took = trio.wait_until("others lead", is_led_without(3)).await;
+        *cluster.brokers.borrow_mut() = [one, two, None];
+        let took = cluster
+            .wait_until("leadership has moved", is_led_without(3))
+            .await;
         eprintln!("seed {seed}: {took:?} after all were killed");
         assert!(took < Duration::from_secs(10), "seed {seed}: {took:?}");
     });
 }
 
 #[test]
-fn a_controller_without_space_leaves_new_topics_to_another() {
+fn a_controller_with_a_full_disk_hands_over_leadership() {
     for_each_seed(async |seed, simulation| {
-        let trio = Trio::form(&simulation).await;
-        let first = trio.controller().await;
-        trio.nodes[first - 1].limit_space(Some(0));
+        let cluster = Cluster::form(&simulation).await;
+        let first = cluster.controller().await;
+        cluster.nodes[first - 1].limit_space(Some(0));
         for name in ["one", "two", "three"] {
-            let created = trio.broker(first).create_topic(name, 1, &[]).await;
+            let created = cluster.broker(first).create_topic(name, 1, &[]).await;
             assert!(created.is_ok(), "seed {seed}, topic {name}: {created:?}");
         }
-        assert_ne!(trio.controller().await, first, "seed {seed}");
+        assert_ne!(cluster.controller().await, first, "seed {seed}");
     });
 }

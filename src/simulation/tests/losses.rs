@@ -1,4 +1,4 @@
-//! The replica that leads a partition has lost records, and others have them.
+//! Tests of a leader that has lost records which other replicas still have.
 
 use super::administrators::{change_directory, reassign, throttle_moves};
 use super::client::Client;
@@ -10,8 +10,8 @@ use crate::broker::BrokerHandle;
 use milena_wire::model::BrokerId;
 
 const RECORDS: usize = 100;
-/// Longer than from one checkpoint to the next, and than any election.
-const WHILE: Duration = Duration::from_secs(15);
+/// Longer than the checkpoint interval or an election.
+const SETTLE: Duration = Duration::from_secs(15);
 
 fn config_of(id: usize) -> ServerConfig {
     let settings = [
@@ -22,7 +22,7 @@ fn config_of(id: usize) -> ServerConfig {
     config_with(&format!("broker-{id}"), id, &settings)
 }
 
-/// Three brokers; the first leads `letters`, and has it in `/one`.
+/// Three brokers. Broker 1 leads `letters` and stores it in `/one`.
 struct Cluster {
     simulation: Simulation,
     nodes: [Node; 3],
@@ -34,13 +34,13 @@ impl Cluster {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let brokers = start(&mut nodes).await;
         create(&admin(&simulation), replicas).await;
-        simulation.pass(WHILE).await;
+        simulation.pass(SETTLE).await;
         let letters = brokers[0].partition("letters", 0);
         letters
             .send_all(vec!["x".repeat(1000); RECORDS])
             .await
             .unwrap();
-        simulation.pass(WHILE).await;
+        simulation.pass(SETTLE).await;
         Cluster {
             simulation,
             nodes,
@@ -48,7 +48,8 @@ impl Cluster {
         }
     }
 
-    /// Returns when the controller knows of `/two`; the one batch keeps the move from ending for long.
+    /// Starts a throttled move to `/two`, which the one large batch keeps from finishing, and
+    /// returns once the controller has recorded the new directory.
     async fn begin_move(&self) {
         let recorded = || self.partition().directory_of(BrokerId(1));
         let before = recorded();
@@ -58,19 +59,20 @@ impl Cluster {
         assert_ne!(recorded(), before);
     }
 
-    /// Kills all, and has something happen to the first. It is among the last two in sync, and the first to be back.
-    async fn restart_after(&mut self, mishap: impl FnOnce(&Node)) {
+    /// Kills all brokers, applies `fault` to broker 1 and restarts them. Broker 1 is among the last
+    /// two ISR members and is the first to return.
+    async fn restart_after(&mut self, fault: impl FnOnce(&Node)) {
         self.nodes[2].kill().await;
         self.simulation.pass(Duration::from_secs(3)).await;
         for node in &mut self.nodes {
             node.kill().await;
         }
-        mishap(&self.nodes[0]);
+        fault(&self.nodes[0]);
         for other in &self.nodes[1..] {
             other.slow_disk(Duration::from_millis(100)..=Duration::from_millis(110));
         }
         self.brokers = start(&mut self.nodes).await;
-        self.simulation.pass(WHILE).await;
+        self.simulation.pass(SETTLE).await;
     }
 
     async fn set(&self, key: &str, value: &str) {
@@ -79,14 +81,14 @@ impl Cluster {
             .alter_topic("letters", &changes)
             .await
             .unwrap();
-        self.simulation.pass(WHILE).await;
+        self.simulation.pass(SETTLE).await;
     }
 
     fn partition(&self) -> milena_metadata::PartitionImage {
         self.brokers[1].image().topic("letters").unwrap().partitions[0].clone()
     }
 
-    /// How many records whoever leads has.
+    /// Returns the number of records on the current leader, or `None` without one.
     async fn served(&self) -> Option<usize> {
         let leader = usize::try_from(self.partition().leader.0).ok()?;
         let letters = self.brokers[leader - 1].partition("letters", 0);
@@ -114,11 +116,11 @@ fn empty_segment(node: &Node) {
 
 #[test]
 fn a_replica_that_has_lost_committed_records_does_not_lead_and_is_copied_again() {
-    for (seed, mishap) in (0..6).zip([remove_partition, empty_segment].iter().cycle()) {
+    for (seed, fault) in (0..6).zip([remove_partition, empty_segment].iter().cycle()) {
         Simulation::run(seed, async |simulation| {
             let mut cluster = Cluster::with_replicas(simulation, &[1, 2, 3]).await;
             let written = logs(&cluster.nodes[0]);
-            cluster.restart_after(mishap).await;
+            cluster.restart_after(fault).await;
             assert_eq!(cluster.served().await, Some(RECORDS), "seed {seed}");
             assert_eq!(cluster.partition().isr.len(), 3, "seed {seed}");
             assert!(logs(&cluster.nodes[0]) == written, "seed {seed}");
@@ -127,12 +129,12 @@ fn a_replica_that_has_lost_committed_records_does_not_lead_and_is_copied_again()
 }
 
 #[test]
-fn the_last_replica_in_sync_that_is_empty_takes_nothing_from_those_that_lag() {
-    for mishap in [remove_partition, empty_segment] {
+fn an_emptied_last_isr_member_does_not_truncate_lagging_replicas() {
+    for fault in [remove_partition, empty_segment] {
         Simulation::run(1, async |simulation| {
             let mut cluster = Cluster::with_replicas(simulation, &[1, 3]).await;
             cluster.set("min.insync.replicas", "1").await;
-            cluster.restart_after(mishap).await;
+            cluster.restart_after(fault).await;
             assert_eq!(cluster.served().await, None);
             cluster.set("unclean.leader.election.enable", "true").await;
             assert_eq!(cluster.served().await, Some(RECORDS));
@@ -141,25 +143,25 @@ fn the_last_replica_in_sync_that_is_empty_takes_nothing_from_those_that_lag() {
 }
 
 #[test]
-fn an_unclean_election_passes_over_a_replica_that_has_lost_its_records() {
+fn an_unclean_election_skips_a_replica_that_has_lost_its_records() {
     Simulation::run(1, async |simulation| {
         let mut cluster = Cluster::with_replicas(simulation.clone(), &[1, 3, 2]).await;
         for index in [1, 2, 0] {
             cluster.nodes[index].kill().await;
-            simulation.pass(WHILE).await;
+            simulation.pass(SETTLE).await;
         }
         remove_partition(&cluster.nodes[0]);
         let [one, two, _] = &mut cluster.nodes;
         let started = tokio::join!(one.start(config_of(1)), two.start(config_of(2)));
         (cluster.brokers[0], cluster.brokers[1]) = (started.0.unwrap(), started.1.unwrap());
-        simulation.pass(WHILE).await;
+        simulation.pass(SETTLE).await;
         cluster.set("unclean.leader.election.enable", "true").await;
         assert_eq!(cluster.served().await, Some(RECORDS));
     });
 }
 
 #[test]
-fn a_log_on_its_way_from_a_directory_that_is_missing_does_not_begin_anew() {
+fn a_log_whose_source_directory_is_missing_during_a_move_is_not_recreated_empty() {
     for (replicas, served) in [(&[1][..], None), (&[1, 2, 3], Some(RECORDS))] {
         Simulation::run(1, async |simulation| {
             let mut cluster = Cluster::with_replicas(simulation, replicas).await;
@@ -175,36 +177,38 @@ fn a_log_on_its_way_from_a_directory_that_is_missing_does_not_begin_anew() {
 }
 
 #[test]
-fn another_leads_when_the_directory_fails_that_a_log_is_leaving() {
+fn leadership_fails_over_when_the_source_directory_of_a_move_fails() {
     Simulation::run(1, async |simulation| {
         let cluster = Cluster::with_replicas(simulation.clone(), &[1, 2, 3]).await;
         cluster.begin_move().await;
         cluster.nodes[0].fail_directory("/one");
-        // Others notice it: a log that fails itself says so by itself.
-        let made = cluster.brokers[1].create_topic("others", 9, &[]);
-        made.await.unwrap();
-        simulation.pass(WHILE).await;
+        // Let other logs detect the failure. A log that hits the error would report itself.
+        cluster.brokers[1]
+            .create_topic("others", 9, &[])
+            .await
+            .unwrap();
+        simulation.pass(SETTLE).await;
         assert_ne!(cluster.partition().leader, BrokerId(1));
         assert_eq!(cluster.served().await, Some(RECORDS));
     });
 }
 
 #[test]
-fn a_move_between_directories_goes_on_when_its_log_is_cut_back() {
+fn a_move_between_directories_continues_after_a_truncation() {
     Simulation::run(1, async |simulation| {
         let cluster = Cluster::with_replicas(simulation.clone(), &[1, 2, 3]).await;
         throttle_moves(&simulation, 20_000).await;
         for other in ["broker-2", "broker-3"] {
             simulation.network().cut("broker-1", other);
         }
-        // It is copied at once, and paid for until the log has other batches.
+        // The move copies this batch at once, then is throttled until after the truncation.
         let letters = cluster.brokers[0].partition("letters", 0);
         let uncommitted = letters.send("x".repeat(500_000));
         tokio::time::timeout(Duration::from_secs(1), uncommitted)
             .await
             .unwrap_err();
         change_directory(&simulation, ("letters", 0), 1, "/two").await;
-        simulation.pass(WHILE).await;
+        simulation.pass(SETTLE).await;
         let leader = &cluster.brokers[cluster.partition().leader.0 as usize - 1];
         leader
             .partition("letters", 0)
@@ -212,7 +216,7 @@ fn a_move_between_directories_goes_on_when_its_log_is_cut_back() {
             .await
             .unwrap();
         simulation.network().heal();
-        simulation.pass(6 * WHILE).await;
+        simulation.pass(6 * SETTLE).await;
         let segments = logs(&cluster.nodes[0]);
         assert!(
             segments
@@ -226,12 +230,12 @@ fn a_move_between_directories_goes_on_when_its_log_is_cut_back() {
 }
 
 #[test]
-fn a_replica_that_was_moved_away_and_back_unnoticed_says_in_which_directory_it_is() {
+fn a_replica_reassigned_away_and_back_while_isolated_reports_its_directory() {
     Simulation::run(1, async |simulation| {
         let cluster = Cluster::with_replicas(simulation.clone(), &[1, 2]).await;
         let directory = cluster.partition().directory_of(BrokerId(1));
         simulation.network().isolate("broker-1");
-        simulation.pass(WHILE).await;
+        simulation.pass(SETTLE).await;
         move_to(&simulation, &admin(&simulation), &[2, 3]).await;
         let client = Client::of(&simulation, "mover", "broker-3", 9092);
         assert_eq!(
@@ -239,7 +243,7 @@ fn a_replica_that_was_moved_away_and_back_unnoticed_says_in_which_directory_it_i
             Ok(0)
         );
         simulation.network().heal();
-        simulation.pass(WHILE).await;
+        simulation.pass(SETTLE).await;
         assert_eq!(cluster.partition().directory_of(BrokerId(1)), directory);
     });
 }

@@ -1,7 +1,7 @@
 //! The machines of a trial, and the life cycle of the node on each.
 //!
-//! Nodes start in the background, so that faults can hit a start. Invariant: a node exits by itself only if a fault was
-//! injected into its disk; any other exit fails the trial.
+//! Nodes start in the background, so that faults can hit a start. Invariant: a node exits by itself
+//! only if a fault was injected into its disk; any other exit fails the trial.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -24,7 +24,7 @@ use milena_wire::model::Timestamp;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL: Duration = Duration::from_millis(50);
 
-/// What the workloads need to know about the cluster.
+/// The cluster state that the workloads read.
 #[derive(Debug)]
 pub(super) struct ClusterState {
     /// The convergence checks are running. Workloads must not change the metadata meanwhile.
@@ -98,7 +98,8 @@ impl Machine {
         }
     }
 
-    /// Kills the node. After a failed flush the machine is also rebooted, if that loses no acknowledged write.
+    /// Kills the node. After a failed flush the machine is also rebooted, if that loses no
+    /// acknowledged write.
     pub(super) async fn kill(&mut self, plan: &Plan) {
         if self.has_failed_directory && plan.flushes {
             return self.lose_power().await;
@@ -128,7 +129,7 @@ impl Machine {
         }
     }
 
-    /// Notices a completed start or an exit.
+    /// Updates the process state after a completed startup or an exit.
     async fn refresh(&mut self) {
         let exit = match &mut self.process {
             Process::Down => None,
@@ -216,12 +217,16 @@ impl Machines {
             }
             self.simulation.pass(START_POLL).await;
         }
-        let starting = self.machines.iter().filter(|it| it.handle().is_none());
-        let starting: Vec<usize> = starting.map(|machine| machine.id).collect();
+        let starting: Vec<usize> = self
+            .machines
+            .iter()
+            .filter(|it| it.handle().is_none())
+            .map(|machine| machine.id)
+            .collect();
         panic!("nodes {starting:?} did not start within {START_TIMEOUT:?}");
     }
 
-    /// Notices completed starts and exits, and checks the invariants that hold at all times.
+    /// Updates all process states and checks the invariants that hold at all times.
     pub(super) async fn refresh(&mut self) {
         for machine in &mut self.machines {
             machine.refresh().await;
@@ -230,8 +235,10 @@ impl Machines {
     }
 
     pub(super) fn machine(&mut self, id: usize) -> &mut Machine {
-        let found = self.machines.iter_mut().find(|machine| machine.id == id);
-        found.expect("a node of the trial")
+        self.machines
+            .iter_mut()
+            .find(|machine| machine.id == id)
+            .expect("a node of the trial")
     }
 
     pub(super) fn ids(&self) -> Vec<usize> {

@@ -1,4 +1,5 @@
-//! Operations on whole machines between two rounds of faults: a broker joins or leaves, or a node loses data.
+//! Operations on whole machines between two rounds of faults: a broker joins or leaves, or a node
+//! loses data.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use milena_wire::protocol::messages::UnregisterBrokerRequest;
 const DRAINED_WITHIN: u32 = 300;
 
 impl Machines {
-    /// A node restarts without its unflushed writes or with an empty disk, if all its data is also elsewhere.
+    /// Restarts a node without its unflushed writes or with an empty disk, provided that other
+    /// replicas have all its data.
     pub(super) async fn lose_data(&mut self) {
         self.state.is_converging.set(true);
         // Requests that were sent earlier have completed or timed out by then.
@@ -35,14 +37,17 @@ impl Machines {
 
     fn can_lose(&self, broker: BrokerId) -> bool {
         let image = self.first().image();
-        let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        partitions.all(|partition| {
-            let is_elsewhere = partition.isr.iter().any(|id| *id != broker);
-            is_elsewhere && !partition.special().is_reassigning()
-        })
+        image
+            .topics
+            .values()
+            .flat_map(|topic| &topic.partitions)
+            .all(|partition| {
+                let is_elsewhere = partition.isr.iter().any(|id| *id != broker);
+                is_elsewhere && !partition.special().is_reassigning()
+            })
     }
 
-    /// A fourth broker joins, or leaves for good.
+    /// Adds a fourth broker, or decommissions it if it exists.
     pub(super) async fn resize(&mut self) {
         let position = EXTRA_BROKER - 1;
         if !self.ids().contains(&EXTRA_BROKER) {
@@ -54,19 +59,19 @@ impl Machines {
         }
         self.state.is_converging.set(true);
         self.state.brokers.set(3);
-        // A move to it that was asked just now would arrive behind the last look.
+        // Let reassignments to this broker that are in flight arrive before it is drained.
         self.simulation.pass(Duration::from_secs(5)).await;
         let client = Client::new(&self.simulation, "drainer", 3);
         self.drain(&client, 4).await;
         self.machines.remove(position).stop().await;
         let unregister = || message!(UnregisterBrokerRequest { broker_id: 4 });
-        while !matches!(client.send(unregister()).await, Ok(told) if told.error_code == 0) {
+        while !matches!(client.send(unregister()).await, Ok(response) if response.error_code == 0) {
             self.simulation.pass(Duration::from_secs(1)).await;
         }
         self.state.is_converging.set(false);
     }
 
-    /// Moves everything that a broker has to others.
+    /// Reassigns all replicas of `broker` to other brokers.
     async fn drain(&self, client: &Client, broker: i32) {
         for _ in 0..DRAINED_WITHIN {
             let image = self.first().image();
@@ -75,8 +80,12 @@ impl Machines {
                 for (partition, index) in topic.partitions.iter().zip(0..) {
                     let special = partition.special();
                     let stays = |id: &&BrokerId| !special.removing.contains(id);
-                    let target = partition.replicas.iter().filter(stays).map(|id| id.0);
-                    let mut target: Vec<i32> = target.collect();
+                    let mut target: Vec<i32> = partition
+                        .replicas
+                        .iter()
+                        .filter(stays)
+                        .map(|id| id.0)
+                        .collect();
                     is_empty &= !partition.replicas.contains(&BrokerId(broker));
                     if let Some(at) = target.iter().position(|id| *id == broker) {
                         let other = (1..broker).find(|id| !target.contains(id)).unwrap();
@@ -90,6 +99,6 @@ impl Machines {
             }
             self.simulation.pass(Duration::from_secs(1)).await;
         }
-        panic!("broker {broker} keeps its replicas");
+        panic!("broker {broker} still has replicas after {DRAINED_WITHIN} s");
     }
 }

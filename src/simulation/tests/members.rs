@@ -1,4 +1,4 @@
-//! Members of a group of a trial, which read `kept` and commit how far they are.
+//! The consumer group workload of a trial: members read the topic `kept` and commit their offsets.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,50 +10,50 @@ use milena_net::connector::CallError;
 
 const GROUP: &str = "readers";
 
-/// For each partition the offset that was committed last, as was told, and those that may have been
-/// since.
+/// For each partition, the last acknowledged offset commit and the later commits whose outcome is
+/// unknown.
 #[derive(Debug, Default)]
 pub(super) struct Commits(RefCell<BTreeMap<i32, (i64, Vec<i64>)>>);
 
 impl Commits {
-    /// An offset that is committed now must be one of these.
+    /// Asserts that `found` is the last acknowledged commit or a later one of unknown outcome.
     fn check(&self, partition: i32, found: i64) {
         let commits = self.0.borrow();
-        let (last, maybe) = commits.get(&partition).cloned().unwrap_or((-1, Vec::new()));
+        let (last, unknown) = commits.get(&partition).cloned().unwrap_or((-1, Vec::new()));
         assert!(
-            found == last || maybe.contains(&found),
-            "partition {partition} is committed at {found}, not at {last} or one of {maybe:?}"
+            found == last || unknown.contains(&found),
+            "partition {partition} is committed at {found}, not at {last} or one of {unknown:?}"
         );
     }
 
     fn note(&self, partition: i32, offset: i64, known: bool) {
         let mut commits = self.0.borrow_mut();
-        let (last, maybe) = commits.entry(partition).or_insert((-1, Vec::new()));
+        let (last, unknown) = commits.entry(partition).or_insert((-1, Vec::new()));
         if known {
-            (*last, *maybe) = (offset, Vec::new());
+            (*last, *unknown) = (offset, Vec::new());
         } else {
-            maybe.push(offset);
+            unknown.push(offset);
         }
     }
 
-    /// At the end of a trial.
+    /// Checks the committed offsets at the end of a trial.
     pub(super) async fn judge(&self, trial: &Trial) {
         let client = trial.client("judge");
         for partition in 0..PARTITIONS {
             let committed = client.committed(GROUP, trial.topics.kept, partition).await;
-            self.check(partition, committed.expect("the last broker answers"));
+            self.check(partition, committed.expect("fetch the committed offset"));
         }
     }
 }
 
-/// A member, and where it is in the partitions it has.
+/// A group member and its position in each assigned partition.
 struct Member {
     client: Client,
     membership: Membership,
-    held: BTreeMap<i32, i64>,
+    positions: BTreeMap<i32, i64>,
 }
 
-/// Reads and commits what the group assigns it; begins anew when it is told to.
+/// Consumes and commits the assigned partitions, and rejoins the group after being fenced.
 pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
     let mut member = Member {
         client: trial.client(name),
@@ -61,7 +61,7 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
             id: name.to_owned(),
             epoch: 0,
         },
-        held: BTreeMap::new(),
+        positions: BTreeMap::new(),
     };
     while member.client.find_coordinator(GROUP).await != Ok(0) {
         trial.breathe(1000).await;
@@ -69,14 +69,14 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
     while trial.goes_on() {
         match trial.simulation.below(300) {
             0 => member.leave(trial).await,
-            // So long that others may have its partitions.
+            // Stall long enough for the session to expire and the partitions to be reassigned.
             1 => trial.breathe(120_000).await,
             2..10 if trial.cluster.is_healthy() => member.check_commits(trial).await,
             _ => {}
         }
         member.heartbeat(trial).await;
-        for partition in member.held.keys().copied().collect::<Vec<_>>() {
-            member.read_on(trial, partition).await;
+        for partition in member.positions.keys().copied().collect::<Vec<_>>() {
+            member.fetch_and_commit(trial, partition).await;
         }
         trial.breathe(4000).await;
     }
@@ -84,19 +84,19 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
 
 impl Member {
     async fn check_commits(&self, trial: &Trial) {
-        for partition in self.held.keys() {
+        for partition in self.positions.keys() {
             let before = trial
                 .commits
                 .0
                 .borrow()
                 .get(partition)
                 .map(|(last, _)| *last);
-            let told = self
+            let response = self
                 .client
                 .committed(GROUP, trial.topics.kept, *partition)
                 .await;
-            // Another member may have taken it over, and gone on.
-            if let (Ok(found), true) = (told, trial.cluster.is_healthy()) {
+            // Another member may have taken over the partition and committed a later offset.
+            if let (Ok(found), true) = (response, trial.cluster.is_healthy()) {
                 assert!(
                     Some(found) >= before,
                     "partition {partition} is committed at {found}, after {before:?}"
@@ -105,80 +105,85 @@ impl Member {
         }
     }
 
-    /// Leaves the group; it joins again with its next sign of life.
+    /// Leaves the group. The member rejoins with its next heartbeat.
     async fn leave(&mut self, trial: &Trial) {
         self.membership.epoch = -1;
         let topic = trial.topics.kept;
         let left = self.client.heartbeat(GROUP, &self.membership, topic, None);
-        // Whatever becomes of it.
+        // Any outcome is acceptable.
         let _ = left.await;
-        (self.membership.epoch, self.held) = (0, BTreeMap::new());
+        (self.membership.epoch, self.positions) = (0, BTreeMap::new());
     }
 
     async fn heartbeat(&mut self, trial: &Trial) {
-        let held: Vec<i32> = self.held.keys().copied().collect();
+        let owned: Vec<i32> = self.positions.keys().copied().collect();
         let topic = trial.topics.kept;
-        let told = self
+        let response = self
             .client
-            .heartbeat(GROUP, &self.membership, topic, Some(&held))
+            .heartbeat(GROUP, &self.membership, topic, Some(&owned))
             .await;
-        let Ok(told) = told else { return };
-        match told.error_code {
+        let Ok(response) = response else { return };
+        match response.error_code {
             0 => {}
-            // Unknown member, fenced epoch.
+            // UNKNOWN_MEMBER_ID or FENCED_MEMBER_EPOCH.
             25 | 110 => {
-                (self.membership.epoch, self.held) = (0, BTreeMap::new());
+                (self.membership.epoch, self.positions) = (0, BTreeMap::new());
                 return;
             }
             error => {
-                // The coordinator moves, or loads.
+                // The coordinator is moving or loading.
                 assert!([14, 15, 16].contains(&error), "error {error}");
                 return;
             }
         }
-        self.membership.epoch = told.member_epoch;
-        let Some(assignment) = told.assignment else {
+        self.membership.epoch = response.member_epoch;
+        let Some(assignment) = response.assignment else {
             return;
         };
-        let assigned = assignment.topic_partitions.into_iter();
-        let assigned: Vec<i32> = assigned.flat_map(|topic| topic.partitions).collect();
-        self.held
+        let assigned: Vec<i32> = assignment
+            .topic_partitions
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .collect();
+        self.positions
             .retain(|partition, _| assigned.contains(partition));
         for partition in assigned {
-            if !self.held.contains_key(&partition) {
+            if !self.positions.contains_key(&partition) {
                 let committed = self.client.committed(GROUP, topic, partition).await;
-                // What it does not know yet it asks for once more.
+                // If the fetch failed, it is retried with the next assignment.
                 if let Ok(committed) = committed {
-                    // A coordinator that is cut off commits nothing, and tells what it knew last, as Kafka's does.
+                    // As in Kafka, an isolated coordinator rejects commits but returns stale
+                    // offsets.
                     if trial.is_alone() || trial.cluster.is_healthy() {
                         trial.commits.check(partition, committed);
                     }
-                    self.held.insert(partition, committed.max(0));
+                    self.positions.insert(partition, committed.max(0));
                 }
             }
         }
     }
 
-    async fn read_on(&mut self, trial: &Trial, partition: i32) {
-        let (topic, next) = (trial.topics.kept, self.held[&partition]);
+    async fn fetch_and_commit(&mut self, trial: &Trial, partition: i32) {
+        let topic = trial.topics.kept;
+        let next = self.positions[&partition];
         let fetched = self.client.fetch(topic, partition, next, Duration::ZERO);
         let Ok(fetched) = fetched.await else { return };
-        let (_, behind) = read(fetched.records.as_ref(), next);
-        if behind == next {
+        let (_, next_offset) = read(fetched.records.as_ref(), next);
+        if next_offset == next {
             return;
         }
         let committed = self
             .client
-            .commit(GROUP, &self.membership, (topic, partition), behind)
+            .commit(GROUP, &self.membership, (topic, partition), next_offset)
             .await;
         match committed {
             Ok(0) => {
-                trial.commits.note(partition, behind, true);
-                self.held.insert(partition, behind);
+                trial.commits.note(partition, next_offset, true);
+                self.positions.insert(partition, next_offset);
             }
-            // The coordinator may have changed while it was written.
+            // The coordinator may have changed while the commit was being written.
             Ok(7 | 14..=16 | 56) | Err(CallError::OutcomeUnknown(_)) => {
-                trial.commits.note(partition, behind, false)
+                trial.commits.note(partition, next_offset, false)
             }
             Ok(_) | Err(_) => {}
         }

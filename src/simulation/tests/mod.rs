@@ -53,7 +53,7 @@ use crate::broker::ProducerRecord;
 use crate::config::ServerConfig;
 use milena_wire::model::Offset;
 
-/// That of the binary: a trial spends a tenth of its time on memory.
+/// The same allocator as in the binary. A trial spends a tenth of its time on allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -62,7 +62,7 @@ fn config() -> ServerConfig {
 }
 
 #[test]
-fn what_a_broker_acknowledged_is_there_after_it_was_killed() {
+fn acknowledged_records_survive_a_kill() {
     Simulation::run(1, async |simulation| {
         let mut node = simulation.node("broker-1");
         let broker = node.start(config()).await.unwrap();
@@ -84,14 +84,14 @@ fn what_a_broker_acknowledged_is_there_after_it_was_killed() {
     });
 }
 
-/// Some work, and what is on the disk in the end.
+/// Runs a random workload and returns the final contents of the disk.
 fn files_after(seed: u64) -> BTreeMap<PathBuf, Vec<u8>> {
     Simulation::run(seed, async |simulation| {
         let mut node = simulation.node("broker-1");
         for _ in 0..3 {
             let broker = node.start(config()).await.unwrap();
             let topic = format!("topic-{}", simulation.below(5));
-            // It may be there.
+            // The topic may already exist.
             let _ = broker.create_topic(&topic, 4, &[]).await;
             for _ in 0..simulation.below(200) {
                 let partition = i32::try_from(simulation.below(4)).unwrap();
@@ -115,7 +115,8 @@ fn files_after(seed: u64) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn the_same_seed_gives_the_same_bytes() {
     for seed in 0..10 {
-        let (first, again) = (files_after(seed), files_after(seed));
+        let first = files_after(seed);
+        let again = files_after(seed);
         let differs = first
             .iter()
             .find(|(path, bytes)| again.get(*path) != Some(bytes));
@@ -125,19 +126,22 @@ fn the_same_seed_gives_the_same_bytes() {
     assert_ne!(files_after(1), files_after(2));
 }
 
-/// How long a trial takes that every `cargo test` runs.
+/// The simulated duration of a single-broker trial in a plain `cargo test`.
 const MINUTES: u64 = 10;
-/// The same of a cluster, which costs more.
+/// The simulated duration of a cluster trial, which costs more CPU.
 const CLUSTER_MINUTES: u64 = 2;
 
-/// With `RUST_LOG` set, tells what happens in the first run: when, in seconds, and on which node.
+/// If `RUST_LOG` is set, prints the log of the first run, with the simulated time and the node.
 fn log_if_asked(simulation: &Simulation) {
     if std::env::var_os("RUST_LOG").is_none() {
         return;
     }
-    let (clock, mut logger) = (simulation.clock, env_logger::builder());
+    let clock = simulation.clock;
+    let mut logger = env_logger::builder();
     logger.format(move |line, record| {
-        let node = node::AT_WORK.try_with(String::clone).unwrap_or_default();
+        let node = node::CURRENT_NODE
+            .try_with(String::clone)
+            .unwrap_or_default();
         let seconds = Duration::from_millis(clock.now().0).as_secs_f64();
         if std::thread::panicking() {
             // Every actor reports its end while a failed trial unwinds.
@@ -145,27 +149,28 @@ fn log_if_asked(simulation: &Simulation) {
         }
         writeln!(line, "{seconds:.3} {node:8} {}", record.args())
     });
-    // Another trial may have set it up.
+    // Another trial may have installed the logger already.
     let _ = logger.is_test(true).try_init();
 }
 
 #[test]
-fn a_broker_keeps_its_promises_whatever_ends_it() {
+fn a_broker_keeps_acknowledged_records_under_faults() {
     try_seeds(Plan::for_single_broker, 2, MINUTES);
 }
 
 #[test]
-fn a_cluster_keeps_its_promises_whatever_happens_to_its_brokers() {
+fn a_cluster_keeps_acknowledged_records_under_faults() {
     try_seeds(Plan::for_cluster, 4, CLUSTER_MINUTES);
 }
 
 #[test]
-fn a_trial_runs_the_same_way_again() {
+fn a_trial_is_deterministic() {
     let seed = number("MILENA_SEED_FROM", 3);
     let single: trial::DrawPlan = Plan::for_single_broker;
     for (plan, minutes) in [(single, MINUTES), (Plan::for_cluster, CLUSTER_MINUTES)] {
         let run = || trial::run(seed, plan, number("MILENA_MINUTES", minutes));
-        let (first, again) = (run(), run());
+        let first = run();
+        let again = run();
         assert_eq!(first.operations, again.operations);
         for (first, again) in first.files.iter().zip(&again.files) {
             let differs = first
@@ -178,7 +183,7 @@ fn a_trial_runs_the_same_way_again() {
 }
 
 #[test]
-fn a_broker_whose_disk_is_full_says_so_and_goes_on_when_there_is_space() {
+fn a_broker_with_a_full_disk_rejects_writes_until_space_is_freed() {
     Simulation::run(5, async |simulation| {
         let mut node = simulation.node("broker-1");
         let broker = node.start(config()).await.unwrap();
@@ -200,7 +205,7 @@ fn a_broker_whose_disk_is_full_says_so_and_goes_on_when_there_is_space() {
 }
 
 #[test]
-fn brokers_in_one_simulation_live_and_die_by_themselves() {
+fn killing_one_broker_does_not_affect_another() {
     Simulation::run(6, async |simulation| {
         let mut nodes = ["broker-1", "broker-2"].map(|name| simulation.node(name));
         let mut brokers = Vec::new();
@@ -233,7 +238,7 @@ fn a_paused_broker_responds_only_after_it_is_resumed() {
 }
 
 #[test]
-fn a_topic_made_again_since_the_last_snapshot_keeps_its_records_at_a_restart() {
+fn a_topic_recreated_since_the_last_snapshot_keeps_its_records_across_a_restart() {
     Simulation::run(8, async |simulation| {
         let settings = [("metadata.log.max.record.bytes.between.snapshots", "3000")];
         let config = || ServerConfig::embedded(&settings).unwrap();

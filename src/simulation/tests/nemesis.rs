@@ -1,7 +1,8 @@
 //! Schedules the faults of a trial.
 //!
-//! A trial is a series of rounds. Each round injects a few overlapping faults, repairs everything, and checks that the
-//! cluster converges. A fault hits after a random delay, or at the moment a node reaches a labelled point.
+//! A trial is a series of rounds. Each round injects a few overlapping faults, repairs everything,
+//! and checks that the cluster converges. A fault hits after a random delay, or at the moment a
+//! node reaches a labelled point.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -15,7 +16,7 @@ use milena_actors::runtime::probe::{self, Point};
 const STEPS_PER_ROUND_MAX: u64 = 6;
 /// The delays between steps: within an election, within a broker's session timeout, and beyond it.
 const DELAYS_MS: &[Range<u64>] = &[0..100, 0..2000, 2000..9000, 9000..14_000, 9000..14_000];
-/// Every plan can aim these at a labelled point.
+/// The faults that every plan can aim at a labelled point.
 const AIMED_FAULTS: &[Fault] = &[Fault::Kill, Fault::Pause];
 /// The longest time that a fault waits for a labelled point.
 const AIM_TIMEOUT: Duration = Duration::from_secs(12);
@@ -94,9 +95,11 @@ impl Machines {
         }
     }
 
-    /// Waits for the moment of the next fault. Returns the node that reached a labelled point, if the fault is aimed.
+    /// Waits for the moment of the next fault. Returns the node that reached a labelled point, if
+    /// the fault is aimed.
     async fn wait_for_target(&mut self, last_victim: Option<usize>) -> Option<usize> {
-        // A node that is starting passes through many transitions, all of them worth a second fault.
+        // A node that is starting passes through many transitions, all of them worth a second
+        // fault.
         let starting = last_victim.filter(|id| self.machine(*id).is_starting());
         let timeout = tokio::time::sleep(AIM_TIMEOUT);
         if starting.is_some() && self.simulation.below(2) == 0 {

@@ -1,4 +1,4 @@
-//! Replicas that move between whole brokers while somebody writes.
+//! Tests of partition reassignment under a running producer.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -50,15 +50,15 @@ pub(super) async fn create(admin: &Connector, replicas: &[i32]) {
         replication_factor: -1,
         assignments: vec![partition],
     });
-    let ask = message!(CreateTopicsRequest {
+    let request = message!(CreateTopicsRequest {
         topics: vec![topic],
         timeout_ms: 10_000,
     });
-    let told = admin.send(ask).await.unwrap();
-    assert_eq!(told.topics[0].error_code, 0);
+    let response = admin.send(request).await.unwrap();
+    assert_eq!(response.topics[0].error_code, 0);
 }
 
-/// Moves it, and returns when that is done.
+/// Reassigns `letters` to `replicas` and waits for the reassignment to complete.
 pub(super) async fn move_to(simulation: &Simulation, admin: &Connector, replicas: &[i32]) {
     let partition = message!(ReassignablePartition {
         partition_index: 0,
@@ -68,24 +68,24 @@ pub(super) async fn move_to(simulation: &Simulation, admin: &Connector, replicas
         name: "letters".into(),
         partitions: vec![partition],
     });
-    let ask = message!(AlterPartitionReassignmentsRequest {
+    let request = message!(AlterPartitionReassignmentsRequest {
         topics: vec![topic],
         timeout_ms: 10_000,
     });
-    let told = admin.send(ask).await.unwrap();
-    assert_eq!(told.responses[0].partitions[0].error_code, 0);
+    let response = admin.send(request).await.unwrap();
+    assert_eq!(response.responses[0].partitions[0].error_code, 0);
     for _ in 0..100 {
-        let ask = ListPartitionReassignmentsRequest::default();
-        let told = admin.send(ask).await.unwrap();
-        if told.topics.is_empty() {
+        let request = ListPartitionReassignmentsRequest::default();
+        let response = admin.send(request).await.unwrap();
+        if response.topics.is_empty() {
             return;
         }
         simulation.pass(Duration::from_millis(100)).await;
     }
-    panic!("the topic does not arrive");
+    panic!("the reassignment did not complete");
 }
 
-/// Writes numbers with acks=all until `done`; gives those that were acknowledged.
+/// Produces numbers with `acks=all` until `done` is set. Returns the acknowledged ones.
 async fn write(simulation: &Simulation, brokers: &[BrokerHandle], done: &Cell<bool>) -> Vec<u64> {
     let written = RefCell::new(Vec::new());
     let mut number = 0;
@@ -94,7 +94,7 @@ async fn write(simulation: &Simulation, brokers: &[BrokerHandle], done: &Cell<bo
             let letters = broker.partition("letters", 0);
             match letters.send(number.to_string()).await {
                 Ok(_) => written.borrow_mut().push(number),
-                // Another one leads now, or nobody knows whether it is stored.
+                // Another broker is the leader, or the outcome is unknown.
                 Err(AppendError::NotHere(..) | AppendError::Undecided) => {}
                 Err(error) => panic!("{number}: {error}"),
             }
@@ -107,12 +107,14 @@ async fn write(simulation: &Simulation, brokers: &[BrokerHandle], done: &Cell<bo
 
 fn has_files(node: &Node) -> bool {
     let files = node.files();
-    let mut paths = files.keys().map(|path| path.to_string_lossy());
-    paths.any(|path| path.contains("/letters-0"))
+    files
+        .keys()
+        .map(|path| path.to_string_lossy())
+        .any(|path| path.contains("/letters-0"))
 }
 
 #[test]
-fn a_topic_moves_to_other_brokers_under_its_producer() {
+fn a_reassignment_under_load_loses_no_acknowledged_record() {
     Simulation::run(1, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let [one, two, three] = &mut nodes;
@@ -141,12 +143,12 @@ fn a_topic_moves_to_other_brokers_under_its_producer() {
         let leader = &brokers[usize::try_from(partition.leader.0).unwrap() - 1];
         let mut stream = leader.partition("letters", 0).stream(Offset::ZERO);
         for number in written {
-            // What nobody knew of may be in between.
+            // Skip the records whose outcome was unknown.
             let text = Some(number.to_string().into());
             while stream.next().await.unwrap().unwrap().value != text {}
         }
         simulation.pass(Duration::from_secs(10)).await;
-        assert!(!has_files(&nodes[0]), "the old replica is gone");
+        assert!(!has_files(&nodes[0]), "the old replica was not deleted");
         assert!(has_files(&nodes[2]));
     });
 }

@@ -1,7 +1,9 @@
-//! The plan of a trial, drawn from its seed: the cluster's layout and settings, and the enabled faults and workloads.
+//! The plan of a trial, drawn from its seed: the cluster's layout and settings, and the enabled
+//! faults and workloads.
 //!
-//! Each seed enables only a random subset (swarm testing), so that a combination of a few rare events fills a whole
-//! trial. Invariant: no plan combines faults under which Kafka's contract allows the loss of acknowledged records.
+//! Each seed enables only a random subset (swarm testing), so that a combination of a few rare
+//! events fills a whole trial. Invariant: no plan combines faults under which Kafka's contract
+//! allows the loss of acknowledged records.
 
 use super::faults::Fault;
 use crate::config::ServerConfig;
@@ -12,10 +14,11 @@ type Setting = (&'static str, &'static str);
 
 /// Dedicated controllers have the node ids from this one on.
 const FIRST_CONTROLLER: usize = 11;
-/// The broker that joins and leaves a running cluster. It has no vote.
+/// The broker that joins and leaves a running cluster. It is not a voter.
 pub(super) const EXTRA_BROKER: usize = 4;
 
-/// Settings of every node. The intervals are short, so that a trial of two minutes rolls, compacts and deletes segments.
+/// Settings of every node. The intervals are short, so that a trial of two minutes rolls, compacts
+/// and deletes segments.
 const COMMON: &[Setting] = &[
     ("log.dirs", "/one,/two"),
     ("milena.data.threads", "2"),
@@ -37,8 +40,8 @@ const REPLICATED: &[Setting] = &[
     ("controller.listener.names", "CONTROLLER"),
 ];
 
-/// Each of these applies with a probability of one third. They make small logs behave like large ones, and rare events
-/// frequent.
+/// Each of these applies with a probability of one third. They make small logs behave like large
+/// ones, and rare events frequent.
 const UNUSUAL: &[Setting] = &[
     ("log.roll.ms", "10000"),
     ("metadata.log.max.record.bytes.between.snapshots", "20000"),
@@ -68,7 +71,7 @@ pub(super) enum Layout {
     Single,
     /// Three nodes that are brokers and voters.
     Combined,
-    /// The same, grown from a single broker.
+    /// Like `Combined`, but grown from a single broker.
     Grown,
     /// Three brokers, and this many nodes that are only controllers.
     Dedicated(usize),
@@ -129,15 +132,18 @@ pub(super) struct Plan {
     unusual: Vec<Vec<Setting>>,
 }
 
-/// One of `items`.
+/// Picks one of `items` at random.
 pub(super) fn choose<T: Copy>(simulation: &Simulation, items: &[T]) -> T {
     items[simulation.below(items.len() as u64) as usize]
 }
 
-/// Each of `items` with a probability of one in `one_in`.
+/// Picks each of `items` with a probability of one in `one_in`.
 fn subset<T: Copy>(simulation: &Simulation, items: &[T], one_in: u64) -> Vec<T> {
-    let chosen = items.iter().filter(|_| simulation.below(one_in) == 0);
-    chosen.copied().collect()
+    items
+        .iter()
+        .filter(|_| simulation.below(one_in) == 0)
+        .copied()
+        .collect()
 }
 
 impl Plan {
@@ -189,8 +195,8 @@ impl Plan {
         }
     }
 
-    /// A loss of power takes unflushed writes. A replaced disk takes one copy of every record and one vote, so the
-    /// second copy and the other votes must stay.
+    /// A power loss destroys unflushed writes. A replaced disk destroys one copy of every record
+    /// and one vote, so the second copy and the other votes must stay intact.
     fn remove_unsafe_combinations(&mut self) {
         if !self.flushes {
             self.faults.retain(|fault| *fault != Fault::PowerLoss);
@@ -212,7 +218,8 @@ impl Plan {
         self.workloads.contains(&workload)
     }
 
-    /// Whether a disk can be replaced in the middle of other faults. Every partition then needs two replicas.
+    /// Whether a disk can be replaced in the middle of other faults. Every partition then needs two
+    /// replicas.
     pub(super) fn replaces_disks(&self) -> bool {
         self.faults.contains(&Fault::ReplaceDisk)
     }

@@ -1,4 +1,4 @@
-//! Producers of a trial.
+//! The producer workloads of a trial.
 
 use super::client::Client;
 use super::history::{Deed, Outcome, Part};
@@ -6,16 +6,18 @@ use super::trial::{PARTITIONS, Trial};
 use milena_net::connector::CallError;
 use milena_wire::model::ProducerId;
 
-/// Errors that pass: the broker starts, stops or is looked for, too few are in sync, its clock is wrong.
-const PASSING: [i16; 8] = [3, 5, 6, 7, 19, 20, 32, 56];
+/// Transient errors: the leader is starting, stopping or moving, the ISR is too small, the leader's
+/// clock is wrong, or its disk has failed.
+const TRANSIENT_ERRORS: [i16; 8] = [3, 5, 6, 7, 19, 20, 32, 56];
 
-/// Errors after which nobody knows: the time was over, the disk failed.
-const UNKNOWN: [i16; 2] = [7, 56];
+/// Errors that leave the outcome unknown: REQUEST_TIMED_OUT and KAFKA_STORAGE_ERROR.
+const UNKNOWN_OUTCOME_ERRORS: [i16; 2] = [7, 56];
 
-/// Sends to all partitions of `kept` in turn. An idempotent producer sends a batch again until it is
-/// answered, another one does not know what became of it.
+/// Produces to random partitions of `kept`. An idempotent producer retries each batch until it is
+/// acknowledged; a plain producer sends it once and may not learn the outcome.
 pub(super) async fn produce(trial: &Trial, name: &str, idempotent: bool) {
-    let (client, mut process) = (trial.client(name), trial.new_process());
+    let client = trial.client(name);
+    let mut process = trial.new_process();
     let mut producer = None;
     let mut sequences = [0; PARTITIONS as usize];
     while trial.goes_on() {
@@ -29,15 +31,17 @@ pub(super) async fn produce(trial: &Trial, name: &str, idempotent: bool) {
         let producer = producer.map(|id| (id, sequences[partition]));
         let (outcome, base) = send(trial, &client, partition, &values, producer).await;
         let offsets = (0..).map(|at| base.map(|base| base + at));
-        let parts = values.iter().zip(offsets);
-        let parts = parts.map(|(value, offset)| Part::Send {
-            key: u32::try_from(partition).unwrap(),
-            value: *value,
-            offset,
-        });
+        let parts = values
+            .iter()
+            .zip(offsets)
+            .map(|(value, offset)| Part::Send {
+                key: u32::try_from(partition).unwrap(),
+                value: *value,
+                offset,
+            });
         trial.note(process, outcome, Deed::Parts(parts.collect(), Vec::new()));
         if outcome == Outcome::Unknown {
-            // It may still arrive, behind what is sent next.
+            // The batch may still arrive after later ones, so continue as a new process.
             process = trial.new_process();
         }
         sequences[partition] += i32::try_from(values.len()).unwrap();
@@ -52,19 +56,22 @@ async fn send(
     producer: Option<(ProducerId, i32)>,
 ) -> (Outcome, Option<i64>) {
     let written: Vec<_> = values.iter().map(|value| (None, *value)).collect();
-    let (topic, partition) = (trial.topics.kept, i32::try_from(partition).unwrap());
+    let topic = trial.topics.kept;
+    let partition = i32::try_from(partition).unwrap();
     loop {
         let now = trial.now();
-        let answer = client
+        let result = client
             .produce(topic, partition, &written, now, producer)
             .await;
-        match answer {
+        match result {
             Ok((0, base)) => return (Outcome::Ok, Some(base)),
             Ok((error, _)) if producer.is_some() => {
-                // Only what passes may come: nobody else writes as this producer.
-                assert!(PASSING.contains(&error), "error {error}");
+                // No other client uses this producer id, so only transient errors can occur.
+                assert!(TRANSIENT_ERRORS.contains(&error), "error {error}");
             }
-            Ok((error, _)) if UNKNOWN.contains(&error) => return (Outcome::Unknown, None),
+            Ok((error, _)) if UNKNOWN_OUTCOME_ERRORS.contains(&error) => {
+                return (Outcome::Unknown, None);
+            }
             Ok(_) => return (Outcome::Failed, None),
             Err(_) if producer.is_some() => {}
             Err(CallError::OutcomeUnknown(_)) => return (Outcome::Unknown, None),
@@ -74,22 +81,20 @@ async fn send(
     }
 }
 
-/// Writes new values of a few keys of its own to `latest`, and as much to `passing`.
+/// Writes new values for this producer's own keys to `latest`, and the same records to `passing`.
 pub(super) async fn produce_keys(trial: &Trial, name: &str, number: u64) {
     let client = trial.client(name);
     while trial.goes_on() {
         trial.breathe(8000).await;
-        let (key, value) = (
-            trial.simulation.below(20) * 2 + number,
-            trial.new_values(1)[0],
-        );
+        let key = trial.simulation.below(20) * 2 + number;
+        let value = trial.new_values(1)[0];
         let partition = i32::try_from(key % PARTITIONS as u64).unwrap();
         let now = trial.now();
         let written = [(Some(key), value)];
         let latest = client.produce(trial.topics.latest, partition, &written, now, None);
         let outcome = match latest.await {
             Ok((0, _)) => Outcome::Ok,
-            Ok((error, _)) if UNKNOWN.contains(&error) => Outcome::Unknown,
+            Ok((error, _)) if UNKNOWN_OUTCOME_ERRORS.contains(&error) => Outcome::Unknown,
             Err(CallError::OutcomeUnknown(_)) => Outcome::Unknown,
             _ => Outcome::Failed,
         };
@@ -102,7 +107,7 @@ pub(super) async fn produce_keys(trial: &Trial, name: &str, number: u64) {
     }
 }
 
-/// Writes to `risky`, where what was acknowledged may be lost.
+/// Writes to `risky`, which may lose acknowledged records.
 pub(super) async fn produce_at_risk(trial: &Trial) {
     let client = trial.client("daredevil");
     while trial.goes_on() {
@@ -111,7 +116,7 @@ pub(super) async fn produce_at_risk(trial: &Trial) {
         let written = [(None, trial.new_values(1)[0])];
         let now = trial.now();
         let written = client.produce(trial.topics.risky, partition, &written, now, None);
-        // Whatever becomes of it.
+        // Any outcome is acceptable.
         let _ = written.await;
     }
 }

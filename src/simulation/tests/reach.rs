@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::durability::Durability;
 use super::faults::Fault;
 use crate::simulation::Simulation;
-use crate::simulation::node::AT_WORK;
+use crate::simulation::node::CURRENT_NODE;
 use milena_actors::runtime::probe::{self, Event, Point};
 use milena_storage::disk::seeded::Random;
 
@@ -89,7 +89,7 @@ impl Reach {
         let observer = Rc::downgrade(&reach);
         let random = Rc::clone(&simulation.random);
         probe::observe(move |event| {
-            let node = AT_WORK.try_with(|name| node_id(name));
+            let node = CURRENT_NODE.try_with(|name| node_id(name));
             let (Some(reach), Ok(node)) = (observer.upgrade(), node) else {
                 return;
             };
@@ -109,11 +109,11 @@ impl Reach {
         // Each point gets one chance per fault, or the frequent ones would take every fault.
         let fires = |trigger: &mut Trigger| {
             let is_target = trigger.only.is_none_or(|only| only == node);
-            let position = trigger
+            let armed = trigger
                 .points
                 .iter()
-                .position(|it| is_target && *it == point);
-            let armed = position.map(|at| trigger.points.remove(at));
+                .position(|it| is_target && *it == point)
+                .map(|at| trigger.points.remove(at));
             armed.is_some() && random.below(3) == 0
         };
         if let Some(trigger) = self.trigger.borrow_mut().take_if(fires) {
@@ -122,8 +122,8 @@ impl Reach {
         }
     }
 
-    /// Waits until `future` completes or one of `points` fires, and returns the node that reached it. No simulated time
-    /// passes between the point and the return.
+    /// Waits until `future` completes or one of `points` fires, and returns the node that reached
+    /// it. No simulated time passes between the point and the return.
     pub(super) async fn race(
         &self,
         points: &[Point],
@@ -157,6 +157,8 @@ impl Reach {
 
 /// The id at the end of a host name such as `broker-2`.
 fn node_id(host: &str) -> usize {
-    let id = host.rsplit('-').next().and_then(|id| id.parse().ok());
-    id.expect("a host name that ends in the node id")
+    host.rsplit('-')
+        .next()
+        .and_then(|id| id.parse().ok())
+        .expect("a host name that ends in the node id")
 }

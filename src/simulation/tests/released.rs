@@ -1,5 +1,5 @@
-//! A cluster that grows from what a released single broker left on its disk, and is then restarted node by
-//! node: all that clients saw before is there, wherever it is led.
+//! Grows a cluster from the data directory of a released single broker and restarts it node by
+//! node. All records that clients saw before must remain readable from every leader.
 
 use std::io::Read;
 use std::path::Path;
@@ -13,11 +13,11 @@ use super::*;
 use crate::broker::BrokerHandle;
 use milena_metadata::Image;
 
-/// What `tests/fixtures/README.md` says was seen in an archive.
+/// The expected contents of a fixture archive, as described in `tests/fixtures/README.md`.
 #[derive(Deserialize)]
-struct Seen {
+struct Expected {
     cluster_id: String,
-    partitions: BTreeMap<String, SeenPartition>,
+    partitions: BTreeMap<String, ExpectedPartition>,
 }
 
 /// Offset, timestamp, key, value, headers.
@@ -30,12 +30,12 @@ type Record = (
 );
 
 #[derive(Deserialize)]
-struct SeenPartition {
+struct ExpectedPartition {
     start: i64,
     records: Vec<Record>,
 }
 
-/// The topic of which a batch was damaged on the disk.
+/// The topic in the fixture that has a corrupt batch.
 const DAMAGED: &str = "damaged";
 
 fn fixture(name: &str) -> Vec<u8> {
@@ -43,7 +43,7 @@ fn fixture(name: &str) -> Vec<u8> {
     std::fs::read(directory.join(name)).unwrap()
 }
 
-/// The files of a tar archive, below the root.
+/// Returns the files of a gzipped tar archive, with absolute paths.
 fn unpack(archive: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
     let mut bytes = Vec::new();
     let mut reader = flate2::read::GzDecoder::new(archive);
@@ -52,11 +52,13 @@ fn unpack(archive: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
         let end = bytes.iter().position(|byte| *byte == 0);
         String::from_utf8(bytes[..end.unwrap_or(bytes.len())].to_vec()).unwrap()
     };
-    let (mut files, mut at) = (Vec::new(), 0);
+    let mut files = Vec::new();
+    let mut at = 0;
     while bytes[at] != 0 {
-        let (header, content) = (&bytes[at..at + 512], at + 512);
+        let header = &bytes[at..at + 512];
+        let content = at + 512;
         let length = usize::from_str_radix(text(&header[124..136]).trim(), 8).unwrap();
-        // All else are directories, and times.
+        // Skip directories and the extended headers that hold timestamps.
         if header[156] == b'0' {
             let path = Path::new("/").join(text(&header[..100]));
             files.push((path, bytes[content..content + length].to_vec()));
@@ -79,28 +81,29 @@ fn config_of(id: usize) -> ServerConfig {
 async fn wait_until(
     simulation: &Simulation,
     broker: &BrokerHandle,
-    is_so: impl Fn(&Image) -> bool,
+    condition: impl Fn(&Image) -> bool,
 ) {
     for _ in 0..600 {
-        if is_so(&broker.image()) {
+        if condition(&broker.image()) {
             return;
         }
         simulation.pass(Duration::from_millis(100)).await;
     }
-    panic!("a minute later it is not so: {:?}", broker.image().topics);
+    panic!("timed out after a minute: {:?}", broker.image().topics);
 }
 
 fn are_on_all_three(image: &Image) -> bool {
     let topics = image.topics.values();
-    // No other broker can have the whole of a partition that has lost some of its records.
-    let topics = topics.filter(|topic| *topic.name != *DAMAGED);
-    let mut partitions = topics.flat_map(|topic| &topic.partitions);
-    partitions.all(|partition| partition.isr.len() == 3 && partition.replicas.len() == 3)
+    // A partition that has lost records cannot be replicated completely.
+    topics
+        .filter(|topic| *topic.name != *DAMAGED)
+        .flat_map(|topic| &topic.partitions)
+        .all(|partition| partition.isr.len() == 3 && partition.replicas.len() == 3)
 }
 
-async fn find_all(brokers: &[BrokerHandle], seen: &Seen) {
+async fn assert_all_records_readable(brokers: &[BrokerHandle], contents: &Expected) {
     let image = brokers[0].image();
-    for (name, expected) in &seen.partitions {
+    for (name, expected) in &contents.partitions {
         let (topic, index) = name.rsplit_once('-').unwrap();
         if topic == DAMAGED {
             continue;
@@ -120,9 +123,9 @@ async fn find_all(brokers: &[BrokerHandle], seen: &Seen) {
 }
 
 #[test]
-fn a_cluster_grows_from_what_a_released_broker_left_and_keeps_it_through_a_rolling_restart() {
+fn data_of_a_released_broker_survives_growth_to_a_cluster_and_a_rolling_restart() {
     for release in ["ec3d493", "9bd3411"] {
-        let seen: Seen =
+        let contents: Expected =
             serde_json::from_slice(&fixture(&format!("{release}-stopped.json"))).unwrap();
         Simulation::run(51, async |simulation| {
             let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
@@ -136,7 +139,7 @@ fn a_cluster_grows_from_what_a_released_broker_left_and_keeps_it_through_a_rolli
                 three.start(config_of(3)),
             );
             let mut brokers = [started.0, started.1, started.2].map(Result::unwrap);
-            assert_eq!(brokers[1].cluster_id(), seen.cluster_id);
+            assert_eq!(brokers[1].cluster_id(), contents.cluster_id);
             let client = Client::new(&simulation, "admin", 3);
             let image = brokers[0].image();
             for topic in image.topics.values().filter(|it| *it.name != *DAMAGED) {
@@ -151,7 +154,7 @@ fn a_cluster_grows_from_what_a_released_broker_left_and_keeps_it_through_a_rolli
                 brokers[index].shutdown().await.unwrap();
                 brokers[index] = nodes[index].start(config_of(index + 1)).await.unwrap();
                 wait_until(&simulation, &brokers[index], are_on_all_three).await;
-                find_all(&brokers, &seen).await;
+                assert_all_records_readable(&brokers, &contents).await;
             }
         });
     }

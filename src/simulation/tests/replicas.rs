@@ -1,4 +1,4 @@
-//! Three whole brokers, each with a replica of every partition.
+//! Tests of replication across three brokers, each with a replica of every partition.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ async fn start_all(nodes: &mut [Node; 3]) -> [BrokerHandle; 3] {
     [started.0, started.1, started.2].map(Result::unwrap)
 }
 
-/// Writes to every partition through whoever leads it, and gives what was acknowledged.
+/// Writes one record to the leader of every partition. Returns the acknowledged values.
 async fn write(brokers: &[&BrokerHandle], text: &str) -> Vec<String> {
     let mut written = Vec::new();
     for partition in 0..PARTITIONS {
@@ -49,13 +49,13 @@ async fn write(brokers: &[&BrokerHandle], text: &str) -> Vec<String> {
     written
 }
 
-/// The records of every partition on the disk of a node.
+/// Returns the contents of all `letters` segments on a node's disk.
 pub(super) fn logs(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
     let is_log = |path: &PathBuf| {
         path.to_string_lossy().contains("/letters-") && path.extension().is_some_and(|e| e == "log")
     };
     let files = node.files().into_iter().filter(|(path, _)| is_log(path));
-    // Files are longer than their records while they grow.
+    // Strip the zeros that are preallocated at the end of an active segment.
     let records = files.map(|(path, mut bytes)| {
         let end = bytes.iter().rposition(|byte| *byte != 0);
         bytes.truncate(end.map_or(0, |end| end + 1));
@@ -65,7 +65,7 @@ pub(super) fn logs(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn what_one_broker_acknowledged_all_three_have() {
+fn acknowledged_records_are_on_all_three_replicas() {
     Simulation::run(1, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let [one, two, three] = start_all(&mut nodes).await;
@@ -76,8 +76,7 @@ fn what_one_broker_acknowledged_all_three_have() {
         let led_by = |id: i32| {
             let image = two.image();
             let partitions = image.topic("letters").unwrap().partitions.clone();
-            let led = partitions.iter().filter(|each| each.leader.0 == id);
-            led.count()
+            partitions.iter().filter(|each| each.leader.0 == id).count()
         };
         assert_eq!([1, 2, 3].map(led_by), [2, 2, 2]);
         simulation.pass(Duration::from_secs(2)).await;
@@ -85,7 +84,7 @@ fn what_one_broker_acknowledged_all_three_have() {
         assert_eq!(logs(&nodes[0]), logs(&nodes[1]));
         assert_eq!(logs(&nodes[0]), logs(&nodes[2]));
 
-        // Without the third the two others lead everything.
+        // The two remaining brokers take over all partitions.
         nodes[2].kill().await;
         simulation.pass(Duration::from_secs(5)).await;
         assert_eq!(write(&[&one, &two], "second").await.len(), 6);
@@ -102,12 +101,14 @@ fn what_one_broker_acknowledged_all_three_have() {
 }
 
 #[test]
-fn disks_that_are_replaced_one_by_one_are_filled_again() {
+fn disks_that_are_replaced_one_by_one_are_re_replicated() {
     Simulation::run(2, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let mut brokers = start_all(&mut nodes).await;
-        let created = brokers[0].create_topic("letters", PARTITIONS, &[]);
-        created.await.unwrap();
+        brokers[0]
+            .create_topic("letters", PARTITIONS, &[])
+            .await
+            .unwrap();
         simulation.pass(Duration::from_secs(2)).await;
         let [one, two, three] = &brokers;
         assert_eq!(write(&[one, two, three], "first").await.len(), 6);
@@ -128,7 +129,7 @@ fn disks_that_are_replaced_one_by_one_are_filled_again() {
 }
 
 #[test]
-fn what_was_deleted_stays_so_when_followers_are_killed_and_lead() {
+fn deleted_records_stay_deleted_when_a_killed_follower_becomes_leader() {
     Simulation::run(3, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let brokers = start_all(&mut nodes).await;
@@ -142,11 +143,11 @@ fn what_was_deleted_stays_so_when_followers_are_killed_and_lead() {
         for node in &mut nodes {
             node.kill().await;
         }
-        let others = nodes
+        let mut others = nodes
             .iter_mut()
             .zip(1..)
-            .filter(|(_, id)| *id != leader.0 as usize);
-        let mut others = others.map(|(node, id)| node.start(config_of(id)));
+            .filter(|(_, id)| *id != leader.0 as usize)
+            .map(|(node, id)| node.start(config_of(id)));
         let (one, other) = tokio::join!(others.next().unwrap(), others.next().unwrap());
         simulation.pass(Duration::from_secs(20)).await;
         let [one, other] = [&one, &other].map(|it| it.as_ref().unwrap().partition("trimmed", 0));
@@ -156,7 +157,7 @@ fn what_was_deleted_stays_so_when_followers_are_killed_and_lead() {
 }
 
 #[test]
-fn a_controller_that_is_cut_off_says_nothing_of_what_it_last_knew() {
+fn an_isolated_controller_does_not_respond_from_stale_metadata() {
     // One of the three is the controller.
     for cut_off in 0..3 {
         Simulation::run(4, async |simulation| {
@@ -169,8 +170,8 @@ fn a_controller_that_is_cut_off_says_nothing_of_what_it_last_knew() {
             simulation.network().isolate(nodes[cut_off].name());
             simulation.pass(Duration::from_secs(2)).await;
             other.delete_topic("letters").await.unwrap();
-            let told = brokers[cut_off].create_topic("letters", 1, &[]).await;
-            assert_ne!(told.unwrap_err().to_string(), exists.to_string());
+            let response = brokers[cut_off].create_topic("letters", 1, &[]).await;
+            assert_ne!(response.unwrap_err().to_string(), exists.to_string());
         });
     }
 }
@@ -202,7 +203,7 @@ fn a_new_replica_without_records_keeps_its_offsets_at_a_restart() {
 }
 
 #[test]
-fn a_new_topic_takes_nothing_over_from_one_that_was_deleted_while_a_broker_was_down() {
+fn a_new_topic_inherits_nothing_from_one_deleted_while_a_broker_was_down() {
     Simulation::run(6, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let [one, two, three] = start_all(&mut nodes).await;
@@ -210,7 +211,7 @@ fn a_new_topic_takes_nothing_over_from_one_that_was_deleted_while_a_broker_was_d
         simulation.pass(Duration::from_secs(2)).await;
         assert_eq!(write(&[&one, &two, &three], "old").await.len(), 6);
         nodes[2].kill().await;
-        // As a loss of power leaves them.
+        // Empty the files, as a power loss can.
         for path in logs(&nodes[2]).keys() {
             nodes[2].write_file(&path.with_file_name("partition.metadata"), b"");
         }
@@ -230,7 +231,7 @@ fn a_new_topic_takes_nothing_over_from_one_that_was_deleted_while_a_broker_was_d
 }
 
 #[test]
-fn a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_over_there() {
+fn a_topic_recreated_while_a_broker_was_down_does_not_reuse_its_old_logs() {
     Simulation::run(9, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let [one, two, three] = start_all(&mut nodes).await;
@@ -238,7 +239,7 @@ fn a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_over_there(
         simulation.pass(Duration::from_secs(2)).await;
         assert_eq!(write(&[&one, &two, &three], "old").await.len(), 6);
         nodes[2].kill().await;
-        // As a loss of power leaves them.
+        // Empty the files, as a power loss can.
         for path in logs(&nodes[2]).keys() {
             nodes[2].write_file(&path.with_file_name("partition.metadata"), b"");
         }
@@ -249,7 +250,8 @@ fn a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_over_there(
         assert_eq!(write(&[&one, &two], "new").await.len(), 6);
         let _three = nodes[2].start(config_of(3)).await.unwrap();
         simulation.pass(Duration::from_secs(5)).await;
-        let (written, copied) = (logs(&nodes[0]), logs(&nodes[2]));
+        let written = logs(&nodes[0]);
+        let copied = logs(&nodes[2]);
         let mut live = written
             .iter()
             .filter(|(path, _)| !path.to_string_lossy().contains("-delete"));
@@ -258,7 +260,7 @@ fn a_topic_that_was_made_again_while_a_broker_was_down_takes_nothing_over_there(
 }
 
 #[test]
-fn a_broker_that_comes_back_removes_deleted_topics_and_nothing_that_is_only_unknown() {
+fn a_restarted_broker_removes_deleted_topics_but_keeps_logs_of_unknown_topic_ids() {
     Simulation::run(7, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let [one, two, three] = start_all(&mut nodes).await;
@@ -278,7 +280,7 @@ fn a_broker_that_comes_back_removes_deleted_topics_and_nothing_that_is_only_unkn
 }
 
 #[test]
-fn a_batch_above_the_usual_limit_of_an_answer_is_copied() {
+fn a_batch_larger_than_the_default_response_limit_is_replicated() {
     Simulation::run(8, async |simulation| {
         let mut nodes = [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
         let limits =

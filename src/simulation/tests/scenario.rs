@@ -28,7 +28,8 @@ pub(super) fn host(id: i32) -> String {
     format!("broker-{id}")
 }
 
-/// The configuration of a node that is broker and controller on `host`. Later settings override earlier ones.
+/// The configuration of a node that is broker and controller on `host`. Later settings override
+/// earlier ones.
 pub(super) fn node_config(host: &str, id: i32, settings: &[(&str, &str)]) -> ServerConfig {
     let id = id.to_string();
     let listeners = format!("PLAINTEXT://{host}:9092,CONTROLLER://{host}:9093");
@@ -68,7 +69,8 @@ impl Scenario {
         }
     }
 
-    /// Starts three voters and creates the topic `letters`, of which each broker leads one partition.
+    /// Starts three voters and creates the topic `letters`, of which each broker leads one
+    /// partition.
     pub(super) async fn with_topic(simulation: &Simulation) -> Scenario {
         let mut scenario = Scenario::new(simulation, "broker");
         scenario.start(voter_config).await;
@@ -137,8 +139,10 @@ impl Scenario {
     pub(super) async fn wait_for_full_isr(&self, topic: &str) {
         let is_in_sync = |image: &Image| {
             image.topic(topic).is_some_and(|topic| {
-                let mut partitions = topic.partitions.iter();
-                partitions.all(|partition| partition.isr.len() == partition.replicas.len())
+                topic
+                    .partitions
+                    .iter()
+                    .all(|partition| partition.isr.len() == partition.replicas.len())
             })
         };
         for id in BROKERS {
@@ -147,22 +151,29 @@ impl Scenario {
     }
 
     /// Waits up to 45 seconds until the metadata image of a broker meets a condition.
-    pub(super) async fn wait_for(&self, id: i32, what: &str, condition: impl Fn(&Image) -> bool) {
+    pub(super) async fn wait_for(
+        &self,
+        id: i32,
+        description: &str,
+        condition: impl Fn(&Image) -> bool,
+    ) {
         for _ in 0..900 {
             if condition(&self.broker(id).image()) {
                 return;
             }
             self.simulation.pass(POLL_INTERVAL).await;
         }
-        panic!("broker {id} did not see {what}");
+        panic!("broker {id} did not see {description}");
     }
 
     /// The first partition of a topic that a broker leads according to its own metadata.
     pub(super) fn partition_led_by(&self, id: i32, topic: &str) -> i32 {
         let image = self.broker(id).image();
-        let mut partitions = (0..).zip(&image.topic(topic).unwrap().partitions);
-        let led = partitions.find(|(_, partition)| partition.leader == BrokerId(id));
-        led.expect("the broker leads a partition").0
+        (0..)
+            .zip(&image.topic(topic).unwrap().partitions)
+            .find(|(_, partition)| partition.leader == BrokerId(id))
+            .expect("the broker leads a partition")
+            .0
     }
 
     /// A new client connection to a port of one node.
@@ -174,8 +185,11 @@ impl Scenario {
 
     pub(super) async fn active_controller(&self) -> i32 {
         let request = message!(DescribeClusterRequest { endpoint_type: 2 });
-        let response = self.connect(1, 9093).send(request).await;
-        response.unwrap().controller_id
+        self.connect(1, 9093)
+            .send(request)
+            .await
+            .unwrap()
+            .controller_id
     }
 
     /// Sends one record to a broker and returns the error code.

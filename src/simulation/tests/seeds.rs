@@ -1,4 +1,4 @@
-//! Many trials, on every core, and on to the last one whichever fail.
+//! Runs many trials on all cores, and continues after a seed fails.
 
 use std::cell::Cell;
 use std::sync::{Mutex, Once};
@@ -12,13 +12,15 @@ thread_local! {
     static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// What a variable of the environment says.
-pub(super) fn number(variable: &str, otherwise: u64) -> u64 {
-    let told = std::env::var(variable).ok();
-    told.map_or(otherwise, |text| text.parse().expect("a number"))
+/// Returns the numeric value of an environment variable, or `default` if it is not set.
+pub(super) fn number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable)
+        .ok()
+        .map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Runs this many trials of this many minutes, unless the environment overrides the numbers, and prints the reach report.
+/// Runs this many trials of this many minutes, unless the environment overrides the numbers, and
+/// prints the reach report.
 pub(super) fn try_seeds(plan: DrawPlan, seeds: u64, minutes: u64) {
     let from = number("MILENA_SEED_FROM", 0);
     let minutes = number("MILENA_MINUTES", minutes);
@@ -28,7 +30,7 @@ pub(super) fn try_seeds(plan: DrawPlan, seeds: u64, minutes: u64) {
     let report = Mutex::new(ReachReport::default());
     let work = || {
         while let Some(seed) = next_seed() {
-            match unless_anything_panics(seed, move || trial::run(seed, plan, minutes)) {
+            match run_catching_panics(seed, move || trial::run(seed, plan, minutes)) {
                 Some(it) if it.operations > 0 => report.lock().unwrap().add(&it.reach),
                 _ => {
                     eprintln!("seed {seed} failed");
@@ -52,29 +54,33 @@ pub(super) fn assert_no_panic() {
     assert!(!HAS_PANICKED.get(), "the trial ends after the panic above");
 }
 
-/// Runs it on a thread that is named after the seed. A broker gets over the panic of an actor, and no client may notice;
-/// it is a fault all the same.
-fn unless_anything_panics<T: Send + 'static>(
+/// Calls `run` on a thread named after the seed, and returns `None` if any task on it panicked. A
+/// broker recovers from an actor's panic, perhaps unnoticed by clients, but it is still a bug.
+fn run_catching_panics<T: Send + 'static>(
     seed: u64,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
-    static WATCH: Once = Once::new();
-    WATCH.call_once(|| {
-        let tell = panic::take_hook();
+    static INSTALL_HOOK: Once = Once::new();
+    INSTALL_HOOK.call_once(|| {
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             HAS_PANICKED.set(true);
-            tell(panic);
+            previous_hook(panic);
         }));
     });
     let thread = thread::Builder::new().name(format!("seed {seed}"));
-    let running = thread.spawn(|| Some(run()).filter(|_| !HAS_PANICKED.get()));
-    running.unwrap().join().ok().flatten()
+    thread
+        .spawn(|| Some(run()).filter(|_| !HAS_PANICKED.get()))
+        .unwrap()
+        .join()
+        .ok()
+        .flatten()
 }
 
 #[test]
-fn a_panic_that_nobody_waits_for_fails_the_seed() {
+fn a_panic_in_a_detached_task_fails_the_seed() {
     let run = |panics: bool| {
-        unless_anything_panics(0, move || {
+        run_catching_panics(0, move || {
             Simulation::run(0, async |_| {
                 let _ = actix_rt::spawn(async move { assert!(!panics) }).await;
             });

@@ -39,7 +39,8 @@ fn reset_connections(simulation: &Simulation) {
     }
 }
 
-/// Brokers reach each other as `peer-N`, so that those names can be stale while controllers and clients are unaffected.
+/// Brokers reach each other as `peer-N`, so that those names can be stale while controllers and
+/// clients are unaffected.
 fn with_peer_names(id: i32, replication_factor: &str) -> ServerConfig {
     let host = host(id);
     let listeners =
@@ -144,8 +145,10 @@ fn a_broker_forgets_a_controller_address_that_it_learned_through_a_stale_name() 
         let network = simulation.network();
         network.misdirect(&next_host(active), &host(active));
         let mut node = simulation.node("broker-4");
-        let broker = node.start(node_config("broker-4", 4, &settings)).await;
-        let broker = broker.unwrap();
+        let broker = node
+            .start(node_config("broker-4", 4, &settings))
+            .await
+            .unwrap();
         network.restore_names();
         network.reset("broker-4", &host(active));
         scenario.pass_seconds(15).await;

@@ -1,4 +1,4 @@
-//! A broker that has missed records copies them under a throttle.
+//! Tests of a lagging replica that catches up under a replication throttle.
 
 use super::administrators::set_for_all_brokers;
 use super::client::{Client, Topic};
@@ -7,18 +7,18 @@ use super::trimmed::delete_before;
 use super::*;
 use crate::broker::BrokerHandle;
 
-/// An answer has room for one batch.
+/// A fetch response has room for one batch.
 const SETTINGS: &[(&str, &str)] = &[
     ("default.replication.factor", "3"),
     ("replica.fetch.max.bytes", "11000"),
     ("replica.fetch.response.max.bytes", "11000"),
 ];
 const PARTITIONS: i32 = 20;
-const OF_LEADERS: &str = "leader.replication.throttled.rate";
-const OF_FOLLOWERS: &str = "follower.replication.throttled.rate";
+const LEADER_RATE: &str = "leader.replication.throttled.rate";
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 
-/// Has two brokers take 2 MB under this throttle, and starts the third again.
-async fn come_back(
+/// Sets a throttle, writes 2 MB while broker 3 is down, and restarts broker 3.
+async fn restart_lagging_broker(
     simulation: &Simulation,
     key: &str,
     rate: u64,
@@ -45,36 +45,41 @@ async fn come_back(
 async fn is_in_sync_after(simulation: &Simulation, broker: &BrokerHandle, seconds: u64) -> bool {
     simulation.pass(Duration::from_secs(seconds)).await;
     let image = broker.image();
-    let mut partitions = image.topic("letters").unwrap().partitions.iter();
-    partitions.all(|partition| partition.isr.len() == 3)
+    image
+        .topic("letters")
+        .unwrap()
+        .partitions
+        .iter()
+        .all(|partition| partition.isr.len() == 3)
 }
 
 #[test]
-fn leaders_send_at_their_rate_however_little_of_it_fits_into_an_answer() {
+fn leaders_reach_their_throttle_rate_even_with_small_fetch_responses() {
     Simulation::run(1, async |simulation| {
-        // Each of the two has a megabyte to send, and has just sent one to the other.
-        let (_nodes, brokers) = come_back(&simulation, OF_LEADERS, 100_000).await;
+        // Each leader has 1 MB to send, and has just sent 1 MB to the other leader.
+        let (_nodes, brokers) = restart_lagging_broker(&simulation, LEADER_RATE, 100_000).await;
         assert!(!is_in_sync_after(&simulation, &brokers[0], 14).await);
         assert!(is_in_sync_after(&simulation, &brokers[0], 14).await);
     });
 }
 
 #[test]
-fn a_follower_goes_on_as_soon_as_its_throttle_is_raised() {
+fn a_follower_speeds_up_as_soon_as_its_throttle_is_raised() {
     Simulation::run(2, async |simulation| {
-        let (_nodes, brokers) = come_back(&simulation, OF_FOLLOWERS, 10).await;
+        let (_nodes, brokers) = restart_lagging_broker(&simulation, FOLLOWER_RATE, 10).await;
         assert!(!is_in_sync_after(&simulation, &brokers[0], 30).await);
-        set_for_all_brokers(&simulation, OF_FOLLOWERS, 1 << 30).await;
+        set_for_all_brokers(&simulation, FOLLOWER_RATE, 1 << 30).await;
         assert!(is_in_sync_after(&simulation, &brokers[0], 5).await);
     });
 }
 
 #[test]
-fn a_follower_that_is_behind_serves_no_consumer_and_is_not_waited_for_once_it_is_dead() {
+fn a_lagging_follower_serves_no_consumers_and_does_not_block_delete_records_once_dead() {
     Simulation::run(3, async |simulation| {
-        let (mut nodes, brokers) = come_back(&simulation, OF_LEADERS, 10).await;
+        let (mut nodes, brokers) = restart_lagging_broker(&simulation, LEADER_RATE, 10).await;
         assert!(!is_in_sync_after(&simulation, &brokers[0], 5).await);
-        let (name, id) = ("letters", brokers[0].image().topic("letters").unwrap().id);
+        let name = "letters";
+        let id = brokers[0].image().topic("letters").unwrap().id;
         let near = Client::of(&simulation, "near", "broker-3", 9092);
         let fetched = near.fetch(Topic { name, id }, 0, 0, Duration::ZERO).await;
         assert_eq!(fetched.unwrap().error_code, 6);

@@ -14,19 +14,19 @@ use milena_wire::protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest, model_uuid, wire_uuid,
 };
 
-/// How long a consumer waits for more before it believes that it is at the end.
+/// How long a fetch waits for records before the consumer assumes that it has reached the end.
 const WAIT: Duration = Duration::from_millis(500);
-/// No troubles last longer, in which the network holds a request back.
+/// An upper bound on how long a network fault can hold back a request.
 const HELD_MS_MAX: i64 = 10 * 60_000;
 
 /// Creates, uses and deletes a topic of this name until the trial ends.
 pub(super) async fn churn_topic(trial: &Trial, name: &'static str) {
     let client = trial.client(name);
     let partitions = 1 + trial.simulation.below(3) as i32;
-    let mut undecided = Timestamp(0);
+    let mut last_unknown = Timestamp(0);
     while trial.goes_on() {
         trial.breathe(4000).await;
-        let topic = create(trial, &client, name, partitions, &mut undecided).await;
+        let topic = create(trial, &client, name, partitions, &mut last_unknown).await;
         let mut written = BTreeSet::new();
         let mut tried = BTreeSet::new();
         for value in trial.new_values(trial.simulation.below(10)) {
@@ -34,8 +34,8 @@ pub(super) async fn churn_topic(trial: &Trial, name: &'static str) {
             let now = trial.now();
             tried.insert(value);
             let record = [(None, value)];
-            let told = client.produce(topic, partition, &record, now, None);
-            if let Ok((0, _)) = told.await {
+            let response = client.produce(topic, partition, &record, now, None);
+            if let Ok((0, _)) = response.await {
                 written.insert(value);
             }
         }
@@ -45,20 +45,31 @@ pub(super) async fn churn_topic(trial: &Trial, name: &'static str) {
             found.extend(read_to_the_end(trial, &client, topic, partition).await);
         }
         let lost = written.difference(&found).next();
-        assert_eq!(lost, None, "{:?}: {topic:?} lacks it", trial.now());
+        assert_eq!(
+            lost,
+            None,
+            "{:?}: {topic:?} lost an acknowledged value",
+            trial.now()
+        );
         let foreign = found.difference(&tried).next();
-        assert_eq!(foreign, None, "{:?}: {topic:?} has it", trial.now());
+        assert_eq!(
+            foreign,
+            None,
+            "{:?}: {topic:?} has a value that was not written to it",
+            trial.now()
+        );
         delete(trial, &client, topic).await;
     }
 }
 
-/// `undecided` is when a request was left without an outcome last.
+/// Creates the topic, with retries. `last_unknown` is the time of the latest CreateTopics request
+/// whose outcome is unknown.
 async fn create(
     trial: &Trial,
     client: &Client,
     name: &'static str,
     partitions: i32,
-    undecided: &mut Timestamp,
+    last_unknown: &mut Timestamp,
 ) -> Topic {
     loop {
         if trial.cluster.is_converging.get() {
@@ -70,28 +81,31 @@ async fn create(
             num_partitions: partitions,
             replication_factor: trial.draw_replication_factor(),
         });
-        let ask = message!(CreateTopicsRequest {
+        let request = message!(CreateTopicsRequest {
             topics: vec![topic],
             timeout_ms: 10_000,
         });
-        match client.send(ask).await {
-            Ok(told) => match told.topics[0].error_code {
+        match client.send(request).await {
+            Ok(response) => match response.topics[0].error_code {
                 0 => {
-                    let id = model_uuid(told.topics[0].topic_id);
+                    let id = model_uuid(response.topics[0].topic_id);
                     return Topic { name, id };
                 }
                 36 => {
-                    assert!(trial.now().0 - undecided.0 < HELD_MS_MAX, "{name} exists");
+                    assert!(
+                        trial.now().0 - last_unknown.0 < HELD_MS_MAX,
+                        "{name} exists"
+                    );
                     if let Some(topic) = find(client, name).await {
                         return topic;
                     }
                 }
-                7 => *undecided = trial.now(),
-                // Too few brokers are there, or the disk of the metadata is full.
+                7 => *last_unknown = trial.now(),
+                // Too few brokers are available, or the metadata disk is full.
                 38 | 56 => {}
                 error => panic!("{name}: error {error}"),
             },
-            Err(_) => *undecided = trial.now(),
+            Err(_) => *last_unknown = trial.now(),
         }
         trial.breathe(2000).await;
     }
@@ -101,11 +115,14 @@ async fn find(client: &Client, name: &'static str) -> Option<Topic> {
     let topic = message!(MetadataRequestTopic {
         name: Some(name.into()),
     });
-    let ask = message!(MetadataRequest {
+    let request = message!(MetadataRequest {
         topics: Some(vec![topic]),
     });
-    let told = client.send(ask).await.ok()?;
-    let found = told.topics.first().filter(|topic| topic.error_code == 0)?;
+    let response = client.send(request).await.ok()?;
+    let found = response
+        .topics
+        .first()
+        .filter(|topic| topic.error_code == 0)?;
     let id = model_uuid(found.topic_id);
     Some(Topic { name, id })
 }
@@ -113,16 +130,16 @@ async fn find(client: &Client, name: &'static str) -> Option<Topic> {
 async fn delete(trial: &Trial, client: &Client, topic: Topic) {
     let mut may_be_gone = false;
     loop {
-        let ask = message!(DeleteTopicsRequest {
+        let request = message!(DeleteTopicsRequest {
             topics: vec![message!(DeleteTopicState {
                 topic_id: wire_uuid(topic.id),
             })],
             timeout_ms: 10_000,
         });
-        match client.send(ask).await {
-            Ok(told) => match told.responses[0].error_code {
+        match client.send(request).await {
+            Ok(response) => match response.responses[0].error_code {
                 0 => return,
-                // Unknown topic id.
+                // UNKNOWN_TOPIC_ID.
                 100 => {
                     assert!(may_be_gone, "{topic:?} is gone");
                     return;
@@ -136,20 +153,21 @@ async fn delete(trial: &Trial, client: &Client, topic: Topic) {
     }
 }
 
-/// What a consumer finds that reads until it is told that it has everything.
+/// Reads a partition up to its high watermark and returns the values.
 async fn read_to_the_end(trial: &Trial, client: &Client, topic: Topic, partition: i32) -> Vec<u64> {
-    let (mut found, mut next) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut next = 0;
     loop {
         let fetched = client.fetch(topic, partition, next, WAIT).await;
         let Some(fetched) = fetched.ok().filter(|fetched| fetched.error_code == 0) else {
             trial.breathe(1000).await;
             continue;
         };
-        let (records, behind) = read(fetched.records.as_ref(), next);
+        let (records, next_offset) = read(fetched.records.as_ref(), next);
         found.extend(records.into_iter().map(|(_, (_, value))| value));
-        if behind == next && next >= fetched.high_watermark {
+        if next_offset == next && next >= fetched.high_watermark {
             return found;
         }
-        next = behind;
+        next = next_offset;
     }
 }

@@ -1,7 +1,7 @@
-//! A transactional client on the simulated network, of the old rules or the new ones (KIP-890).
+//! Request helpers for transactional clients, under transaction version 1 or 2 (KIP-890).
 //!
-//! Every request may be sent twice without harm, so each is sent to the brokers in turn until one of them
-//! gives an answer that is final.
+//! Every request is idempotent, so it is sent to the brokers in turn until one returns a final
+//! response.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -17,17 +17,17 @@ use milena_wire::protocol::messages::{Request, RequestResponsePair};
 use milena_wire::protocol::{decode_body, encode_body};
 use milena_wire::record::{Scratch, batches, records};
 
-/// Errors that pass: who leads or coordinates is looked for, or something before is not over yet.
-const PASSING: [i16; 15] = [3, 5, 6, 7, 8, 13, 14, 15, 16, 19, 20, 51, 56, 78, 88];
+/// Transient errors: the leader or coordinator is moving, or an earlier operation is in progress.
+const TRANSIENT_ERRORS: [i16; 15] = [3, 5, 6, 7, 8, 13, 14, 15, 16, 19, 20, 51, 56, 78, 88];
 
-/// So often a request is sent, some minutes long.
+/// The number of attempts per request, which take many simulated minutes.
 const TRIES_MAX: u32 = 3_000;
 
-/// See the module.
+/// Sends each request to the brokers round-robin until the response is final.
 pub(super) struct Caller {
     simulation: Simulation,
     brokers: Vec<Connector>,
-    turn: Cell<usize>,
+    current: Cell<usize>,
 }
 
 impl Caller {
@@ -44,13 +44,13 @@ impl Caller {
         };
         Caller {
             simulation: simulation.clone(),
-            // A fourth one may join.
+            // A fourth broker may join later.
             brokers: (1..=4).map(connect).collect(),
-            turn: Cell::new(0),
+            current: Cell::new(0),
         }
     }
 
-    /// Asks in this version until an answer is final; its error code is what `code` finds in it.
+    /// Sends `request` in `version` until the error code, as extracted by `code`, is not transient.
     pub(super) async fn call<R>(
         &self,
         version: i16,
@@ -60,7 +60,7 @@ impl Caller {
     where
         R: RequestResponsePair,
     {
-        let body = encode_body(request, version).expect("a version that has all fields");
+        let body = encode_body(request, version).expect("the request encodes in this version");
         let mut last = None;
         for tries in 1..=TRIES_MAX {
             let body = vec![body.clone()];
@@ -70,33 +70,35 @@ impl Caller {
                 bytes: 1_000,
                 body: Box::new(move |_| Ok(body)),
             };
-            let turn = self.turn.get();
-            let answer = self.brokers[turn].send_encoded(encoded, Duration::from_secs(15));
-            if let Ok(answer) = answer.await {
-                let answer = decode_body(answer.body, version).expect("an answer");
-                last = Some(code(&answer));
-                if !last.is_some_and(|code| PASSING.contains(&code)) {
-                    return answer;
+            let current = self.current.get();
+            let response = self.brokers[current].send_encoded(encoded, Duration::from_secs(15));
+            if let Ok(response) = response.await {
+                let response = decode_body(response.body, version).expect("a valid response");
+                last = Some(code(&response));
+                if !last.is_some_and(|code| TRANSIENT_ERRORS.contains(&code)) {
+                    return response;
                 }
             }
-            self.turn.set((turn + 1) % self.brokers.len());
+            self.current.set((current + 1) % self.brokers.len());
             let pause = 20 + self.simulation.below(u64::from(tries.min(10)) * 100);
             self.simulation.pass(Duration::from_millis(pause)).await;
         }
         panic!(
-            "request {} is never done: {last:?}",
+            "request with API key {} ran out of retries; last error: {last:?}",
             <R as Request>::API_KEY.value()
         );
     }
 }
 
-/// What a consumer that reads committed records hands on, and where it goes on.
-pub(super) fn committed(told: &PartitionData, from: i64) -> (Vec<(i64, Value)>, i64) {
-    let mut aborted = told.aborted_transactions.clone().unwrap_or_default();
+/// Returns the records that a `read_committed` consumer delivers, and the next fetch offset.
+pub(super) fn committed(response: &PartitionData, from: i64) -> (Vec<(i64, Value)>, i64) {
+    let mut aborted = response.aborted_transactions.clone().unwrap_or_default();
     aborted.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
-    let mut left_out = BTreeSet::new();
-    let (mut found, mut next, mut scratch) = (Vec::new(), from, Scratch::new());
-    for batch in batches(told.records.as_deref().unwrap_or_default()) {
+    let mut aborted_producers = BTreeSet::new();
+    let mut found = Vec::new();
+    let mut next = from;
+    let mut scratch = Scratch::new();
+    for batch in batches(response.records.as_deref().unwrap_or_default()) {
         let Ok((header, bytes)) = batch else {
             break;
         };
@@ -105,13 +107,13 @@ pub(super) fn committed(told: &PartitionData, from: i64) -> (Vec<(i64, Value)>, 
             .last()
             .is_some_and(|aborted| aborted.first_offset < next)
         {
-            left_out.extend(aborted.pop().map(|aborted| aborted.producer_id));
+            aborted_producers.extend(aborted.pop().map(|aborted| aborted.producer_id));
         }
         if header.is_control() {
-            left_out.remove(&header.producer_id.0);
+            aborted_producers.remove(&header.producer_id.0);
             continue;
         }
-        if header.is_transactional() && left_out.contains(&header.producer_id.0) {
+        if header.is_transactional() && aborted_producers.contains(&header.producer_id.0) {
             continue;
         }
         let mut reader = records(&header, bytes, 1 << 20, &mut scratch).expect("records");
@@ -126,7 +128,7 @@ pub(super) fn committed(told: &PartitionData, from: i64) -> (Vec<(i64, Value)>, 
     (found, next)
 }
 
-/// Who a producer is.
+/// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) id: ProducerId,

@@ -1,5 +1,6 @@
-//! Transactions over three partitions and a group's offset, while brokers are killed and cut off: what is
-//! committed is there once and whole, and of what is aborted nobody sees anything.
+//! Runs transactions over three partitions and a group offset while brokers are killed and
+//! isolated. Committed transactions must be visible completely and exactly once, aborted ones not
+//! at all.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -34,24 +35,25 @@ const TOPIC: &str = "moves";
 const PARTITIONS: i32 = 3;
 const OUT_OF_ORDER: i16 = 45;
 
-/// What all clients share.
+/// The state shared by the transactional producers and their consumers.
 pub(super) struct Moves {
     simulation: Simulation,
     topic: Topic,
-    /// Between two transactions of a producer.
+    /// The longest pause between two transactions of a producer.
     pause_ms_max: u64,
     clients: RefCell<Vec<JoinHandle<()>>>,
     ends: Cell<bool>,
     values: Cell<Value>,
     processes: Cell<Process>,
     history: RefCell<Vec<Operation>>,
-    /// By producer: the transactions that may have been the last to commit an offset.
+    /// For each producer, the offsets that may be its latest committed one.
     last: RefCell<BTreeMap<String, Vec<i64>>>,
 }
 
 impl Moves {
-    /// Makes the topic, and starts readers and producers: for each whether it goes by the new rules. By the old ones
-    /// an EndTxn that the network has held back for long may end the next transaction (KIP-890).
+    /// Creates the topic and starts the consumers and one producer per entry of `producers`: `true`
+    /// for transaction version 2. Under version 1, a long-delayed EndTxn can end the next
+    /// transaction (KIP-890).
     pub(super) async fn begin(
         simulation: &Simulation,
         broker: &BrokerHandle,
@@ -71,8 +73,8 @@ impl Moves {
             history: RefCell::default(),
             last: RefCell::default(),
         });
-        let producers = producers.iter().enumerate().map(|(number, is_new)| {
-            let producer = Producer::start(Rc::clone(&moves), format!("mover-{number}"), *is_new);
+        let producers = producers.iter().enumerate().map(|(number, uses_v2)| {
+            let producer = Producer::start(Rc::clone(&moves), format!("mover-{number}"), *uses_v2);
             spawn_local(async { producer.await.run().await })
         });
         let readers = (0..PARTITIONS).map(|at| spawn_local(read(Rc::clone(&moves), at, false)));
@@ -80,7 +82,7 @@ impl Moves {
         moves
     }
 
-    /// Ends the clients and judges what they saw; how many transactions were committed.
+    /// Stops the clients and checks their history. Returns the number of committed transactions.
     pub(super) async fn end(self: Rc<Moves>) -> usize {
         self.ends.set(true);
         for client in self.clients.take() {
@@ -89,11 +91,11 @@ impl Moves {
         for partition in 0..PARTITIONS {
             read(Rc::clone(&self), partition, true).await;
         }
-        judge_offsets(&self).await;
+        check_offsets(&self).await;
         let history = self.history.borrow();
         let wrong = broken_promises(&history);
         assert!(wrong.is_empty(), "{:?}", &wrong[..wrong.len().min(20)]);
-        assert_eq!(torn(&history), Vec::<Vec<Value>>::new());
+        assert_eq!(partially_read(&history), Vec::<Vec<Value>>::new());
         let is_committed = |operation: &&Operation| {
             operation.outcome == Outcome::Ok
                 && matches!(&operation.deed, Deed::Parts(parts, _) if matches!(parts[0], Part::Send { .. }))
@@ -129,54 +131,57 @@ struct Producer {
     moves: Rc<Moves>,
     caller: Caller,
     name: String,
-    /// Whether its epoch is raised with each transaction, and partitions are added by their leaders.
-    is_new: bool,
+    /// Transaction version 2: each transaction bumps the epoch, and leaders add the partitions.
+    uses_v2: bool,
     identity: Identity,
     sequences: [i32; PARTITIONS as usize],
 }
 
 impl Producer {
-    async fn start(moves: Rc<Moves>, name: String, is_new: bool) -> Producer {
+    async fn start(moves: Rc<Moves>, name: String, uses_v2: bool) -> Producer {
         let mut producer = Producer {
             caller: Caller::new(&moves.simulation, &name),
             moves,
             name,
-            is_new,
+            uses_v2,
             identity: Identity {
                 id: ProducerId(-1),
                 epoch: ProducerEpoch(-1),
             },
             sequences: [0; 3],
         };
-        // Looking for the coordinators of a group and of a transaction creates their topics.
+        // FindCoordinator creates the internal topic of each coordinator type.
         for key_type in [0, 1] {
             let find = message!(FindCoordinatorRequest {
                 key_type: key_type,
                 coordinator_keys: vec![producer.name.as_str().into()],
             });
-            let code = |told: &milena_wire::protocol::messages::FindCoordinatorResponse| {
-                told.coordinators[0].error_code
+            let code = |response: &milena_wire::protocol::messages::FindCoordinatorResponse| {
+                response.coordinators[0].error_code
             };
             producer.caller.call(4, &find, code).await;
         }
-        producer.begin_anew().await;
+        producer.init_producer_id().await;
         producer
     }
 
-    /// Gets a new epoch, which aborts whatever is open.
-    async fn begin_anew(&mut self) {
-        let ask = message!(InitProducerIdRequest {
+    /// Sends InitProducerId, which bumps the epoch and aborts any open transaction.
+    async fn init_producer_id(&mut self) {
+        let request = message!(InitProducerIdRequest {
             transactional_id: Some(self.name.as_str().into()),
             transaction_timeout_ms: 60_000,
             producer_id: -1,
             producer_epoch: -1,
         });
-        let told = self.caller.call(4, &ask, |told| told.error_code).await;
-        assert_eq!(told.error_code, 0, "{}", self.name);
-        self.become_of(told.producer_id, told.producer_epoch);
+        let response = self
+            .caller
+            .call(4, &request, |response| response.error_code)
+            .await;
+        assert_eq!(response.error_code, 0, "{}", self.name);
+        self.set_identity(response.producer_id, response.producer_epoch);
     }
 
-    fn become_of(&mut self, id: i64, epoch: i16) {
+    fn set_identity(&mut self, id: i64, epoch: i16) {
         self.identity = Identity {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),
@@ -184,50 +189,58 @@ impl Producer {
         self.sequences = [0; 3];
     }
 
-    /// What producers of the old rules say before they write.
+    /// Sends AddPartitionsToTxn and AddOffsetsToTxn, as transaction version 1 requires.
     async fn add_partitions(&self) -> Result<(), i16> {
         let topic = message!(AddPartitionsToTxnTopic {
             name: TOPIC.into(),
             partitions: (0..PARTITIONS).collect(),
         });
-        let ask = message!(AddPartitionsToTxnRequest {
+        let request = message!(AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.name.as_str().into(),
             v3_and_below_producer_id: self.identity.id.0,
             v3_and_below_producer_epoch: self.identity.epoch.0,
             v3_and_below_topics: vec![topic],
         });
-        let code = |told: &milena_wire::protocol::messages::AddPartitionsToTxnResponse| {
-            let topic = told.results_by_topic_v3_and_below.first();
+        let code = |response: &milena_wire::protocol::messages::AddPartitionsToTxnResponse| {
+            let topic = response.results_by_topic_v3_and_below.first();
             topic.map_or(0, |topic| {
-                let codes = topic.results_by_partition.iter();
-                let mut codes = codes.map(|partition| partition.partition_error_code);
-                codes.find(|code| *code != 0).unwrap_or(0)
+                topic
+                    .results_by_partition
+                    .iter()
+                    .map(|partition| partition.partition_error_code)
+                    .find(|code| *code != 0)
+                    .unwrap_or(0)
             })
         };
-        let told = self.caller.call(3, &ask, code).await;
-        check(code(&told))?;
-        let ask = message!(AddOffsetsToTxnRequest {
+        let response = self.caller.call(3, &request, code).await;
+        check(code(&response))?;
+        let request = message!(AddOffsetsToTxnRequest {
             transactional_id: self.name.as_str().into(),
             producer_id: self.identity.id.0,
             producer_epoch: self.identity.epoch.0,
             group_id: self.name.as_str().into(),
         });
-        let told = self.caller.call(3, &ask, |told| told.error_code).await;
-        check(told.error_code)
+        let response = self
+            .caller
+            .call(3, &request, |response| response.error_code)
+            .await;
+        check(response.error_code)
     }
 
     /// Sends one batch until the response is final. Returns its offset, or the error code.
     async fn write(&self, partition: i32, sequence: i32, value: Value) -> Result<i64, i16> {
         let now = self.moves.simulation.now();
-        let (id, epoch) = (self.identity.id, self.identity.epoch);
-        let builder = BatchBuilder::new().producer(id, epoch, sequence);
-        let mut builder = builder.transactional();
+        let id = self.identity.id;
+        let epoch = self.identity.epoch;
+        let mut builder = BatchBuilder::new()
+            .producer(id, epoch, sequence)
+            .transactional();
         builder.append(now, None, Some(&value.to_be_bytes()), &[]);
         let data = message!(PartitionProduceData {
             index: partition,
             records: Some(builder.build().expect("a small batch")),
         });
-        let ask = message!(ProduceRequest {
+        let request = message!(ProduceRequest {
             transactional_id: Some(self.name.as_str().into()),
             acks: -1,
             timeout_ms: 10_000,
@@ -236,25 +249,25 @@ impl Producer {
                 partition_data: vec![data],
             })],
         });
-        let code = |told: &milena_wire::protocol::messages::ProduceResponse| {
-            told.responses[0].partition_responses[0].error_code
+        let code = |response: &milena_wire::protocol::messages::ProduceResponse| {
+            response.responses[0].partition_responses[0].error_code
         };
-        let version = if self.is_new { 12 } else { 11 };
-        let told = self.caller.call(version, &ask, code).await;
-        check(code(&told))?;
-        Ok(told.responses[0].partition_responses[0].base_offset)
+        let version = if self.uses_v2 { 12 } else { 11 };
+        let response = self.caller.call(version, &request, code).await;
+        check(code(&response))?;
+        Ok(response.responses[0].partition_responses[0].base_offset)
     }
 
     /// Writes two batches with consecutive sequences.
     ///
-    /// Under transaction version 2 both are in flight at once and are retried independently, so the second can arrive
-    /// first. Only that one may then be rejected as out of order.
+    /// Under transaction version 2 both are in flight at once and are retried independently, so the
+    /// second can arrive first. Only that one may then be rejected as out of order.
     async fn write_two(&mut self, partition: i32, values: [Value; 2]) -> Result<[i64; 2], i16> {
         let at = usize::try_from(partition).expect("a partition");
         let sequence = self.sequences[at];
         let first = self.write(partition, sequence, values[0]);
         let second = || self.write(partition, sequence + 1, values[1]);
-        let (first, early) = if self.is_new {
+        let (first, early) = if self.uses_v2 {
             tokio::join!(first, second())
         } else {
             (first.await, Err(OUT_OF_ORDER))
@@ -278,7 +291,7 @@ impl Producer {
             partition_index: 0,
             committed_offset: offset,
         });
-        let ask = message!(TxnOffsetCommitRequest {
+        let request = message!(TxnOffsetCommitRequest {
             transactional_id: self.name.as_str().into(),
             group_id: self.name.as_str().into(),
             producer_id: self.identity.id.0,
@@ -289,34 +302,36 @@ impl Producer {
                 partitions: vec![partition],
             })],
         });
-        let code = |told: &milena_wire::protocol::messages::TxnOffsetCommitResponse| {
-            told.topics[0].partitions[0].error_code
+        let code = |response: &milena_wire::protocol::messages::TxnOffsetCommitResponse| {
+            response.topics[0].partitions[0].error_code
         };
-        let version = if self.is_new { 5 } else { 4 };
-        let told = self.caller.call(version, &ask, code).await;
-        check(code(&told))
+        let version = if self.uses_v2 { 5 } else { 4 };
+        let response = self.caller.call(version, &request, code).await;
+        check(code(&response))
     }
 
     async fn end(&mut self, committed: bool) -> Result<(), i16> {
-        let ask = message!(EndTxnRequest {
+        let request = message!(EndTxnRequest {
             transactional_id: self.name.as_str().into(),
             producer_id: self.identity.id.0,
             producer_epoch: self.identity.epoch.0,
             committed: committed,
         });
-        let version = if self.is_new { 5 } else { 4 };
-        let told = self.caller.call(version, &ask, |told| told.error_code);
-        let told = told.await;
-        check(told.error_code)?;
-        if self.is_new {
-            self.become_of(told.producer_id, told.producer_epoch);
+        let version = if self.uses_v2 { 5 } else { 4 };
+        let response = self
+            .caller
+            .call(version, &request, |response| response.error_code)
+            .await;
+        check(response.error_code)?;
+        if self.uses_v2 {
+            self.set_identity(response.producer_id, response.producer_epoch);
         }
         Ok(())
     }
 
-    /// Writes two values to each partition and an offset to its group, up to the end of the transaction.
+    /// Writes two values to each partition and commits an offset, without ending the transaction.
     async fn fill(&mut self, number: i64, parts: &mut Vec<Part>) -> Result<(), i16> {
-        if !self.is_new {
+        if !self.uses_v2 {
             self.add_partitions().await?;
         }
         for partition in 0..PARTITIONS {
@@ -338,8 +353,8 @@ impl Producer {
         let process = self.moves.new_process();
         for number in 0.. {
             if self.moves.ends.get() {
-                // Nothing stays open.
-                return self.begin_anew().await;
+                // Leave no transaction open.
+                return self.init_producer_id().await;
             }
             let pause = Duration::from_millis(self.moves.simulation.below(self.moves.pause_ms_max));
             self.moves.simulation.pass(pause).await;
@@ -354,19 +369,19 @@ impl Producer {
             let outcome = match ended {
                 _ if !commits => Outcome::Failed,
                 Ok(()) => Outcome::Ok,
-                // Its time may have been over, or an answer was lost.
+                // The transaction may have timed out, or a response was lost.
                 Err(_) => Outcome::Unknown,
             };
             self.moves.note_offset(&self.name, outcome, number);
             self.moves
                 .note(process, outcome, Deed::Parts(parts, Vec::new()));
             if filled.is_err() || ended.is_err() {
-                self.begin_anew().await;
+                self.init_producer_id().await;
             }
             if self.moves.simulation.below(4) == 0 {
                 // A new transactional id gets a producer id that no partition knows.
                 self.name = format!("mover-{process}-{number}");
-                self.begin_anew().await;
+                self.init_producer_id().await;
             }
         }
     }
@@ -379,23 +394,29 @@ fn check(code: i16) -> Result<(), i16> {
     }
 }
 
-/// Reads a partition as consumers of committed records do, until the end of the trial or of the log.
+/// Reads a partition with `read_committed`, until the workload stops or to the end of the log.
 async fn read(moves: Rc<Moves>, partition: i32, to_the_end: bool) {
-    let (process, key) = (moves.new_process(), u32::try_from(partition).unwrap());
+    let process = moves.new_process();
+    let key = u32::try_from(partition).unwrap();
     let client = Client::new(&moves.simulation, &format!("reader-{process}"), 3);
     let wait = Duration::from_millis(if to_the_end { 500 } else { 15_000 });
-    let (mut next, mut waited) = (0, 0);
+    let mut next = 0;
+    let mut waited = 0;
     while to_the_end || !moves.ends.get() {
-        let told = client.fetch_isolated((moves.topic, partition), next, wait, 1);
-        let Some(told) = told.await.ok().filter(|told| told.error_code == 0) else {
+        let response = client.fetch_isolated((moves.topic, partition), next, wait, 1);
+        let Some(response) = response
+            .await
+            .ok()
+            .filter(|response| response.error_code == 0)
+        else {
             moves.simulation.pass(Duration::from_millis(500)).await;
             continue;
         };
-        let (found, behind) = committed(&told, next);
+        let (found, next_offset) = committed(&response, next);
         let offsets = Offsets {
-            log_start: told.log_start_offset,
-            last_stable: told.last_stable_offset,
-            high_watermark: told.high_watermark,
+            log_start: response.log_start_offset,
+            last_stable: response.last_stable_offset,
+            high_watermark: response.high_watermark,
             log_end: None,
         };
         moves.note(process, Outcome::Ok, Deed::Offsets(key, offsets));
@@ -403,20 +424,20 @@ async fn read(moves: Rc<Moves>, partition: i32, to_the_end: bool) {
             let read = found.into_iter().map(|(at, value)| (key, at, value));
             let parts = vec![Part::Poll(read.collect())];
             moves.note(process, Outcome::Ok, Deed::Parts(parts, Vec::new()));
-        } else if to_the_end && next >= told.high_watermark {
+        } else if to_the_end && next >= response.high_watermark {
             return;
         }
-        waited = if behind == next { waited + 1 } else { 0 };
+        waited = if next_offset == next { waited + 1 } else { 0 };
         assert!(
             !to_the_end || waited < 200,
             "a transaction hangs in {partition} at {next}: {offsets:?}"
         );
-        next = behind;
+        next = next_offset;
     }
 }
 
-/// Of each transaction all records were read, or none.
-fn torn(history: &[Operation]) -> Vec<Vec<Value>> {
+/// Returns the values of the transactions that were read only in part.
+fn partially_read(history: &[Operation]) -> Vec<Vec<Value>> {
     let parts = |operation: &Operation| match &operation.deed {
         Deed::Parts(parts, _) => parts.clone(),
         _ => Vec::new(),
@@ -434,15 +455,15 @@ fn torn(history: &[Operation]) -> Vec<Vec<Value>> {
         });
         sent.collect::<Vec<_>>()
     });
-    let is_torn = |values: &Vec<Value>| {
+    let is_partial = |values: &Vec<Value>| {
         let seen = values.iter().filter(|value| read.contains(*value)).count();
         seen > 0 && seen < values.len()
     };
-    sent.filter(is_torn).collect()
+    sent.filter(is_partial).collect()
 }
 
-/// The offset of each group is that of the last transaction that was committed.
-async fn judge_offsets(moves: &Moves) {
+/// Checks that each group's offset is that of its last committed transaction.
+async fn check_offsets(moves: &Moves) {
     let caller = Caller::new(&moves.simulation, "judge");
     let last = moves.last.borrow().clone();
     for (name, allowed) in &last {
@@ -454,23 +475,23 @@ async fn judge_offsets(moves: &Moves) {
                 partition_indexes: vec![0],
             })]),
         });
-        let ask = message!(OffsetFetchRequest {
+        let request = message!(OffsetFetchRequest {
             groups: vec![group],
             require_stable: true,
         });
-        let code = |told: &milena_wire::protocol::messages::OffsetFetchResponse| {
-            let group = &told.groups[0];
+        let code = |response: &milena_wire::protocol::messages::OffsetFetchResponse| {
+            let group = &response.groups[0];
             let topic = group.topics.first();
             topic.map_or(group.error_code, |topic| topic.partitions[0].error_code)
         };
-        let told = caller.call(9, &ask, code).await;
-        let offset = told.groups[0].topics[0].partitions[0].committed_offset;
+        let response = caller.call(9, &request, code).await;
+        let offset = response.groups[0].topics[0].partitions[0].committed_offset;
         assert!(allowed.contains(&offset), "{name}: {offset} of {allowed:?}");
     }
 }
 
-/// Kills, cuts off and starts brokers for so many rounds; all run in the end.
-async fn disturb(
+/// Kills or isolates one broker per round. All brokers are running afterwards.
+async fn inject_faults(
     simulation: &Simulation,
     nodes: &mut [Node],
     brokers: &mut [BrokerHandle],
@@ -523,18 +544,17 @@ fn trial(seed: u64, rounds: u64) -> usize {
             two.start(config(2)),
             three.start(config(3))
         );
-        let started = [started.0, started.1, started.2];
-        let mut brokers = started.map(Result::unwrap);
+        let mut brokers = [started.0, started.1, started.2].map(Result::unwrap);
         let producers = [true, false, true, false];
         let moves = Moves::begin(&simulation, &brokers[0], &producers, 2_000).await;
-        disturb(&simulation, &mut nodes, &mut brokers, rounds).await;
+        inject_faults(&simulation, &mut nodes, &mut brokers, rounds).await;
         simulation.pass(Duration::from_secs(20)).await;
         moves.end().await
     })
 }
 
 #[test]
-fn transactions_are_whole_or_nothing_whatever_happens_to_brokers() {
+fn transactions_are_atomic_under_broker_failures() {
     let from = super::number("MILENA_SEED_FROM", 0);
     let rounds = super::number("MILENA_ROUNDS", 3);
     for seed in from..from + super::number("MILENA_SEEDS", 1) {

@@ -1,4 +1,5 @@
-//! One trial: a broker or a cluster serves the workloads of a random plan under faults, and the clients' history is checked.
+//! One trial: a broker or a cluster serves the workloads of a random plan under faults, and the
+//! clients' history is checked.
 //!
 //! Everything follows from the seed. Invariant: no acknowledged record is lost.
 
@@ -30,7 +31,7 @@ pub(super) type DrawPlan = fn(&Simulation) -> Plan;
 /// The only topic that allows unclean elections, and so may lose committed records.
 pub(super) const UNCLEAN_TOPIC: &str = "risky";
 pub(super) const PARTITIONS: i32 = 3;
-/// How long a log keeps what is in `passing`.
+/// The retention time of the topic `passing`.
 const RETENTION: Duration = Duration::from_secs(60);
 /// How long a broker that has just started may take to apply retention.
 const RETENTION_DELAY: Duration = Duration::from_secs(45);
@@ -40,19 +41,19 @@ const OVERTIME_MAX: Duration = Duration::from_secs(20 * 60);
 /// The topics of a trial.
 #[derive(Clone, Copy)]
 pub(super) struct Topics {
-    /// Everything stays.
+    /// Retains all records.
     pub(super) kept: Topic,
-    /// The newest record of each key stays.
+    /// Compacted.
     pub(super) latest: Topic,
-    /// Old records go.
+    /// Has a short retention time.
     pub(super) passing: Topic,
-    /// Old records are deleted by hand.
+    /// Is trimmed with DeleteRecords.
     pub(super) trimmed: Topic,
-    /// Who lacks records may lead it.
+    /// Allows unclean leader elections.
     pub(super) risky: Topic,
 }
 
-/// What all clients of a trial share.
+/// The state shared by all clients of a trial.
 pub(super) struct Trial {
     pub(super) simulation: Simulation,
     pub(super) topics: Topics,
@@ -61,9 +62,9 @@ pub(super) struct Trial {
     history: RefCell<Vec<Operation>>,
     processes: Cell<Process>,
     values: Cell<u64>,
-    /// What was written to `latest`: the key, the value, and how that ended.
+    /// The key, value and outcome of each write to `latest`.
     pub(super) keyed: RefCell<Vec<(u64, u64, Outcome)>>,
-    /// What was acknowledged in `passing`, and when.
+    /// The time and value of each acknowledged write to `passing`.
     pub(super) passed: RefCell<Vec<(Timestamp, u64)>>,
     pub(super) commits: Commits,
     pub(super) trimmed: Trimmed,
@@ -71,12 +72,12 @@ pub(super) struct Trial {
     pub(super) cluster: Rc<ClusterState>,
 }
 
-/// What a trial came to.
+/// The result of a trial.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Outcomes {
-    /// Every file of each machine, as the disk had it in the end.
+    /// The final contents of each machine's disk.
     pub(super) files: Vec<std::collections::BTreeMap<std::path::PathBuf, Vec<u8>>>,
-    /// Stands for all that went over the network.
+    /// The fingerprint of all network traffic.
     pub(super) network: u64,
     pub(super) operations: usize,
     pub(super) reach: ReachReport,
@@ -98,7 +99,7 @@ impl Trial {
         drawn.min(self.plan.brokers() as i16)
     }
 
-    /// A client that others call by this name.
+    /// Creates a client whose host name and client id are `name`.
     pub(super) fn client(&self, name: &str) -> Client {
         Client::new(&self.simulation, name, self.plan.brokers())
     }
@@ -107,7 +108,7 @@ impl Trial {
         self.processes.replace(self.processes.get() + 1)
     }
 
-    /// So many numbers that nobody else gets.
+    /// Returns `count` values that are unique within the trial.
     pub(super) fn new_values(&self, count: u64) -> Vec<u64> {
         let first = self.values.replace(self.values.get() + count);
         (first..first + count).collect()
@@ -117,13 +118,13 @@ impl Trial {
         self.simulation.now()
     }
 
-    /// Lets up to so much time pass.
+    /// Sleeps for a random time below `millis` milliseconds.
     pub(super) async fn breathe(&self, millis: u64) {
         let pause = self.simulation.below(millis);
         self.simulation.pass(Duration::from_millis(pause)).await;
     }
 
-    /// The same, but not beyond the end of the trial.
+    /// Sleeps for a random time below `millis` milliseconds, but wakes when the trial ends.
     pub(super) async fn rest(&self, millis: u64) {
         for _ in 0..self.simulation.below(millis) / 1000 {
             if !self.goes_on() {
@@ -184,9 +185,10 @@ async fn create_topics(broker: &BrokerHandle) -> Topics {
     }
 }
 
-/// Reads one partition of `kept` from its begin on; as long as the trial goes on, or to its end.
+/// Reads one partition of `kept` from offset 0, until the trial ends or to the end of the log.
 async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
-    let (client, process) = (trial.client(name), trial.new_process());
+    let client = trial.client(name);
+    let process = trial.new_process();
     let key = u32::try_from(partition).unwrap();
     let mut next = 0;
     while to_the_end || trial.goes_on() {
@@ -196,18 +198,19 @@ async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
             trial.breathe(1000).await;
             continue;
         };
-        let told = Offsets {
+        let offsets = Offsets {
             log_start: fetched.log_start_offset,
             last_stable: fetched.last_stable_offset,
             high_watermark: fetched.high_watermark,
             log_end: None,
         };
-        trial.note(process, Outcome::Ok, Deed::Offsets(key, told));
-        let (records, behind) = read(fetched.records.as_ref(), next);
-        next = behind;
+        trial.note(process, Outcome::Ok, Deed::Offsets(key, offsets));
+        let (records, next_offset) = read(fetched.records.as_ref(), next);
+        next = next_offset;
         if !records.is_empty() {
-            let reads = records.into_iter();
-            let reads = reads.map(|(offset, (_, value))| (key, offset, value));
+            let reads = records
+                .into_iter()
+                .map(|(offset, (_, value))| (key, offset, value));
             let parts = vec![Part::Poll(reads.collect())];
             trial.note(process, Outcome::Ok, Deed::Parts(parts, Vec::new()));
         } else if to_the_end && next >= fetched.high_watermark {
@@ -216,28 +219,29 @@ async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
     }
 }
 
-/// All that is in a partition now, oldest first.
+/// Returns all records of a partition, oldest first.
 async fn all(trial: &Trial, topic: Topic, partition: i32) -> Vec<Written> {
     let client = trial.client("judge");
-    let (mut found, mut next) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut next = 0;
     loop {
         let fetched = client.fetch_in_the_end(topic, partition, next).await;
         if fetched.error_code == 1 {
-            // Out of range: it begins later.
+            // OFFSET_OUT_OF_RANGE: the log starts later.
             next = fetched.log_start_offset.max(next + 1);
             continue;
         }
-        let (records, behind) = read(fetched.records.as_ref(), next);
+        let (records, next_offset) = read(fetched.records.as_ref(), next);
         found.extend(records.into_iter().map(|(_, written)| written));
-        if behind == next && next >= fetched.high_watermark {
+        if next_offset == next && next >= fetched.high_watermark {
             return found;
         }
-        next = behind;
+        next = next_offset;
     }
 }
 
-/// The newest value of each key is what was written last, or what may have been.
-async fn judge_latest(trial: &Trial) {
+/// Checks that each key has its last acknowledged value, or a later one of unknown outcome.
+async fn check_compaction(trial: &Trial) {
     let mut newest = std::collections::BTreeMap::new();
     for partition in 0..PARTITIONS {
         for (key, value) in all(trial, trial.topics.latest, partition).await {
@@ -263,8 +267,8 @@ async fn judge_latest(trial: &Trial) {
     }
 }
 
-/// What is younger than the retention is there.
-async fn judge_passing(trial: &Trial) {
+/// Checks that retention kept the recent records and deleted the old ones.
+async fn check_retention(trial: &Trial) {
     let mut found = std::collections::BTreeSet::new();
     let young = RETENTION.as_millis() as i64;
     let expired_before = Timestamp(trial.now().0 - 3 * young);
@@ -295,8 +299,9 @@ pub(super) fn run(seed: u64, draw_plan: DrawPlan, minutes: u64) -> Outcomes {
         log::info!("{plan:?}");
         let duration = Duration::from_secs(60 * minutes);
         let trial = Box::pin(run_plan(simulation, plan, duration));
-        let outcomes = tokio::time::timeout(duration + OVERTIME_MAX, trial).await;
-        outcomes.expect("the trial is stuck")
+        tokio::time::timeout(duration + OVERTIME_MAX, trial)
+            .await
+            .expect("the trial is stuck")
     })
 }
 
@@ -353,8 +358,8 @@ async fn judge(trial: &Trial) {
     for partition in 0..PARTITIONS {
         consume(trial, "judge", partition, true).await;
     }
-    judge_latest(trial).await;
-    judge_passing(trial).await;
+    check_compaction(trial).await;
+    check_retention(trial).await;
     if trial.plan.has(Workload::ConsumerGroup) {
         trial.commits.judge(trial).await;
     }
@@ -417,7 +422,7 @@ fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
 }
 
 #[test]
-fn time_begins_where_it_is_said_to() {
+fn simulated_time_starts_at_the_epoch() {
     let now = Simulation::run(0, async |simulation| simulation.now());
     assert_eq!(now, EPOCH);
 }

@@ -1,4 +1,4 @@
-//! A topic of a trial of which somebody deletes the oldest records (KIP-107).
+//! The DeleteRecords workload of a trial (KIP-107).
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -12,44 +12,49 @@ use milena_wire::protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 
-/// Errors after which nothing, or nobody knows what, was deleted: out of range, as long as a new leader does not
-/// know what is committed; no leader, another one, too slow, a disk that failed.
-const PASSING: [i16; 7] = [1, 3, 5, 6, 7, 9, 56];
+/// Transient errors, after which any part of the records may have been deleted: OFFSET_OUT_OF_RANGE
+/// while a new leader's high watermark lags, a missing or changed leader, a timeout, a disk
+/// failure.
+const TRANSIENT_ERRORS: [i16; 7] = [1, 3, 5, 6, 7, 9, 56];
 
-/// One partition.
+/// The expected state of one partition.
 #[derive(Debug, Clone, Default)]
-struct Known {
-    /// Offset and value of what was acknowledged.
+struct ExpectedPartition {
+    /// The offset and value of each acknowledged write.
     written: Vec<(i64, u64)>,
-    /// Everything before this is gone for good.
+    /// Records below this offset must never be readable again.
     deleted: i64,
-    /// Before this it may be.
-    asked: i64,
+    /// Records below this offset may have been deleted.
+    requested: i64,
 }
 
-/// What is known of the topic.
+/// The expected state of each partition of the topic `trimmed`.
 #[derive(Debug, Default)]
-pub(super) struct Trimmed(RefCell<[Known; PARTITIONS as usize]>);
+pub(super) struct Trimmed(RefCell<[ExpectedPartition; PARTITIONS as usize]>);
 
-/// Writes to `trimmed`, and deletes what is old there.
+/// Writes to `trimmed` and deletes its oldest records.
 pub(super) async fn trim(trial: &Trial) {
     let client = trial.client("trimmer");
     while trial.goes_on() {
         trial.breathe(6000).await;
         let at = trial.simulation.below(PARTITIONS as u64) as usize;
-        look_before_the_start(trial, &client, at).await;
+        assert_deleted_records_stay_deleted(trial, &client, at).await;
         if trial.simulation.below(4) == 0 {
             delete(trial, &client, at).await;
             continue;
         }
-        let (value, now) = (trial.new_values(1)[0], trial.now());
-        // So that a log may begin inside of a batch.
+        let value = trial.new_values(1)[0];
+        let now = trial.now();
+        // Two records per batch, so that the log start offset can fall inside a batch.
         let written = [(None, value), (None, value)];
-        let told = client.produce(trial.topics.trimmed, at as i32, &written, now, None);
-        if let Ok((0, offset)) = told.await {
+        let response = client.produce(trial.topics.trimmed, at as i32, &written, now, None);
+        if let Ok((0, offset)) = response.await {
             let written = &mut trial.trimmed.0.borrow_mut()[at].written;
             let last = written.last().map_or(-1, |(offset, _)| *offset);
-            assert!(offset > last, "{at} goes on at {offset}, after {last}");
+            assert!(
+                offset > last,
+                "partition {at} appended at offset {offset}, after {last}"
+            );
             written.push((offset, value));
         }
     }
@@ -60,29 +65,33 @@ async fn delete(trial: &Trial, client: &Client, at: usize) {
     let newest = known.written.last().map_or(0, |(offset, _)| offset + 2);
     let left = u64::try_from(newest - known.deleted).unwrap_or(0);
     let before = known.deleted + trial.simulation.below(left + 1) as i64;
-    trial.trimmed.0.borrow_mut()[at].asked = known.asked.max(before);
-    let were_all_there = trial.cluster.is_healthy();
+    trial.trimmed.0.borrow_mut()[at].requested = known.requested.max(before);
+    let was_healthy = trial.cluster.is_healthy();
     let Ok((error, start)) = delete_before(client, ("trimmed", at as i32), before).await else {
         return;
     };
     if error != 0 {
-        return assert!(PASSING.contains(&error), "error {error}");
+        return assert!(TRANSIENT_ERRORS.contains(&error), "error {error}");
     }
     assert!(start >= before, "{start} is below {before}");
-    // As in Kafka nobody waits for a replica that is away, which may lead before it has heard of it.
-    if were_all_there && trial.cluster.is_healthy() {
+    // As in Kafka, the leader does not wait for an offline replica, which may later become leader
+    // without the new log start offset.
+    if was_healthy && trial.cluster.is_healthy() {
         trial.trimmed.0.borrow_mut()[at].deleted = before;
     }
 }
 
-/// Whoever leads now, what was deleted does not come back.
-async fn look_before_the_start(trial: &Trial, client: &Client, at: usize) {
+/// Checks that the current leader does not serve deleted records.
+async fn assert_deleted_records_stay_deleted(trial: &Trial, client: &Client, at: usize) {
     let before = trial.trimmed.0.borrow()[at].deleted;
     if before > 0 {
         let topic = trial.topics.trimmed;
         let fetched = client.fetch(topic, at as i32, before - 1, Duration::ZERO);
         let error = fetched.await.map_or(-1, |fetched| fetched.error_code);
-        assert_ne!(error, 0, "{at} still has what is before {before}");
+        assert_ne!(
+            error, 0,
+            "partition {at} serves records below offset {before}"
+        );
     }
 }
 
@@ -99,48 +108,52 @@ pub(super) async fn delete_before(
         name: name.into(),
         partitions: vec![deleted],
     });
-    let ask = message!(DeleteRecordsRequest {
+    let request = message!(DeleteRecordsRequest {
         topics: vec![topic],
         timeout_ms: 10_000,
     });
-    let told = client.send_to_leader((name, partition), ask).await?;
-    let told = &told.topics[0].partitions[0];
-    client.heed_leader((name, partition), told.error_code);
-    Ok((told.error_code, told.low_watermark))
+    let response = client.send_to_leader((name, partition), request).await?;
+    let response = &response.topics[0].partitions[0];
+    client.heed_leader((name, partition), response.error_code);
+    Ok((response.error_code, response.low_watermark))
 }
 
 impl Trimmed {
-    /// At the end of a trial: what nobody asked to delete is there.
+    /// Checks at the end of a trial that only the requested records were deleted.
     pub(super) async fn judge(&self, trial: &Trial) {
         let client = trial.client("judge");
         for at in 0..PARTITIONS as usize {
             let known = self.0.borrow()[at].clone();
-            let (mut found, mut next) = (Vec::new(), known.deleted);
+            let mut found = Vec::new();
+            let mut next = known.deleted;
             loop {
                 let topic = trial.topics.trimmed;
                 let fetched = client.fetch_in_the_end(topic, at as i32, next).await;
                 if fetched.error_code == 1 {
-                    assert!(next < known.asked, "{at} begins behind {next}");
+                    assert!(
+                        next < known.requested,
+                        "partition {at} starts after offset {next}"
+                    );
                     next += 1;
                     continue;
                 }
-                let (records, behind) = read(fetched.records.as_ref(), next);
+                let (records, next_offset) = read(fetched.records.as_ref(), next);
                 found.extend(
                     records
                         .into_iter()
                         .map(|(offset, (_, value))| (offset, value)),
                 );
-                if behind == next {
+                if next_offset == next {
                     break;
                 }
-                next = behind;
+                next = next_offset;
             }
-            let mut kept = known
+            let lost = known
                 .written
                 .iter()
-                .filter(|(offset, _)| *offset >= known.asked);
-            let lost = kept.find(|written| !found.contains(written));
-            assert_eq!(lost, None, "{at} lacks it");
+                .filter(|(offset, _)| *offset >= known.requested)
+                .find(|written| !found.contains(written));
+            assert_eq!(lost, None, "partition {at} lost an acknowledged record");
         }
     }
 }

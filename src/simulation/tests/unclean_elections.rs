@@ -25,11 +25,15 @@ fn an_unclean_election_is_logged_once_and_clean_leader_changes_are_not() {
 
         // Broker 2 returns after the last replica in the ISR has died.
         nodes[0].kill().await;
-        let two = nodes[1].start(config_with("broker-2", 2, &settings)).await;
-        let _two = two.unwrap();
+        let _two = nodes[1]
+            .start(config_with("broker-2", 2, &settings))
+            .await
+            .unwrap();
         simulation.pass(4 * SETTLE).await;
-        let one = nodes[0].start(config_with("broker-1", 1, &settings)).await;
-        let _one = one.unwrap();
+        let _one = nodes[0]
+            .start(config_with("broker-1", 1, &settings))
+            .await
+            .unwrap();
         simulation.pass(SETTLE).await;
         let lines = warnings::containing(REPORT);
         assert_eq!(lines.len(), 1, "{lines:?}");

@@ -39,7 +39,11 @@ pub(super) fn capture() {
 /// Returns the captured lines that contain `text`.
 pub(super) fn containing(text: &str) -> Vec<String> {
     LINES.with_borrow(|lines| {
-        let lines = lines.iter().flatten().filter(|line| line.contains(text));
-        lines.cloned().collect()
+        lines
+            .iter()
+            .flatten()
+            .filter(|line| line.contains(text))
+            .cloned()
+            .collect()
     })
 }

@@ -1,4 +1,4 @@
-//! What a consumer sees of transactions.
+//! Tests of the consumer's isolation levels.
 
 use milena::broker::BrokerHandle;
 use milena::message;
@@ -17,40 +17,46 @@ use super::{EARLIEST, broker, consumer, letters, read, write};
 
 const ID: &str = "writer";
 
-async fn ask<R: RequestResponsePair>(
+async fn call<R: RequestResponsePair>(
     connection: &mut DuplexStream,
     version: i16,
     request: R,
 ) -> R::Response {
     let request = encode_request(7, version, Some(ID), &request).expect("encodes");
-    connection.write_all(&request).await.expect("it is read");
-    let size = connection.read_u32().await.expect("an answer");
-    let mut answer = vec![0; size as usize];
-    connection.read_exact(&mut answer).await.expect("all of it");
-    let (_, answer) = decode_response(answer.into(), version).expect("it makes sense");
-    answer
+    connection
+        .write_all(&request)
+        .await
+        .expect("write the request");
+    let size = connection.read_u32().await.expect("read the response size");
+    let mut response = vec![0; size as usize];
+    connection
+        .read_exact(&mut response)
+        .await
+        .expect("read the response");
+    let (_, response) = decode_response(response.into(), version).expect("decode the response");
+    response
 }
 
-/// A producer with transactions, as soon as they have a coordinator.
+/// Initializes a transactional producer, retrying until the coordinator is available.
 async fn begin(connection: &mut DuplexStream) -> InitProducerIdResponse {
     loop {
         let find = message!(FindCoordinatorRequest {
             key_type: 1,
             key: ID.into()
         });
-        ask(connection, 3, find).await;
+        call(connection, 3, find).await;
         let request = message!(InitProducerIdRequest {
             transactional_id: Some(ID.into()),
             transaction_timeout_ms: 60_000,
         });
-        let answer = ask(connection, 4, request).await;
-        if answer.error_code == ErrorCode::None.code() {
-            return answer;
+        let response = call(connection, 4, request).await;
+        if response.error_code == ErrorCode::None.code() {
+            return response;
         }
     }
 }
 
-/// Writes a letter in a transaction of its own, and may leave that open.
+/// Writes one record in its own transaction, which stays open if `commits` is `None`.
 async fn transact(
     connection: &mut DuplexStream,
     producer: &InitProducerIdResponse,
@@ -69,21 +75,20 @@ async fn transact(
         v3_and_below_topics: vec![topic],
     });
     let added = loop {
-        // The transaction before is still being ended for a moment.
-        let answer = ask(connection, 3, added.clone()).await;
-        let topics = answer.results_by_topic_v3_and_below;
+        // The previous transaction may still be completing.
+        let response = call(connection, 3, added.clone()).await;
+        let topics = response.results_by_topic_v3_and_below;
         let code = topics[0].results_by_partition[0].partition_error_code;
         if code != ErrorCode::ConcurrentTransactions.code() {
             break code;
         }
     };
     assert_eq!(added, 0);
-    let (id, epoch) = (
-        ProducerId(producer.producer_id),
-        ProducerEpoch(producer.producer_epoch),
-    );
-    let batch = BatchBuilder::new().producer(id, epoch, sequence);
-    let mut batch = batch.transactional();
+    let id = ProducerId(producer.producer_id);
+    let epoch = ProducerEpoch(producer.producer_epoch);
+    let mut batch = BatchBuilder::new()
+        .producer(id, epoch, sequence)
+        .transactional();
     batch.append(Timestamp(1), None, Some(value.as_bytes()), &[]);
     let partition = message!(PartitionProduceData {
         records: Some(batch.build().expect("small")),
@@ -98,8 +103,8 @@ async fn transact(
         timeout_ms: 60_000,
         topic_data: vec![topic],
     });
-    let answer = ask(connection, 9, produce).await;
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    let response = call(connection, 9, produce).await;
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     if let Some(committed) = commits {
         let end = message!(EndTxnRequest {
             transactional_id: ID.into(),
@@ -107,14 +112,14 @@ async fn transact(
             producer_epoch: producer.producer_epoch,
             committed: committed,
         });
-        assert_eq!(ask(connection, 3, end).await.error_code, 0);
+        assert_eq!(call(connection, 3, end).await.error_code, 0);
     }
 }
 
-/// Aborted, somebody else's, committed, and one that is not decided.
-async fn letters_of_all_kinds() -> BrokerHandle {
+/// Starts a broker with aborted, non-transactional, committed and still open records.
+async fn broker_with_mixed_transactions() -> BrokerHandle {
     let broker = broker(1, &[]).await;
-    let mut connection = broker.connect().expect("it runs");
+    let mut connection = broker.connect().expect("connect");
     let producer = begin(&mut connection).await;
     transact(&mut connection, &producer, 0, "taken back", Some(false)).await;
     write(&broker, 0, 0..1).await;
@@ -125,20 +130,32 @@ async fn letters_of_all_kinds() -> BrokerHandle {
 }
 
 #[tokio::test]
-async fn aborted_transactions_stay_unseen_and_open_ones_are_waited_for() {
-    let broker = letters_of_all_kinds().await;
-    let careful = consumer(&broker, &[EARLIEST, ("isolation.level", "read_committed")]);
-    careful.assign([letters(0)]).await.expect("free");
-    assert_eq!(read(&careful, 2).await, ["0/0", "meant"]);
-    let ends = careful.end_offsets(&[letters(0)]).await.expect("found");
-    let position = careful.position(&letters(0)).await.expect("assigned");
+async fn read_committed_skips_aborted_transactions_and_stops_at_open_ones() {
+    let broker = broker_with_mixed_transactions().await;
+    let committed_reader = consumer(&broker, &[EARLIEST, ("isolation.level", "read_committed")]);
+    committed_reader.assign([letters(0)]).await.expect("assign");
+    assert_eq!(read(&committed_reader, 2).await, ["0/0", "meant"]);
+    let ends = committed_reader
+        .end_offsets(&[letters(0)])
+        .await
+        .expect("list the offsets");
+    let position = committed_reader
+        .position(&letters(0))
+        .await
+        .expect("assigned");
     assert!(position <= ends[&letters(0)], "{position} {ends:?}");
 
-    let curious = consumer(&broker, &[EARLIEST]);
-    curious.assign([letters(0)]).await.expect("free");
+    let uncommitted_reader = consumer(&broker, &[EARLIEST]);
+    uncommitted_reader
+        .assign([letters(0)])
+        .await
+        .expect("assign");
     let all = ["taken back", "0/0", "meant", "perhaps", "0/1"];
-    assert_eq!(read(&curious, 5).await, all);
-    let ends = curious.end_offsets(&[letters(0)]).await.expect("found");
+    assert_eq!(read(&uncommitted_reader, 5).await, all);
+    let ends = uncommitted_reader
+        .end_offsets(&[letters(0)])
+        .await
+        .expect("list the offsets");
     assert_eq!(ends[&letters(0)], Offset(7), "with two markers");
-    broker.stop().await.expect("it stops");
+    broker.stop().await.expect("stop the broker");
 }

@@ -1,5 +1,5 @@
-//! A client of a whole cluster, which looks for whoever leads, as Kafka's clients do: it asks another broker
-//! when one does not answer, and believes nobody whose leader epoch is older than the newest it has heard of.
+//! A blocking cluster client that discovers leaders as Kafka's clients do. It tries another broker
+//! after a timeout, and ignores metadata with a leader epoch below the highest it has seen.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -21,32 +21,32 @@ use super::relay::Node;
 use crate::history::Key;
 
 pub(super) const TOPIC: &str = "letters";
-/// How long a broker may be silent until another one is asked: what it was asked may still happen.
+/// The request timeout. A request that timed out may still take effect.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for who leads, which every broker knows.
-const LOOK_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout of requests that any broker can serve, such as Metadata.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whom a request is for.
+/// The partition or group whose leader or coordinator receives a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Led {
     Partition(Key),
     Group(&'static str),
 }
 
-/// Who leads, and since which leader epoch.
+/// A leader and its leader epoch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Leader {
     pub(super) node: Node,
     pub(super) epoch: i32,
 }
 
-/// See the module.
+/// One connection per broker, and a cache of leaders and coordinators.
 pub(super) struct Client {
     addresses: [SocketAddr; NODES],
     connections: [Option<TcpStream>; NODES],
     leaders: HashMap<Led, Leader>,
     epochs: HashMap<Led, i32>,
-    /// Who is asked next, at random: somebody who is cut off would else be asked every time.
+    /// The broker for the next lookup. It is random, so that an isolated one is not always chosen.
     next: Node,
     random: u64,
 }
@@ -74,7 +74,7 @@ impl Client {
         }
     }
 
-    /// Asks one broker. After an error what was asked may still happen.
+    /// Sends a request to one broker. After an error the request may still take effect.
     pub(super) fn ask<R: Request, A: Answer>(
         &mut self,
         node: Node,
@@ -82,21 +82,22 @@ impl Client {
         request: &R,
     ) -> io::Result<A> {
         let frame = encode_request(7, version, Some("test"), request).expect("a request");
-        let answer = self.exchange(node, &frame, TIMEOUT);
-        self.read(node, version, answer)
+        let response = self.exchange(node, &frame, TIMEOUT);
+        self.read(node, version, response)
     }
 
     fn read<A: Answer>(
         &mut self,
         node: Node,
         version: i16,
-        answer: io::Result<Vec<u8>>,
+        response: io::Result<Vec<u8>>,
     ) -> io::Result<A> {
-        if answer.is_err() {
+        if response.is_err() {
             self.connections[node] = None;
         }
-        let (_, answer) = decode_response(answer?.into(), version).expect("as its schema");
-        Ok(answer)
+        let (_, response) =
+            decode_response(response?.into(), version).expect("decode the response");
+        Ok(response)
     }
 
     fn exchange(&mut self, node: Node, frame: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
@@ -112,43 +113,43 @@ impl Client {
         connection.write_all(frame)?;
         let mut size = [0; 4];
         connection.read_exact(&mut size)?;
-        let mut answer = vec![0; usize::try_from(i32::from_be_bytes(size)).expect("a size")];
-        connection.read_exact(&mut answer)?;
-        Ok(answer)
+        let mut response = vec![0; usize::try_from(i32::from_be_bytes(size)).expect("a size")];
+        connection.read_exact(&mut response)?;
+        Ok(response)
     }
 
-    /// Any broker.
+    /// Sends a request to any broker.
     fn ask_any<R: Request, A: Answer>(&mut self, version: i16, request: &R) -> io::Result<A> {
         let node = self.next;
         self.next = below(&mut self.random, NODES);
         let frame = encode_request(7, version, Some("test"), request).expect("a request");
-        let answer = self.exchange(node, &frame, LOOK_TIMEOUT);
-        self.read(node, version, answer)
+        let response = self.exchange(node, &frame, LOOKUP_TIMEOUT);
+        self.read(node, version, response)
     }
 
-    /// Whoever leads that.
-    pub(super) fn leader(&mut self, led: Led) -> io::Result<Leader> {
-        if let Some(known) = self.leaders.get(&led) {
+    /// Returns the leader or coordinator of `target`, from the cache if possible.
+    pub(super) fn leader(&mut self, target: Led) -> io::Result<Leader> {
+        if let Some(known) = self.leaders.get(&target) {
             return Ok(*known);
         }
-        let found = match led {
+        let found = match target {
             Led::Partition(key) => self.find_leader(key),
             Led::Group(group) => self.find_coordinator(group),
         };
-        let newest = self.epochs.entry(led).or_insert(-1);
+        let newest = self.epochs.entry(target).or_insert(-1);
         match found {
             Ok(leader) if leader.epoch >= *newest => {
                 *newest = leader.epoch;
-                self.leaders.insert(led, leader);
+                self.leaders.insert(target, leader);
                 Ok(leader)
             }
-            _ => Err(io::Error::other("nobody is known to lead")),
+            _ => Err(io::Error::other("no known leader")),
         }
     }
 
-    /// The one that was asked does not lead any more, or fails.
-    pub(super) fn look_again(&mut self, led: Led) {
-        self.leaders.remove(&led);
+    /// Removes the cached leader of `target`, so that the next request looks it up again.
+    pub(super) fn look_again(&mut self, target: Led) {
+        self.leaders.remove(&target);
     }
 
     fn metadata(&mut self) -> io::Result<MetadataResponse> {
@@ -161,24 +162,29 @@ impl Client {
         self.ask_any(12, &request)
     }
 
-    /// Whether every replica of every topic is in sync, as far as every broker knows.
+    /// Returns whether every broker reports a full ISR for every partition.
     pub(super) fn is_whole(&mut self) -> bool {
         let request = message!(MetadataRequest { topics: None });
         (0..NODES).all(|node| {
             self.next = node;
-            let told = self.ask_any::<_, MetadataResponse>(12, &request);
-            told.is_ok_and(|told| {
-                let mut partitions = told.topics.iter().flat_map(|topic| &topic.partitions);
-                partitions.all(|one| one.isr_nodes.len() == one.replica_nodes.len())
+            let response = self.ask_any::<_, MetadataResponse>(12, &request);
+            response.is_ok_and(|response| {
+                response
+                    .topics
+                    .iter()
+                    .flat_map(|topic| &topic.partitions)
+                    .all(|one| one.isr_nodes.len() == one.replica_nodes.len())
             })
         })
     }
 
     fn find_leader(&mut self, key: Key) -> io::Result<Leader> {
-        let told = self.metadata()?;
-        let partitions = told.topics.iter().flat_map(|topic| &topic.partitions);
-        let mut found =
-            partitions.filter(|found| i64::from(found.partition_index) == i64::from(key));
+        let response = self.metadata()?;
+        let mut found = response
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|found| i64::from(found.partition_index) == i64::from(key));
         let found = found.next().ok_or_else(|| refused(3))?;
         let node = Node::try_from(found.leader_id - 1).map_err(|_| refused(found.error_code))?;
         Ok(Leader {
@@ -191,50 +197,58 @@ impl Client {
         let request = message!(FindCoordinatorRequest {
             coordinator_keys: vec![group.into()],
         });
-        let told: FindCoordinatorResponse = self.ask_any(4, &request)?;
-        let found = &told.coordinators[0];
+        let response: FindCoordinatorResponse = self.ask_any(4, &request)?;
+        let found = &response.coordinators[0];
         let node = Node::try_from(found.node_id - 1).map_err(|_| refused(found.error_code))?;
         Ok(Leader { node, epoch: -1 })
     }
 
-    /// The brokers that live, as far as this one knows.
+    /// Returns the live brokers according to `node`.
     pub(super) fn brokers(&mut self, node: Node) -> io::Result<Vec<Node>> {
         self.next = node;
-        let told = self.metadata()?.brokers.into_iter();
-        let nodes = told.filter_map(|broker| Node::try_from(broker.node_id - 1).ok());
+        let nodes = self
+            .metadata()?
+            .brokers
+            .into_iter()
+            .filter_map(|broker| Node::try_from(broker.node_id - 1).ok());
         Ok(nodes.collect())
     }
 
-    /// What each broker knows of the partitions, for people.
+    /// Describes each broker's view of the partitions, for failure messages.
     pub(super) fn describe(&mut self) -> String {
-        let mut told = String::new();
+        let mut text = String::new();
         for node in 0..NODES {
             self.next = node;
             let Ok(metadata) = self.metadata() else {
                 continue;
             };
-            let brokers = metadata.brokers.iter().map(|broker| broker.node_id);
-            let brokers: Vec<i32> = brokers.collect();
-            told += &format!("node {} knows {brokers:?}:", node + 1);
+            let brokers: Vec<i32> = metadata
+                .brokers
+                .iter()
+                .map(|broker| broker.node_id)
+                .collect();
+            text += &format!("node {} knows {brokers:?}:", node + 1);
             for one in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
-                let (leader, epoch, isr) = (one.leader_id, one.leader_epoch, &one.isr_nodes);
-                told += &format!(" {leader} leads in epoch {epoch}, in sync {isr:?};");
+                let leader = one.leader_id;
+                let epoch = one.leader_epoch;
+                let isr = &one.isr_nodes;
+                text += &format!(" {leader} leads in epoch {epoch}, in sync {isr:?};");
             }
-            told.push('\n');
+            text.push('\n');
         }
-        told
+        text
     }
 
-    /// The id of the topic.
+    /// Returns the id of the test topic.
     pub(super) fn topic_id(&mut self) -> io::Result<Uuid> {
-        let told = self.metadata()?;
-        match told.topics.first() {
+        let response = self.metadata()?;
+        match response.topics.first() {
             Some(topic) if topic.error_code == 0 => Ok(topic.topic_id),
             _ => Err(refused(3)),
         }
     }
 
-    /// Makes the topic, with the cluster's defaults.
+    /// Creates the test topic with the cluster's defaults.
     pub(super) fn create_topic(&mut self) -> io::Result<()> {
         let topic = message!(CreatableTopic {
             name: TOPIC.into(),
@@ -245,24 +259,24 @@ impl Client {
             topics: vec![topic],
             timeout_ms: 10_000,
         });
-        let told: CreateTopicsResponse = self.ask_any(7, &request)?;
-        match told.topics[0].error_code {
-            // An earlier request may have made it.
+        let response: CreateTopicsResponse = self.ask_any(7, &request)?;
+        match response.topics[0].error_code {
+            // TOPIC_ALREADY_EXISTS: an earlier attempt may have succeeded.
             0 | 36 => Ok(()),
             error => Err(refused(error)),
         }
     }
 
-    /// The id of a new idempotent producer, at epoch 0.
+    /// Requests a producer id for an idempotent producer. Its epoch is 0.
     pub(super) fn new_producer(&mut self) -> io::Result<i64> {
         let request = message!(InitProducerIdRequest {
             transaction_timeout_ms: 60_000,
             producer_id: -1,
             producer_epoch: -1,
         });
-        let told: InitProducerIdResponse = self.ask_any(4, &request)?;
-        match told.error_code {
-            0 => Ok(told.producer_id),
+        let response: InitProducerIdResponse = self.ask_any(4, &request)?;
+        match response.error_code {
+            0 => Ok(response.producer_id),
             error => Err(refused(error)),
         }
     }

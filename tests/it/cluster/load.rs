@@ -1,5 +1,5 @@
-//! What clients do to a cluster while it is disturbed, and the history of it: producers that want acks=all,
-//! and consumers that choose their partitions themselves.
+//! The client workload of the cluster test and its history: `acks=all` producers, and consumers
+//! with manually assigned partitions.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,20 +25,20 @@ use crate::history::{Deed, Key, Offsets, Operation, Outcome, Part, Process, Valu
 use crate::kill::{PARTITIONS, sent};
 use crate::kill_client::{PADDING, values};
 
-/// Between two requests of a producer: the load is bounded, whatever the machine can do.
+/// The pause between two requests of a producer, which bounds the load on a fast machine.
 pub(super) const BREATH: Duration = Duration::from_millis(4);
 
-/// Nothing a cluster gets over takes a part of it.
-const STANDSTILL_MAX: Duration = Duration::from_secs(40);
+/// The longest time without progress. Far longer than any recovery should take.
+const STALL_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// What all clients share.
+/// The state shared by all clients.
 pub(super) struct Load {
     pub(super) addresses: [SocketAddr; NODES],
     ends: AtomicBool,
     pub(super) history: Mutex<Vec<Operation>>,
     values: AtomicU64,
     processes: AtomicU32,
-    /// How much was acknowledged in each partition.
+    /// The number of acknowledged batches per partition.
     stored: [AtomicU64; PARTITIONS as usize],
     pub(super) commits: Commits,
 }
@@ -67,7 +67,7 @@ impl Load {
     pub(super) fn note(&self, process: Process, outcome: Outcome, deed: Deed) {
         self.history
             .lock()
-            .expect("no client panics with it")
+            .expect("lock is not poisoned")
             .push(Operation {
                 process,
                 outcome,
@@ -75,21 +75,25 @@ impl Load {
             });
     }
 
-    /// Notes what a process read.
+    /// Adds the records that a process read to the history.
     pub(super) fn note_reads(&self, process: Process, key: Key, records: &[(i64, Value)]) {
         let reads = records.iter().map(|(offset, value)| (key, *offset, *value));
         let parts = vec![Part::Poll(reads.collect())];
         self.note(process, Outcome::Ok, Deed::Parts(parts, Vec::new()));
     }
 
-    /// Waits until every partition takes records, and the group goes on.
+    /// Waits until every partition has accepted more records and the group has committed more
+    /// offsets.
     pub(super) fn wait_for_work(&self) {
         let count = || {
-            let stored = self.stored.iter().map(|count| count.load(Ordering::SeqCst));
-            stored.chain([self.commits.count()]).collect::<Vec<_>>()
+            self.stored
+                .iter()
+                .map(|count| count.load(Ordering::SeqCst))
+                .chain([self.commits.count()])
+                .collect::<Vec<_>>()
         };
         let before = count();
-        for _ in 0..STANDSTILL_MAX.as_millis() / BREATH.as_millis() {
+        for _ in 0..STALL_TIMEOUT.as_millis() / BREATH.as_millis() {
             if count()
                 .iter()
                 .zip(&before)
@@ -100,7 +104,7 @@ impl Load {
             thread::sleep(BREATH);
         }
         panic!(
-            "records of each partition, and commits: {before:?}, and after {STANDSTILL_MAX:?} {:?};\n{}",
+            "no progress: batches per partition and commits were {before:?}, and {:?} after {STALL_TIMEOUT:?};\n{}",
             count(),
             Client::new(self.addresses).describe()
         );
@@ -131,15 +135,16 @@ impl Load {
     pub(super) fn end(&self, clients: Vec<JoinHandle<()>>) {
         self.ends.store(true, Ordering::SeqCst);
         for client in clients {
-            client.join().expect("it saw nothing impossible");
+            client.join().expect("no client assertion failed");
         }
     }
 }
 
-/// Sends to all partitions in turn. An idempotent producer sends a batch again until it is answered,
-/// another one does not know what became of it.
+/// Produces to all partitions in turn. An idempotent producer retries each batch until it is
+/// acknowledged; a plain producer sends it once and may not learn the outcome.
 fn produce(load: &Load, idempotent: bool) {
-    let (mut client, process) = (Client::new(load.addresses), load.new_process());
+    let mut client = Client::new(load.addresses);
+    let process = load.new_process();
     let mut producer = None;
     let mut sequences = [0; PARTITIONS as usize];
     for turn in 0.. {
@@ -160,12 +165,12 @@ fn produce(load: &Load, idempotent: bool) {
             load.stored[key as usize].fetch_add(1, Ordering::SeqCst);
         }
         load.note(process, outcome, sent(key, &values, base));
-        *sequence += i32::try_from(count).expect("few");
+        *sequence += i32::try_from(count).expect("fits in i32");
         thread::sleep(BREATH);
     }
 }
 
-/// How a batch ended, and the offset of its first record.
+/// Sends one batch. Returns its outcome and its base offset.
 fn send(
     load: &Load,
     client: &mut Client,
@@ -177,13 +182,13 @@ fn send(
     let mut outcome = Outcome::Failed;
     while load.goes_on() {
         let leader = client.leader(Led::Partition(key));
-        let answer =
+        let response =
             leader.map(|leader| client.ask::<_, ProduceResponse>(leader.node, 9, &request));
-        let error = match answer {
+        let error = match response {
             Err(_) => None,
             Ok(Err(_)) => Some(7),
-            Ok(Ok(answer)) => {
-                let partition = &answer.responses[0].partition_responses[0];
+            Ok(Ok(response)) => {
+                let partition = &response.responses[0].partition_responses[0];
                 if partition.error_code == 0 {
                     return (Outcome::Ok, Some(partition.base_offset));
                 }
@@ -192,10 +197,10 @@ fn send(
         };
         match error {
             None => {}
-            // Time is over, the disk fails, too few replicas have it.
+            // REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS_AFTER_APPEND or KAFKA_STORAGE_ERROR.
             Some(7 | 20 | 56) => outcome = Outcome::Unknown,
             Some(error) => {
-                // Only what passes may come: nobody else writes as this producer.
+                // No other client uses this producer id, so only transient errors can occur.
                 assert!([3, 5, 6, 19].contains(&error), "error {error}");
             }
         }
@@ -208,20 +213,21 @@ fn send(
     (outcome, None)
 }
 
-/// One batch with acks=all; of a producer and a sequence, when it is an idempotent one's.
+/// Builds an `acks=all` request with one batch. `producer` is an idempotent producer's id and
+/// sequence.
 fn produce_request(key: Key, values: &[Value], producer: Option<(i64, i32)>) -> ProduceRequest {
     let mut builder = BatchBuilder::new();
     if let Some((id, sequence)) = producer {
         builder = builder.producer(ProducerId(id), ProducerEpoch(0), sequence);
     }
-    let now = UNIX_EPOCH.elapsed().expect("a clock that was set");
-    let now = Timestamp(i64::try_from(now.as_millis()).expect("this era"));
+    let now = UNIX_EPOCH.elapsed().expect("the clock is after 1970");
+    let now = Timestamp(i64::try_from(now.as_millis()).expect("fits in i64"));
     for value in values {
         let value = [&value.to_be_bytes()[..], &[7; PADDING]].concat();
         builder.append(now, None, Some(&value), &[]);
     }
     let partition = message!(PartitionProduceData {
-        index: i32::try_from(key).expect("few"),
+        index: i32::try_from(key).expect("fits in i32"),
         records: Some(builder.build().expect("a batch")),
     });
     let topic = message!(TopicProduceData {
@@ -235,8 +241,8 @@ fn produce_request(key: Key, values: &[Value], producer: Option<(i64, i32)>) -> 
     })
 }
 
-/// What there is in a partition from an offset on; waits a little when there is nothing. Fails where that
-/// broker does not serve it now.
+/// Fetches a partition from `offset`, waiting briefly for records. Fails if that broker cannot
+/// serve it at the moment.
 pub(super) fn fetch(
     client: &mut Client,
     from: Leader,
@@ -244,7 +250,7 @@ pub(super) fn fetch(
     offset: i64,
 ) -> io::Result<(PartitionData, Vec<(i64, Value)>)> {
     let partition = message!(FetchPartition {
-        partition: i32::try_from(key).expect("few"),
+        partition: i32::try_from(key).expect("fits in i32"),
         current_leader_epoch: from.epoch,
         last_fetched_epoch: -1,
         fetch_offset: offset,
@@ -263,8 +269,8 @@ pub(super) fn fetch(
         session_epoch: -1,
         topics: vec![topic],
     });
-    let mut told: FetchResponse = client.ask(from.node, 12, &request)?;
-    let mut topic = told.responses.pop().expect("one topic");
+    let mut response: FetchResponse = client.ask(from.node, 12, &request)?;
+    let mut topic = response.responses.pop().expect("one topic");
     let partition = topic.partitions.pop().expect("one partition");
     assert_ne!(
         partition.error_code, 1,
@@ -279,29 +285,30 @@ pub(super) fn fetch(
     }
 }
 
-fn note_offsets(load: &Load, process: Process, key: Key, told: &PartitionData) {
-    let told = Offsets {
-        log_start: told.log_start_offset,
-        last_stable: told.last_stable_offset,
-        high_watermark: told.high_watermark,
+fn note_offsets(load: &Load, process: Process, key: Key, response: &PartitionData) {
+    let offsets = Offsets {
+        log_start: response.log_start_offset,
+        last_stable: response.last_stable_offset,
+        high_watermark: response.high_watermark,
         log_end: None,
     };
-    load.note(process, Outcome::Ok, Deed::Offsets(key, told));
+    load.note(process, Outcome::Ok, Deed::Offsets(key, offsets));
 }
 
-/// Reads one partition from its begin on, from whoever leads it.
+/// Reads one partition from offset 0, following its leader.
 fn consume(load: &Load, key: Key) {
-    let (mut client, process) = (Client::new(load.addresses), load.new_process());
+    let mut client = Client::new(load.addresses);
+    let process = load.new_process();
     let mut next = 0;
     while load.goes_on() {
         let leader = client.leader(Led::Partition(key));
         let fetched = leader.and_then(|leader| fetch(&mut client, leader, key, next));
-        let Ok((told, records)) = fetched else {
+        let Ok((response, records)) = fetched else {
             client.look_again(Led::Partition(key));
             thread::sleep(BREATH);
             continue;
         };
-        note_offsets(load, process, key, &told);
+        note_offsets(load, process, key, &response);
         if let Some((last, _)) = records.last() {
             next = last + 1;
             load.note_reads(process, key, &records);
@@ -311,19 +318,21 @@ fn consume(load: &Load, key: Key) {
     }
 }
 
-/// Reads all that is committed in a partition from this replica, and gives where it ends. `end` is where it
-/// has to, for all but the first one.
+/// Reads all committed records of a partition from one replica and returns the end offset. `end` is
+/// the expected end offset, or `None` for the first replica.
 pub(super) fn read_replica(load: &Load, node: Node, key: Key, end: Option<i64>) -> i64 {
-    let (mut client, process) = (Client::new(load.addresses), load.new_process());
-    let (from, mut next) = (Leader { node, epoch: -1 }, 0);
-    until("a replica that has everything", || {
-        let (told, records) = fetch(&mut client, from, key, next).ok()?;
-        note_offsets(load, process, key, &told);
+    let mut client = Client::new(load.addresses);
+    let process = load.new_process();
+    let from = Leader { node, epoch: -1 };
+    let mut next = 0;
+    until("the replica to catch up", || {
+        let (response, records) = fetch(&mut client, from, key, next).ok()?;
+        note_offsets(load, process, key, &response);
         if let Some((last, _)) = records.last() {
             next = last + 1;
             load.note_reads(process, key, &records);
         }
-        let end = end.unwrap_or(told.high_watermark);
+        let end = end.unwrap_or(response.high_watermark);
         assert!(next <= end, "replica {node} has more than the leader had");
         (next == end).then_some(end)
     })

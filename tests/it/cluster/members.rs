@@ -1,6 +1,8 @@
-//! Members of a group, which read what it assigns them and commit how far they are. Whoever gets a partition
-//! finds the last commit that was acknowledged, or a later one whose end nobody told; and no member loses its
-//! place, whatever becomes of its coordinator.
+//! The consumer group workload of the cluster test: members read their partitions and commit
+//! offsets.
+//!
+//! A partition's new owner must find the last acknowledged commit, or a later one of unknown
+//! outcome. No member may be evicted because its coordinator failed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +32,7 @@ use crate::kill::PARTITIONS;
 const GROUP: &str = "readers";
 const COORDINATOR: Led = Led::Group(GROUP);
 
-/// For each partition the offset that was committed last, as was told, and those that may have been since.
+/// For each partition, the last acknowledged commit and the later commits of unknown outcome.
 #[derive(Default)]
 pub(super) struct Commits {
     known: Mutex<BTreeMap<Key, (i64, Vec<i64>)>>,
@@ -38,30 +40,30 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// How many were acknowledged.
+    /// Returns the number of acknowledged commits.
     pub(super) fn count(&self) -> u64 {
         self.count.load(Ordering::SeqCst)
     }
 
-    /// What may be committed now.
+    /// Returns the last acknowledged offset and the later ones that may have been committed.
     fn expected(&self, key: Key) -> (i64, Vec<i64>) {
-        let known = self.known.lock().expect("no client panics with it");
+        let known = self.known.lock().expect("lock is not poisoned");
         known.get(&key).cloned().unwrap_or((-1, Vec::new()))
     }
 
-    fn note(&self, key: Key, offset: i64, is_told: bool) {
-        let mut known = self.known.lock().expect("no client panics with it");
-        let (last, maybe) = known.entry(key).or_insert((-1, Vec::new()));
-        if is_told {
-            (*last, *maybe) = (offset, Vec::new());
+    fn note(&self, key: Key, offset: i64, is_acknowledged: bool) {
+        let mut known = self.known.lock().expect("lock is not poisoned");
+        let (last, unknown) = known.entry(key).or_insert((-1, Vec::new()));
+        if is_acknowledged {
+            (*last, *unknown) = (offset, Vec::new());
             self.count.fetch_add(1, Ordering::SeqCst);
         } else {
-            maybe.push(offset);
+            unknown.push(offset);
         }
     }
 }
 
-/// A member, and what it has: where it is, and as whom it reads there.
+/// A group member, with its position and its history process for each assigned partition.
 struct Member<'a> {
     load: &'a Load,
     client: Client,
@@ -71,7 +73,7 @@ struct Member<'a> {
     held: BTreeMap<Key, (i64, Process)>,
 }
 
-/// Reads and commits what the group assigns it.
+/// Consumes and commits the assigned partitions until the load stops.
 pub(super) fn consume_in_group(load: &Load, number: u32) {
     let mut client = Client::new(load.addresses);
     let topic_id = until("the topic", || client.topic_id().ok());
@@ -88,7 +90,7 @@ pub(super) fn consume_in_group(load: &Load, number: u32) {
             member.client.look_again(COORDINATOR);
         }
         for key in member.held.keys().copied().collect::<Vec<_>>() {
-            member.read_on(key);
+            member.fetch_and_commit(key);
         }
         thread::sleep(BREATH * 10);
     }
@@ -100,7 +102,7 @@ impl Member<'_> {
         let held = self
             .held
             .keys()
-            .map(|key| i32::try_from(*key).expect("few"));
+            .map(|key| i32::try_from(*key).expect("fits in i32"));
         let held = message!(TopicPartitions {
             topic_id: self.topic_id,
             partitions: held.collect(),
@@ -111,29 +113,33 @@ impl Member<'_> {
             member_epoch: self.epoch,
             rebalance_timeout_ms: if joins { 60_000 } else { -1 },
             subscribed_topic_names: joins.then(|| vec![TOPIC.into()]),
-            topic_partitions: Some(match held.partitions.is_empty() {
-                true => Vec::new(),
-                false => vec![held],
+            topic_partitions: Some(if held.partitions.is_empty() {
+                Vec::new()
+            } else {
+                vec![held]
             }),
         });
         let coordinator = self.client.leader(COORDINATOR)?;
-        let told: ConsumerGroupHeartbeatResponse =
+        let response: ConsumerGroupHeartbeatResponse =
             self.client.ask(coordinator.node, 1, &request)?;
-        match told.error_code {
+        match response.error_code {
             0 => {}
             error => {
-                // The coordinator moves, or loads. Nobody loses its place by that.
+                // The coordinator is moving or loading, which must not evict the member.
                 assert!([14, 15, 16].contains(&error), "error {error}");
                 return Err(io::Error::other("another coordinator"));
             }
         }
-        self.epoch = told.member_epoch;
-        let Some(assignment) = told.assignment else {
+        self.epoch = response.member_epoch;
+        let Some(assignment) = response.assignment else {
             return Ok(());
         };
-        let assigned = assignment.topic_partitions.into_iter();
-        let assigned = assigned.flat_map(|topic| topic.partitions);
-        let assigned: Vec<Key> = assigned.map(|key| key.try_into().expect("one")).collect();
+        let assigned: Vec<Key> = assignment
+            .topic_partitions
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .map(|key| key.try_into().expect("one"))
+            .collect();
         self.held.retain(|key, _| assigned.contains(key));
         for key in assigned {
             if !self.held.contains_key(&key) {
@@ -145,12 +151,12 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// Where the group is in a partition.
+    /// Fetches the group's committed offset for a partition and checks it.
     fn committed(&mut self, key: Key) -> io::Result<i64> {
-        let (last, maybe) = self.load.commits.expected(key);
+        let (last, unknown) = self.load.commits.expected(key);
         let topic = message!(OffsetFetchRequestTopics {
             name: TOPIC.into(),
-            partition_indexes: vec![i32::try_from(key).expect("few")],
+            partition_indexes: vec![i32::try_from(key).expect("fits in i32")],
         });
         let group = message!(OffsetFetchRequestGroup {
             group_id: GROUP.into(),
@@ -162,58 +168,58 @@ impl Member<'_> {
             groups: vec![group],
         });
         let coordinator = self.client.leader(COORDINATOR)?;
-        let told: OffsetFetchResponse = self.client.ask(coordinator.node, 9, &request)?;
-        let group = &told.groups[0];
+        let response: OffsetFetchResponse = self.client.ask(coordinator.node, 9, &request)?;
+        let group = &response.groups[0];
         let partition = group.topics.first().map(|topic| &topic.partitions[0]);
         match partition {
             Some(found) if group.error_code == 0 && found.error_code == 0 => {
                 let found = found.committed_offset;
                 assert!(
-                    found == last || maybe.contains(&found),
-                    "partition {key} is committed at {found}, not at {last} or one of {maybe:?}"
+                    found == last || unknown.contains(&found),
+                    "partition {key} is committed at {found}, not at {last} or one of {unknown:?}"
                 );
                 Ok(found)
             }
-            _ => Err(io::Error::other("not now")),
+            _ => Err(io::Error::other("OffsetFetch failed")),
         }
     }
 
-    fn read_on(&mut self, key: Key) {
+    fn fetch_and_commit(&mut self, key: Key) {
         let (next, process) = self.held[&key];
-        let led = Led::Partition(key);
-        let leader = self.client.leader(led);
+        let target = Led::Partition(key);
+        let leader = self.client.leader(target);
         let fetched = leader.and_then(|leader| fetch(&mut self.client, leader, key, next));
         let Ok((_, records)) = fetched else {
-            return self.client.look_again(led);
+            return self.client.look_again(target);
         };
         let Some((last, _)) = records.last() else {
-            // As after metadata.max.age.ms: a leader that is cut off has nothing new, and does not know it.
-            return self.client.look_again(led);
+            // Refresh as after `metadata.max.age.ms`: an isolated leader returns nothing new.
+            return self.client.look_again(target);
         };
-        let behind = last + 1;
-        match self.commit(key, behind) {
+        let next_offset = last + 1;
+        match self.commit(key, next_offset) {
             Ok(Some(0)) => {
-                self.load.commits.note(key, behind, true);
+                self.load.commits.note(key, next_offset, true);
                 self.load.note_reads(process, key, &records);
-                self.held.insert(key, (behind, process));
+                self.held.insert(key, (next_offset, process));
             }
-            // The coordinator may have changed while it was written.
+            // The coordinator may have changed while the commit was being written.
             Ok(Some(7 | 14..=16 | 56)) | Err(_) => {
-                self.load.commits.note(key, behind, false);
+                self.load.commits.note(key, next_offset, false);
                 self.client.look_again(COORDINATOR);
             }
             Ok(Some(error)) => {
-                // Unknown member, a stale or fenced epoch.
+                // UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH or STALE_MEMBER_EPOCH.
                 assert!([25, 110, 113].contains(&error), "error {error}");
             }
             Ok(None) => {}
         }
     }
 
-    /// The error code of a commit; none if nobody was asked.
+    /// Commits an offset. Returns the error code, or `None` if no request was sent.
     fn commit(&mut self, key: Key, offset: i64) -> io::Result<Option<i16>> {
         let partition = message!(OffsetCommitRequestPartition {
-            partition_index: i32::try_from(key).expect("few"),
+            partition_index: i32::try_from(key).expect("fits in i32"),
             committed_offset: offset,
             committed_leader_epoch: -1,
         });
@@ -230,12 +236,12 @@ impl Member<'_> {
         let Ok(coordinator) = self.client.leader(COORDINATOR) else {
             return Ok(None);
         };
-        let told: OffsetCommitResponse = self.client.ask(coordinator.node, 9, &request)?;
-        Ok(Some(told.topics[0].partitions[0].error_code))
+        let response: OffsetCommitResponse = self.client.ask(coordinator.node, 9, &request)?;
+        Ok(Some(response.topics[0].partitions[0].error_code))
     }
 }
 
-/// What is committed in the end.
+/// Checks the committed offsets at the end of the test.
 pub(super) fn judge(load: &Load) {
     let mut member = Member {
         load,

@@ -1,4 +1,4 @@
-//! Three real processes that are one cluster, as the files in `config/` start them.
+//! Runs a cluster of three real processes from the example files in `config/`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::binary::Server;
 
 pub(super) const NODES: usize = 3;
 
-/// What a test cannot wait for as long as a cluster does.
+/// Overrides that shorten timeouts and intervals for a test.
 const SETTINGS: [&str; 9] = [
     "num.partitions=3",
     "broker.session.timeout.ms=2000",
@@ -28,31 +28,32 @@ const SETTINGS: [&str; 9] = [
     "replica.high.watermark.checkpoint.interval.ms=100",
 ];
 
-/// See the module.
+/// The processes of the cluster, with their data and the relays between them.
 pub(super) struct Nodes {
     servers: [Option<Server>; NODES],
     commands: [Vec<String>; NODES],
-    /// Where clients reach each of them, whoever is parted.
+    /// The client address of each node. Network partitions do not affect these.
     pub(super) addresses: [SocketAddr; NODES],
     pub(super) links: Arc<Links>,
-    /// That of the first one, if it has one.
+    /// The size-limited file system of the first node, if any.
     pub(super) small_disk: Option<SmallDisk>,
     directory: TempDir,
-    /// What they logged in runs that are over.
+    /// The log output of each node's earlier runs.
     logs: [String; NODES],
     _ports: Vec<ReservedPort>,
 }
 
 impl Nodes {
-    /// Starts a new cluster, and waits until all of them serve.
+    /// Starts a new cluster and waits until all nodes are ready.
     pub(super) fn start_new(settings: &[&str]) -> Nodes {
-        let directory = tempfile::tempdir().expect("a place");
+        let directory = tempfile::tempdir().expect("create a directory");
         Nodes::start_in(directory, None, settings)
     }
 
-    /// The same; the first node has a disk of so many MiB. None where the machine does not allow it.
+    /// Like `start_new`, with a size-limited disk for the first node. Returns `None` if the machine
+    /// does not allow mounting one.
     pub(super) fn start_with_small_disk(mebibytes: u32, settings: &[&str]) -> Option<Nodes> {
-        let directory = tempfile::tempdir().expect("a place");
+        let directory = tempfile::tempdir().expect("create a directory");
         let disk = SmallDisk::mount(&directory.path().join("broker-1"), mebibytes)?;
         Some(Nodes::start_in(directory, Some(disk), settings))
     }
@@ -69,17 +70,24 @@ impl Nodes {
         let addresses = [(); NODES].map(|()| reserve());
         let controllers = [(); NODES].map(|()| reserve());
         let relays = |targets: [SocketAddr; NODES]| {
-            let all = targets.iter().enumerate();
-            let all = all.map(|(node, target)| links.relay(node, *target));
-            all.collect::<Vec<_>>()
+            targets
+                .iter()
+                .enumerate()
+                .map(|(node, target)| links.relay(node, *target))
+                .collect::<Vec<_>>()
         };
-        let (to_brokers, to_controllers) = (relays(addresses), relays(controllers));
-        let voters = to_controllers.iter().zip(1..);
-        let voters: Vec<_> = voters.map(|(at, id)| format!("{id}@{at}")).collect();
+        let to_brokers = relays(addresses);
+        let to_controllers = relays(controllers);
+        let voters: Vec<_> = to_controllers
+            .iter()
+            .zip(1..)
+            .map(|(at, id)| format!("{id}@{at}"))
+            .collect();
         let voters = voters.join(",");
         let settings: Vec<_> = SETTINGS.iter().chain(settings).collect();
         let commands = std::array::from_fn(|node| {
-            let (client, controller) = (addresses[node], controllers[node]);
+            let client = addresses[node];
+            let controller = controllers[node];
             let data = directory.path().join(format!("broker-{}", node + 1));
             let own = [
                 format!("listeners=PLAINTEXT://{client},CONTROLLER://{controller}"),
@@ -120,7 +128,7 @@ impl Nodes {
         command
     }
 
-    /// Starts these, and waits until they serve.
+    /// Starts the given nodes and waits until they are ready.
     pub(super) fn start(&mut self, nodes: &[Node]) {
         for node in nodes {
             let server = Server::begin(self.command(*node));
@@ -132,20 +140,20 @@ impl Nodes {
     }
 
     fn server(&mut self, node: Node) -> &mut Server {
-        self.servers[node].as_mut().expect("it runs")
+        self.servers[node].as_mut().expect("the node is running")
     }
 
     pub(super) fn signal(&mut self, node: Node, signal: Signal) {
         self.server(node).signal(signal);
     }
 
-    /// Ends these by a signal, all at once.
+    /// Sends `signal` to the given nodes at once and waits for them to exit.
     pub(super) fn end(&mut self, nodes: &[Node], signal: Signal) {
         for node in nodes {
             self.signal(*node, signal);
         }
         for node in nodes {
-            let server = self.servers[*node].take().expect("it runs");
+            let server = self.servers[*node].take().expect("the node is running");
             let (status, log) = server.ended();
             let is_expected = signal == Signal::KILL || status.success();
             self.logs[*node].push_str(&log);
@@ -158,13 +166,13 @@ impl Nodes {
         }
     }
 
-    /// Takes all that a node has stored, which must not run.
+    /// Deletes all data of a node, which must not be running.
     pub(super) fn wipe(&self, node: Node) {
         let data = self.directory.path().join(format!("broker-{}", node + 1));
-        std::fs::remove_dir_all(data).expect("it is there");
+        std::fs::remove_dir_all(data).expect("remove the directory");
     }
 
-    /// Writes down what the nodes logged, beside their data, and leaves all of it there.
+    /// Writes the nodes' logs next to their data and keeps the directory for debugging.
     fn keep(&mut self) {
         for node in 0..NODES {
             if let Some(server) = self.servers[node].take() {
@@ -172,12 +180,12 @@ impl Nodes {
                 self.logs[node].push_str(&server.ended().1);
             }
             let file = self.directory.path().join(format!("{}.log", node + 1));
-            // The test has failed, and says so anyway.
+            // The test has already failed, so ignore a further error.
             let _ = std::fs::write(file, &self.logs[node]);
         }
         self.directory.disable_cleanup(true);
         eprintln!(
-            "what the nodes have is in {}",
+            "the data and logs of the nodes are in {}",
             self.directory.path().display()
         );
     }

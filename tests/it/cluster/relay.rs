@@ -1,7 +1,8 @@
-//! A relay in front of each node of a cluster, which can part any two of them.
+//! A TCP relay in front of each node, which can cut the link between any two nodes.
 //!
-//! Nodes know each other by the relays' addresses, clients do not. What two nodes say while they are parted
-//! comes when they are joined again, as over TCP, if both still want it; a new connection is as silent.
+//! Nodes reach each other through the relays; clients connect directly. As with TCP, bytes sent
+//! over a cut link are delivered when it heals, if the connection is still open. New connections
+//! stall in the same way.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -9,39 +10,42 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
-/// A node, counted from 0.
+/// A zero-based node index.
 pub(super) type Node = usize;
 
-/// Which nodes do not hear each other.
+/// The set of cut links.
 #[derive(Default)]
 pub(super) struct Links {
-    parted: Mutex<BTreeSet<(Node, Node)>>,
+    cut_links: Mutex<BTreeSet<(Node, Node)>>,
     changed: Condvar,
 }
 
 impl Links {
-    /// From now on these two do not hear each other.
+    /// Cuts the link between two nodes.
     pub(super) fn part(&self, one: Node, other: Node) {
         let pair = (one.min(other), one.max(other));
-        self.parted.lock().expect("whole").insert(pair);
+        self.cut_links
+            .lock()
+            .expect("lock is not poisoned")
+            .insert(pair);
     }
 
-    /// Everybody hears everybody.
+    /// Heals all links.
     pub(super) fn join_all(&self) {
-        self.parted.lock().expect("whole").clear();
+        self.cut_links.lock().expect("lock is not poisoned").clear();
         self.changed.notify_all();
     }
 
     fn wait(&self, one: Node, other: Node) {
         let pair = (one.min(other), one.max(other));
-        let parted = self.parted.lock().expect("whole");
-        let is_parted = |parted: &mut BTreeSet<(Node, Node)>| parted.contains(&pair);
-        let joined = self.changed.wait_while(parted, is_parted);
-        drop(joined.expect("whole"));
+        let cut_links = self.cut_links.lock().expect("lock is not poisoned");
+        let is_cut = |cut_links: &mut BTreeSet<(Node, Node)>| cut_links.contains(&pair);
+        let healed = self.changed.wait_while(cut_links, is_cut);
+        drop(healed.expect("lock is not poisoned"));
     }
 
-    /// Opens a relay for what other nodes send to a node that listens at `target`. It lives as long as this
-    /// process.
+    /// Opens a relay to node `to`, which listens at `target`, and returns the relay's address. It
+    /// runs until the test process exits.
     pub(super) fn relay(self: &Arc<Self>, to: Node, target: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("bound");
@@ -49,7 +53,7 @@ impl Links {
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let links = Arc::clone(&links);
-                // A connection that fails is closed, as that of a node that is not there.
+                // On an error the connection is closed, as if the node were down.
                 thread::spawn(move || links.connect(stream, to, target));
             }
         });
@@ -58,14 +62,14 @@ impl Links {
 
     fn connect(
         self: Arc<Self>,
-        mut near: TcpStream,
+        mut inbound: TcpStream,
         to: Node,
         target: SocketAddr,
     ) -> io::Result<()> {
         let mut first = Vec::new();
         let from = loop {
             let mut piece = [0; 256];
-            let read = near.read(&mut piece)?;
+            let read = inbound.read(&mut piece)?;
             first.extend(&piece[..read]);
             match sender(&first) {
                 Some(from) => break from,
@@ -74,19 +78,20 @@ impl Links {
             }
         };
         self.wait(from, to);
-        let mut far = TcpStream::connect(target)?;
-        far.set_nodelay(true)?;
-        near.set_nodelay(true)?;
-        far.write_all(&first)?;
-        let (near_too, far_too) = (near.try_clone()?, far.try_clone()?);
+        let mut outbound = TcpStream::connect(target)?;
+        outbound.set_nodelay(true)?;
+        inbound.set_nodelay(true)?;
+        outbound.write_all(&first)?;
+        let inbound_clone = inbound.try_clone()?;
+        let outbound_clone = outbound.try_clone()?;
         let links = Arc::clone(&self);
-        thread::spawn(move || links.carry((from, to), far_too, near_too));
-        self.carry((from, to), near, far);
+        thread::spawn(move || links.forward((from, to), outbound_clone, inbound_clone));
+        self.forward((from, to), inbound, outbound);
         Ok(())
     }
 
-    /// Passes on what comes, until one of both closes.
-    fn carry(&self, (one, other): (Node, Node), mut from: TcpStream, mut to: TcpStream) {
+    /// Forwards bytes until either side closes.
+    fn forward(&self, (one, other): (Node, Node), mut from: TcpStream, mut to: TcpStream) {
         let mut buffer = vec![0; 1 << 16];
         loop {
             let read = from.read(&mut buffer).unwrap_or(0);
@@ -95,12 +100,13 @@ impl Links {
                 break;
             }
         }
-        // The other one may have closed it.
+        // The thread for the other direction may have shut them down already.
         let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
     }
 }
 
-/// Who sends a request, as it calls itself: `node-2`, `broker-2-fetcher-0`. None until enough has come.
+/// Identifies the sending node by the client id of its first request, such as `node-2` or
+/// `broker-2-fetcher-0`. Returns `None` until enough bytes have arrived.
 fn sender(request: &[u8]) -> Option<Node> {
     let (length, rest) = request.get(12..)?.split_first_chunk()?;
     let name = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
@@ -109,5 +115,5 @@ fn sender(request: &[u8]) -> Option<Node> {
         .split('-')
         .nth(1)
         .and_then(|id| id.parse::<Node>().ok());
-    Some(id.expect("nodes tell their id") - 1)
+    Some(id.expect("the client id contains a node id") - 1)
 }

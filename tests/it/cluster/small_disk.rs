@@ -1,22 +1,22 @@
-//! A small file system in memory for one broker, in a mount namespace of its own: nobody has to be root for
-//! it, and nothing stays when the test ends.
+//! A size-limited tmpfs for one broker, in its own mount namespace. It needs no root privileges and
+//! disappears when the test ends.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// See the module.
+/// A mounted tmpfs that a test can fill up.
 pub(super) struct SmallDisk {
-    /// Keeps the namespace until its standard input ends.
+    /// A process that keeps the namespace alive until its standard input is closed.
     holder: Child,
     at: PathBuf,
 }
 
 impl SmallDisk {
-    /// Mounts one at a directory. None where the machine does not allow it.
+    /// Mounts a tmpfs on `at`. Returns `None` if the machine does not allow it.
     pub(super) fn mount(at: &Path, mebibytes: u32) -> Option<SmallDisk> {
-        std::fs::create_dir_all(at).expect("a place");
+        std::fs::create_dir_all(at).expect("create a directory");
         let script = "mount -t tmpfs -o size=$1m tmpfs \"$2\" && echo mounted && exec cat";
         let mut holder = Command::new("unshare")
             .args([
@@ -36,8 +36,8 @@ impl SmallDisk {
             .spawn()
             .ok()?;
         let mut line = String::new();
-        let told = holder.stdout.take().expect("piped");
-        BufReader::new(told).read_line(&mut line).expect("text");
+        let stdout = holder.stdout.take().expect("piped");
+        BufReader::new(stdout).read_line(&mut line).expect("text");
         let disk = SmallDisk {
             holder,
             at: at.to_owned(),
@@ -45,7 +45,7 @@ impl SmallDisk {
         line.contains("mounted").then_some(disk)
     }
 
-    /// Runs a program for which the file system is there.
+    /// Builds a command that runs `program` inside the namespace.
     pub(super) fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--preserve-credentials", "--user", "--mount", "--target"]);
@@ -59,24 +59,24 @@ impl SmallDisk {
         root.join(at).join("filler")
     }
 
-    /// Takes all the space there is.
+    /// Uses up all free space.
     pub(super) fn fill(&self) {
-        let mut filler = File::create(self.filler()).expect("a name");
+        let mut filler = File::create(self.filler()).expect("create the filler file");
         for size in [1 << 16, 1 << 12, 1] {
             while filler.write(&vec![1; size]).is_ok() {}
         }
     }
 
-    /// Gives the space back.
+    /// Frees the space that `fill` used.
     pub(super) fn make_room(&self) {
-        std::fs::remove_file(self.filler()).expect("it was full");
+        std::fs::remove_file(self.filler()).expect("remove the filler file");
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         drop(self.holder.stdin.take());
-        // It was there until now.
+        // Reap the process, which exits now that its input is closed.
         let _ = self.holder.wait();
     }
 }

@@ -1,9 +1,9 @@
-//! What clients did and saw, and what is wrong with it: the checks of the best known checker for
-//! histories of Kafka, as pure functions over a history.
+//! Finds anomalies in a history of client operations. The checks follow those of the best-known
+//! checker for Kafka histories, and are pure functions.
 //!
-//! Used by `kill`, and by whatever else records what its clients do. A history is the operations in
-//! the order in which they ended; values are told apart by their numbers, one number is sent once.
-//! All checks together take time in proportion to the history, but for the sorting of offsets.
+//! Used by the `kill` and `cluster` tests and by the simulation. A history lists the operations in
+//! the order in which they completed. Every value is a number that is sent only once. The checks
+//! take linear time, apart from sorting the offsets.
 
 mod order;
 mod reads;
@@ -17,26 +17,26 @@ use order::Orders;
 
 /// A partition.
 pub(crate) type Key = u32;
-/// What tells a record from all others.
+/// The unique number that identifies a record.
 pub(crate) type Value = u64;
-/// A client. One that crashed and came back is another one.
+/// A logical client. A client that restarts after a crash is a new process.
 pub(crate) type Process = u32;
 
 /// How an operation ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It happened.
+    /// It took effect.
     Ok,
-    /// It did not happen.
+    /// It did not take effect.
     Failed,
-    /// Nobody knows.
+    /// It may or may not have taken effect.
     Unknown,
 }
 
 /// A part of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// A record was sent; the offset it got, where it is known.
+    /// A record was sent. `offset` is set if it is known.
     Send {
         key: Key,
         value: Value,
@@ -46,14 +46,14 @@ pub(crate) enum Part {
     Poll(Vec<(Key, i64, Value)>),
 }
 
-/// What a process did.
+/// The content of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Deed {
-    /// It sent and read; the keys that were taken from it or given to it meanwhile.
+    /// Sends and polls, and the partitions that were assigned or revoked during them.
     Parts(Vec<Part>, Vec<Key>),
-    /// It reads these keys from now on, those it had where it was.
+    /// The process now reads these partitions. It keeps its position in those it already had.
     Assign(Vec<Key>),
-    /// It was told of a partition: log start, last stable offset, high watermark, log end.
+    /// The process observed the offsets of a partition.
     Offsets(Key, Offsets),
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Offsets {
     pub(crate) log_start: i64,
     pub(crate) last_stable: i64,
     pub(crate) high_watermark: i64,
-    /// Not told to consumers.
+    /// Not visible to consumers.
     pub(crate) log_end: Option<i64>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct Operation {
     pub(crate) deed: Deed,
 }
 
-/// What is wrong with a history.
+/// A violation found in a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Anomaly {
     /// One offset has several values.
@@ -84,40 +84,40 @@ pub(crate) enum Anomaly {
     Duplicate(Key, Value, Vec<i64>),
     /// A value was read whose send failed (G1a).
     AbortedRead(Key, Value),
-    /// An operation read what it sent itself.
+    /// An operation read a value that it sent itself.
     PrecommittedRead(Key, Value),
-    /// A value that was committed was never read, and others behind it were.
+    /// A committed value was never read, although later ones were.
     LostWrite(Key, Value),
-    /// A process passed over records between two reads.
+    /// A process skipped records between two operations.
     PollSkip(Process, Key, Value, Value),
-    /// A process went back between two reads, or stayed.
+    /// A process read the same or an earlier record in a later operation.
     NonmonotonicPoll(Process, Key, Value, Value),
-    /// The same within one operation.
+    /// A process skipped records within one operation.
     InnerPollSkip(Process, Key, Value, Value),
-    /// The same within one operation.
+    /// A process read the same or an earlier record within one operation.
     InnerNonmonotonicPoll(Process, Key, Value, Value),
-    /// What a process sent later is in front of what it sent before.
+    /// A process's later send has a lower offset than its earlier one.
     NonmonotonicSend(Process, Key, Value, Value),
-    /// The same within one operation.
+    /// The sends of one operation are out of order.
     InnerNonmonotonicSend(Process, Key, Value, Value),
-    /// Others' records are between two of one operation. Kafka promises nothing else.
+    /// Other records lie between two sends of one operation. Kafka allows this.
     InnerSendSkip(Process, Key, Value, Value),
-    /// What was acknowledged was never read, by the end.
+    /// An acknowledged value was never read.
     Unseen(Key, Value),
-    /// The log start of a partition went back.
+    /// The log start offset of a partition decreased.
     LogStartWentBack(Key, i64, i64),
-    /// The high watermark that a process was told went back.
+    /// The high watermark that a process observed decreased.
     HighWatermarkWentBack(Process, Key, i64, i64),
-    /// The same of the last stable offset.
+    /// The last stable offset that a process observed decreased.
     LastStableWentBack(Process, Key, i64, i64),
-    /// Offsets of a partition are not in their order: log start, last stable offset, high watermark,
-    /// log end.
+    /// The log start or last stable offset exceeds the high watermark, or the high watermark
+    /// exceeds the log end offset.
     OffsetsOutOfOrder(Key, Offsets),
 }
 
 impl Anomaly {
-    /// Whether it breaks a promise. Those who let a group assign their partitions may see records
-    /// again, or not at all, when it moves them.
+    /// Returns whether this violates Kafka's guarantees. A consumer that `subscribes` through a
+    /// group may skip or re-read records when a rebalance moves its partitions.
     pub(crate) fn fails(&self, subscribes: bool) -> bool {
         match self {
             Anomaly::InnerSendSkip(..) => false,
@@ -127,7 +127,7 @@ impl Anomaly {
     }
 }
 
-/// Everything that is wrong with a history, most of it once for each record it is wrong with.
+/// Returns all anomalies of a history, most kinds once per affected record.
 pub(crate) fn anomalies(history: &[Operation]) -> Vec<Anomaly> {
     let facts = Facts::of(history);
     let orders = Orders::of(history, &facts);
@@ -145,22 +145,24 @@ pub(crate) fn anomalies(history: &[Operation]) -> Vec<Anomaly> {
     found
 }
 
-/// Those that break a promise to readers who choose their partitions themselves.
+/// Returns the anomalies that violate the guarantees for manually assigned consumers.
 pub(crate) fn broken_promises(history: &[Operation]) -> Vec<Anomaly> {
-    let all = anomalies(history).into_iter();
-    all.filter(|anomaly| anomaly.fails(false)).collect()
+    anomalies(history)
+        .into_iter()
+        .filter(|anomaly| anomaly.fails(false))
+        .collect()
 }
 
-/// Who sent what with which end, and what was read.
+/// An index of the sends with their outcomes, and of the values that were read.
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
-    /// How the operation ended that sent a value.
+    /// The outcome of the operation that sent each value.
     outcomes: HashMap<(Key, Value), Outcome>,
-    /// Which operation it was.
+    /// The index of the operation that sent each value.
     senders: HashMap<(Key, Value), usize>,
-    /// Values that an operation that happened has read.
+    /// The values that a successful operation read.
     read: HashSet<(Key, Value)>,
-    /// Operations whose end nobody told, but of which a value was read.
+    /// The operations of which at least one sent value was read.
     shown: HashSet<usize>,
 }
 
@@ -183,7 +185,7 @@ impl Facts {
         facts
     }
 
-    /// Whether an operation happened, as it was told or as others have seen.
+    /// Returns whether an operation took effect, by its outcome or because its values were read.
     fn happened(&self, at: usize, outcome: Outcome) -> bool {
         match outcome {
             Outcome::Ok => true,
@@ -192,7 +194,7 @@ impl Facts {
         }
     }
 
-    /// Whether a value was surely written.
+    /// Returns whether a value is known to have been written.
     fn committed(&self, key: Key, value: Value) -> bool {
         let outcome = self.outcomes.get(&(key, value));
         let sender = self.senders.get(&(key, value));
@@ -209,7 +211,7 @@ fn parts(operation: &Operation) -> &[Part] {
     }
 }
 
-/// What an operation sent: partition, value, offset.
+/// Returns the partition, value and offset of each record that an operation sent.
 fn sends(operation: &Operation) -> impl Iterator<Item = (Key, Value, Option<i64>)> {
     parts(operation).iter().filter_map(|part| match part {
         Part::Send { key, value, offset } => Some((*key, *value, *offset)),
@@ -217,7 +219,7 @@ fn sends(operation: &Operation) -> impl Iterator<Item = (Key, Value, Option<i64>
     })
 }
 
-/// What an operation read: partition, offset, value.
+/// Returns the partition, offset and value of each record that an operation read.
 fn polls(operation: &Operation) -> impl Iterator<Item = (Key, i64, Value)> {
     let reads = parts(operation).iter().filter_map(|part| match part {
         Part::Poll(reads) => Some(reads),

@@ -1,12 +1,13 @@
-//! The order of the values in each partition, as all reads and acknowledged sends tell it together.
+//! The order of the values in each partition, inferred from all reads and acknowledged sends.
 //!
-//! Offsets are made dense: gaps are markers, or what compaction took, and say nothing.
+//! Offsets are mapped to dense positions, because gaps come from transaction markers or compaction
+//! and carry no information.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Anomaly, Facts, Key, Operation, Value, polls, sends};
 
-/// The places of one value: the first and the last one.
+/// The first and the last position at which a value was observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Places {
     pub(super) first: usize,
@@ -19,12 +20,12 @@ struct Order {
     places: HashMap<Value, Places>,
 }
 
-/// See the module.
+/// The inferred order of every partition.
 #[derive(Debug, Default)]
 pub(super) struct Orders(BTreeMap<Key, Order>);
 
 impl Orders {
-    /// Reads are believed however their operation ended: whoever reads must be safe at all times.
+    /// Builds the orders. Reads count even in failed operations, because they must always be safe.
     pub(super) fn of(history: &[Operation], facts: &Facts) -> Orders {
         let mut orders = Orders::default();
         for (at, operation) in history.iter().enumerate() {
@@ -51,19 +52,20 @@ impl Orders {
         order.offsets.entry(offset).or_default().insert(value);
     }
 
-    /// Where a value is.
+    /// Returns the positions of a value.
     pub(super) fn places(&self, key: Key, value: Value) -> Option<Places> {
         self.0.get(&key)?.places.get(&value).copied()
     }
 
-    /// How far it is from one value to another; none when one of them has no place.
+    /// Returns the signed distance between two values, or `None` if either has no position.
     pub(super) fn distance(&self, key: Key, from: Value, to: Value) -> Option<i64> {
         let place = |value| self.places(key, value).map(|places| places.first);
-        let (from, to) = (place(from)?, place(to)?);
+        let from = place(from)?;
+        let to = place(to)?;
         Some(i64::try_from(to).ok()? - i64::try_from(from).ok()?)
     }
 
-    /// All values that have a place, with it.
+    /// Returns all values that have a position.
     pub(super) fn values(&self) -> impl Iterator<Item = (Key, Value, Places)> {
         self.0.iter().flat_map(|(key, order)| {
             let places = order.places.iter();

@@ -1,11 +1,11 @@
-//! What readers must not see: records passed over, records again, offsets that go back.
+//! Checks on reads: skipped records, repeated records and decreasing offsets.
 
 use std::collections::HashMap;
 
 use super::order::Orders;
 use super::{Anomaly, Deed, Key, Operation, Outcome, Process, Value, polls};
 
-/// Two reads of a partition by one process, one after the other in two operations.
+/// Checks consecutive reads of a partition by one process in two different operations.
 pub(super) fn between_operations(history: &[Operation], orders: &Orders) -> Vec<Anomaly> {
     let mut found = Vec::new();
     let mut last: HashMap<Process, HashMap<Key, Value>> = HashMap::new();
@@ -21,8 +21,9 @@ pub(super) fn between_operations(history: &[Operation], orders: &Orders) -> Vec<
         for (key, (first, newest)) in first_and_last {
             if let Some(before) = last.insert(key, newest) {
                 let pair = (operation.process, key, before, first);
-                let (skip, back) = (Anomaly::PollSkip, Anomaly::NonmonotonicPoll);
-                found.extend(judge(orders, pair, skip, back));
+                let skip = Anomaly::PollSkip;
+                let back = Anomaly::NonmonotonicPoll;
+                found.extend(classify(orders, pair, skip, back));
             }
         }
     }
@@ -30,14 +31,14 @@ pub(super) fn between_operations(history: &[Operation], orders: &Orders) -> Vec<
 }
 
 type Pair = (Process, Key, Value, Value);
-type Makes = fn(Process, Key, Value, Value) -> Anomaly;
+type AnomalyConstructor = fn(Process, Key, Value, Value) -> Anomaly;
 
-/// One behind the other is right, further is a skip, all else goes back.
-fn judge(
+/// Classifies two consecutive reads: a distance of 1 is correct, more is a skip, less is a rewind.
+fn classify(
     orders: &Orders,
     (process, key, before, after): Pair,
-    skip: Makes,
-    back: Makes,
+    skip: AnomalyConstructor,
+    back: AnomalyConstructor,
 ) -> Option<Anomaly> {
     match orders.distance(key, before, after)? {
         1 => None,
@@ -46,7 +47,7 @@ fn judge(
     }
 }
 
-/// Reads of a partition within one operation, unless it was taken away or given meanwhile.
+/// Checks the reads within each operation, except of partitions that were reassigned during it.
 pub(super) fn within_operations(history: &[Operation], orders: &Orders) -> Vec<Anomaly> {
     let mut found = Vec::new();
     for operation in history {
@@ -57,37 +58,39 @@ pub(super) fn within_operations(history: &[Operation], orders: &Orders) -> Vec<A
         for (key, _, value) in polls(operation).filter(|(key, ..)| !moved.contains(key)) {
             if let Some(before) = last.insert(key, value) {
                 let pair = (operation.process, key, before, value);
-                let (skip, back) = (Anomaly::InnerPollSkip, Anomaly::InnerNonmonotonicPoll);
-                found.extend(judge(orders, pair, skip, back));
+                let skip = Anomaly::InnerPollSkip;
+                let back = Anomaly::InnerNonmonotonicPoll;
+                found.extend(classify(orders, pair, skip, back));
             }
         }
     }
     found
 }
 
-/// What was told of partitions: in their order, and never going back. Answers to several processes may
-/// overtake each other, so that only the log start is compared between them.
+/// Checks that observed offsets are ordered and never decrease. Responses to different processes
+/// can overtake each other, so only the log start offset is compared across processes.
 pub(super) fn offsets(history: &[Operation]) -> Vec<Anomaly> {
     let mut found = Vec::new();
     let mut starts: HashMap<Key, i64> = HashMap::new();
     let mut ends: HashMap<(Process, Key), (i64, i64)> = HashMap::new();
     for operation in history {
-        let Deed::Offsets(key, told) = &operation.deed else {
+        let Deed::Offsets(key, observed) = &operation.deed else {
             continue;
         };
-        let end = told.log_end.unwrap_or(i64::MAX);
-        let in_order = told.log_start <= told.high_watermark
-            && told.last_stable <= told.high_watermark
-            && told.high_watermark <= end;
+        let end = observed.log_end.unwrap_or(i64::MAX);
+        let in_order = observed.log_start <= observed.high_watermark
+            && observed.last_stable <= observed.high_watermark
+            && observed.high_watermark <= end;
         if !in_order {
-            found.push(Anomaly::OffsetsOutOfOrder(*key, *told));
+            found.push(Anomaly::OffsetsOutOfOrder(*key, *observed));
         }
-        let start = starts.entry(*key).or_insert(told.log_start);
-        if told.log_start < *start {
-            found.push(Anomaly::LogStartWentBack(*key, *start, told.log_start));
+        let start = starts.entry(*key).or_insert(observed.log_start);
+        if observed.log_start < *start {
+            found.push(Anomaly::LogStartWentBack(*key, *start, observed.log_start));
         }
-        *start = told.log_start.max(*start);
-        let (process, now) = (operation.process, (told.high_watermark, told.last_stable));
+        *start = observed.log_start.max(*start);
+        let process = operation.process;
+        let now = (observed.high_watermark, observed.last_stable);
         let (high, stable) = ends.insert((process, *key), now).unwrap_or(now);
         if now.0 < high {
             found.push(Anomaly::HighWatermarkWentBack(process, *key, high, now.0));

@@ -31,7 +31,7 @@ fn expect(history: &[Operation], expected: &[Anomaly]) {
 }
 
 #[test]
-fn a_history_in_which_all_went_well_is_not_complained_about() {
+fn a_correct_history_has_no_anomalies() {
     expect(
         &[
             ok(1, send(0, 10, 0)),
@@ -55,7 +55,7 @@ fn one_offset_has_one_value() {
 }
 
 #[test]
-fn a_read_is_believed_even_when_its_operation_failed() {
+fn a_read_counts_even_when_its_operation_failed() {
     let failed = done(1, Outcome::Failed, &[poll(&[(0, 10)])]);
     let found = [InconsistentOffset(0, 0, vec![10, 11])];
     expect(&[failed, ok(2, poll(&[(0, 11)]))], &found);
@@ -69,7 +69,7 @@ fn one_value_has_one_offset() {
 }
 
 #[test]
-fn what_failed_is_not_read() {
+fn reading_a_failed_send_is_an_aborted_read() {
     let sent = |outcome| done(1, outcome, &[send(0, 10, None)]);
     let read = ok(2, poll(&[(0, 10)]));
     expect(
@@ -80,7 +80,7 @@ fn what_failed_is_not_read() {
 }
 
 #[test]
-fn what_an_operation_sends_it_does_not_read_itself() {
+fn reading_a_send_of_the_same_operation_is_a_precommitted_read() {
     let own = done(1, Outcome::Ok, &[send(0, 10, 0), poll(&[(0, 10)])]);
     expect(&[own], &[PrecommittedRead(0, 10)]);
     let later = [ok(1, send(0, 10, 0)), ok(1, poll(&[(0, 10)]))];
@@ -88,19 +88,19 @@ fn what_an_operation_sends_it_does_not_read_itself() {
 }
 
 #[test]
-fn a_committed_value_in_front_of_one_that_was_read_is_read() {
+fn an_unread_committed_value_before_a_read_one_is_a_lost_write() {
     let sent = [ok(1, send(0, 10, 0)), ok(1, send(0, 11, 1))];
     let read = [&sent[..], &[ok(2, poll(&[(0, 10), (1, 11)]))]].concat();
     expect(&read, &[]);
     let lost = [&sent[..], &[ok(2, poll(&[(1, 11)]))]].concat();
     expect(&lost, &[LostWrite(0, 10), Unseen(0, 10)]);
-    // Behind all that was read nothing is known of it yet.
+    // A value after the last one read is only unseen, not yet known to be lost.
     let early = anomalies(&[&sent[..], &[ok(2, poll(&[(0, 10)]))]].concat());
     assert_eq!(early, [Unseen(0, 11)]);
 }
 
 #[test]
-fn an_operation_of_which_nobody_knows_and_that_was_seen_in_part_is_lost_as_well() {
+fn the_unread_part_of_a_partly_read_unknown_operation_is_a_lost_write() {
     let both = [send(0, 10, 0), send(0, 11, 1)];
     let history = [done(1, Outcome::Unknown, &both), ok(2, poll(&[(1, 11)]))];
     expect(&history, &[LostWrite(0, 10)]);
@@ -109,7 +109,7 @@ fn an_operation_of_which_nobody_knows_and_that_was_seen_in_part_is_lost_as_well(
 }
 
 #[test]
-fn a_reader_passes_over_nothing_and_never_goes_back() {
+fn skips_and_rewinds_between_polls_are_detected() {
     let all = ok(9, poll(&[(0, 10), (1, 11), (2, 12)]));
     let history = |second: Part| vec![all.clone(), ok(1, poll(&[(0, 10)])), ok(1, second)];
     expect(&history(poll(&[(1, 11), (2, 12)])), &[]);
@@ -123,7 +123,7 @@ fn a_reader_passes_over_nothing_and_never_goes_back() {
 }
 
 #[test]
-fn a_reader_that_was_given_other_partitions_begins_anew_there() {
+fn reassigning_a_partition_resets_the_expected_position() {
     let assign = |keys: &[Key]| Operation {
         process: 1,
         outcome: Outcome::Ok,
@@ -131,7 +131,8 @@ fn a_reader_that_was_given_other_partitions_begins_anew_there() {
     };
     let all = ok(9, poll(&[(0, 10), (1, 11), (2, 12)]));
     let history = |between: &[Operation]| {
-        let (first, last) = (ok(1, poll(&[(0, 10)])), ok(1, poll(&[(2, 12)])));
+        let first = ok(1, poll(&[(0, 10)]));
+        let last = ok(1, poll(&[(2, 12)]));
         [&[all.clone(), first], between, &[last]].concat()
     };
     expect(&history(&[assign(&[1]), assign(&[0])]), &[]);
@@ -139,7 +140,7 @@ fn a_reader_that_was_given_other_partitions_begins_anew_there() {
 }
 
 #[test]
-fn within_an_operation_a_reader_passes_over_nothing_and_never_goes_back() {
+fn skips_and_rewinds_within_a_poll_are_detected() {
     let all = ok(9, poll(&[(0, 10), (1, 11), (2, 12)]));
     let history = |reads: &[(i64, Value)]| vec![all.clone(), ok(1, poll(reads))];
     expect(
@@ -156,11 +157,12 @@ fn within_an_operation_a_reader_passes_over_nothing_and_never_goes_back() {
 }
 
 #[test]
-fn what_a_process_sends_later_is_behind() {
+fn reordered_sends_of_one_process_are_detected() {
     let history = |first: i64, second: i64| {
-        let read = match first < second {
-            true => [(first, 10), (second, 11)],
-            false => [(second, 11), (first, 10)],
+        let read = if first < second {
+            [(first, 10), (second, 11)]
+        } else {
+            [(second, 11), (first, 10)]
         };
         vec![
             ok(1, send(0, 10, first)),
@@ -173,7 +175,7 @@ fn what_a_process_sends_later_is_behind() {
 }
 
 #[test]
-fn within_an_operation_sends_keep_their_order_and_others_may_come_between() {
+fn sends_within_an_operation_must_be_ordered_but_may_be_interleaved() {
     let read = ok(2, poll(&[(0, 10), (1, 11), (2, 12)]));
     let both =
         |first: Part, second: Part| vec![done(1, Outcome::Ok, &[first, second]), read.clone()];
@@ -186,15 +188,15 @@ fn within_an_operation_sends_keep_their_order_and_others_may_come_between() {
 }
 
 #[test]
-fn what_was_acknowledged_is_seen_in_the_end() {
+fn an_acknowledged_value_that_is_never_read_is_unseen() {
     expect(&[ok(1, send(0, 10, 0))], &[Unseen(0, 10)]);
     expect(&[done(1, Outcome::Unknown, &[send(0, 10, None)])], &[]);
     expect(&[ok(1, send(0, 10, 0)), ok(2, poll(&[(0, 10)]))], &[]);
 }
 
 #[test]
-fn offsets_are_in_their_order_and_the_start_never_goes_back() {
-    let told = |log_start, last_stable, high_watermark, log_end| Offsets {
+fn unordered_and_decreasing_offsets_are_detected() {
+    let observed = |log_start, last_stable, high_watermark, log_end| Offsets {
         log_start,
         last_stable,
         high_watermark,
@@ -206,16 +208,32 @@ fn offsets_are_in_their_order_and_the_start_never_goes_back() {
         deed: Deed::Offsets(0, offsets),
     };
     expect(
-        &[operation(told(0, 1, 2, 3)), operation(told(1, 3, 3, 3))],
+        &[
+            operation(observed(0, 1, 2, 3)),
+            operation(observed(1, 3, 3, 3)),
+        ],
         &[],
     );
-    for wrong in [told(0, 3, 2, 3), told(0, 1, 4, 3), told(3, 2, 2, 3)] {
+    for wrong in [
+        observed(0, 3, 2, 3),
+        observed(0, 1, 4, 3),
+        observed(3, 2, 2, 3),
+    ] {
         expect(&[operation(wrong)], &[OffsetsOutOfOrder(0, wrong)]);
     }
-    let back = [operation(told(2, 2, 2, 2)), operation(told(1, 2, 2, 2))];
+    let back = [
+        operation(observed(2, 2, 2, 2)),
+        operation(observed(1, 2, 2, 2)),
+    ];
     expect(&back, &[LogStartWentBack(0, 2, 1)]);
-    let back = [operation(told(0, 1, 2, 3)), operation(told(0, 1, 1, 3))];
+    let back = [
+        operation(observed(0, 1, 2, 3)),
+        operation(observed(0, 1, 1, 3)),
+    ];
     expect(&back, &[HighWatermarkWentBack(1, 0, 2, 1)]);
-    let back = [operation(told(0, 2, 2, 3)), operation(told(0, 1, 2, 3))];
+    let back = [
+        operation(observed(0, 2, 2, 3)),
+        operation(observed(0, 1, 2, 3)),
+    ];
     expect(&back, &[LastStableWentBack(1, 0, 2, 1)]);
 }

@@ -1,23 +1,23 @@
-//! What must not become of records: lost, read though they failed, in another order than sent.
+//! Checks on writes: lost records, visible failed writes and reordered sends.
 
 use std::collections::{HashMap, HashSet};
 
 use super::order::Orders;
 use super::{Anomaly, Facts, Key, Operation, Outcome, Process, Value, polls, sends};
 
-/// Values that were read though their operation failed.
+/// Finds values that were read although their operation failed.
 pub(super) fn aborted_reads(history: &[Operation], facts: &Facts) -> Vec<Anomaly> {
     let reads = history.iter().filter(|op| op.outcome == Outcome::Ok);
     let failed = |read: &(Key, Value)| facts.outcomes.get(read) == Some(&Outcome::Failed);
     let reads = reads.flat_map(polls).map(|(key, _, value)| (key, value));
-    let mut told = HashSet::new();
+    let mut reported = HashSet::new();
     reads
-        .filter(|read| failed(read) && told.insert(*read))
+        .filter(|read| failed(read) && reported.insert(*read))
         .map(|(key, value)| Anomaly::AbortedRead(key, value))
         .collect()
 }
 
-/// Values that an operation both sent and read.
+/// Finds values that one operation both sent and read.
 pub(super) fn precommitted_reads(history: &[Operation]) -> Vec<Anomaly> {
     let mut found = Vec::new();
     for operation in history {
@@ -30,7 +30,7 @@ pub(super) fn precommitted_reads(history: &[Operation]) -> Vec<Anomaly> {
     found
 }
 
-/// Values that nobody read, in front of others that were.
+/// Finds committed values that were never read but precede a value that was.
 pub(super) fn lost_writes(orders: &Orders, facts: &Facts) -> Vec<Anomaly> {
     let mut bounds: HashMap<Key, usize> = HashMap::new();
     for (key, value) in &facts.read {
@@ -49,28 +49,27 @@ pub(super) fn lost_writes(orders: &Orders, facts: &Facts) -> Vec<Anomaly> {
         .collect()
 }
 
-/// Values that were acknowledged and that nobody ever read.
+/// Finds acknowledged values that were never read.
 pub(super) fn unseen(history: &[Operation], facts: &Facts) -> Vec<Anomaly> {
     let mut seen: HashSet<(Key, Value)> = HashSet::new();
     for operation in history {
         seen.extend(polls(operation).map(|(key, _, value)| (key, value)));
     }
-    let acknowledged = facts
+    let mut missing: Vec<(Key, Value)> = facts
         .outcomes
         .iter()
-        .filter(|(_, outcome)| **outcome == Outcome::Ok);
-    let mut missing: Vec<(Key, Value)> = acknowledged
+        .filter(|(_, outcome)| **outcome == Outcome::Ok)
         .map(|(sent, _)| *sent)
         .filter(|sent| !seen.contains(sent))
         .collect();
     missing.sort_unstable();
-    let missing = missing.into_iter();
     missing
+        .into_iter()
         .map(|(key, value)| Anomaly::Unseen(key, value))
         .collect()
 }
 
-/// Sends to a partition by one process, one after the other in two operations.
+/// Checks consecutive sends to a partition by one process in two different operations.
 pub(super) fn sends_between_operations(history: &[Operation], orders: &Orders) -> Vec<Anomaly> {
     let mut found = Vec::new();
     let mut last: HashMap<(Process, Key), Value> = HashMap::new();
@@ -93,7 +92,7 @@ pub(super) fn sends_between_operations(history: &[Operation], orders: &Orders) -
     found
 }
 
-/// Sends to a partition within one operation.
+/// Checks the sends to a partition within each operation.
 pub(super) fn sends_within_operations(history: &[Operation], orders: &Orders) -> Vec<Anomaly> {
     let mut found = Vec::new();
     for operation in history.iter().filter(|op| op.outcome != Outcome::Failed) {
@@ -102,12 +101,12 @@ pub(super) fn sends_within_operations(history: &[Operation], orders: &Orders) ->
             let Some(before) = last.insert(key, value) else {
                 continue;
             };
-            let makes = match orders.distance(key, before, value) {
+            let anomaly = match orders.distance(key, before, value) {
                 Some(distance) if distance < 1 => Anomaly::InnerNonmonotonicSend,
                 Some(distance) if distance > 1 => Anomaly::InnerSendSkip,
                 _ => continue,
             };
-            found.push(makes(operation.process, key, before, value));
+            found.push(anomaly(operation.process, key, before, value));
         }
     }
     found
