@@ -1,7 +1,8 @@
 //! DescribeAcls, CreateAcls and DeleteAcls (`AclApis`, `AclControlManager`).
 //!
-//! Where ACLs do not count, because there is no authorizer or the host program brought its own, they are
-//! neither shown nor changed: SECURITY_DISABLED, on which MirrorMaker 2 goes on without them.
+//! If ACLs are not in effect, because there is no authorizer or the host program supplies its own,
+//! these requests fail with SECURITY_DISABLED. MirrorMaker 2 treats that error as "continue without
+//! ACLs".
 
 use super::REQUEST_TIMEOUT;
 use super::errors::ApiError;
@@ -28,11 +29,11 @@ use milena_wire::protocol::messages::{
     DescribeAclsRequest, DescribeAclsResponse, StrBytes,
 };
 
-/// What every enumeration in a filter has: anything.
+/// The wildcard code in each enumeration of a filter.
 const ANY: i8 = 1;
 
-/// Whether the ACLs may be used so; else the error.
-fn permit(
+/// Authorizes the operation on the cluster, and checks that ACLs are in effect.
+fn check_access(
     gateway: &Gateway,
     context: &RequestContext,
     operation: Operation,
@@ -42,13 +43,13 @@ fn permit(
     }
     let why = match &gateway.authorization {
         Some(authorization) if authorization.has_acls() => return Ok(()),
-        Some(_) => "The program around this broker decides who may do what, not ACLs.",
+        Some(_) => "The host program's authorizer is in use, so ACLs have no effect.",
         None => "No Authorizer is configured.",
     };
     Err(ApiError::new(ErrorCode::SecurityDisabled, why))
 }
 
-/// What a filter names by number: anything, one thing, or one that this release does not know.
+/// Parses a filter field: `None` for the wildcard, and an error for an unknown code.
 fn named<T>(code: i8, of_code: fn(i8) -> Option<T>) -> Result<Option<T>, ()> {
     match code {
         ANY => Ok(None),
@@ -56,29 +57,29 @@ fn named<T>(code: i8, of_code: fn(i8) -> Option<T>) -> Result<Option<T>, ()> {
     }
 }
 
-fn filter(asked: DeleteAclsFilter) -> Result<AclFilter, ()> {
+fn filter(entry: DeleteAclsFilter) -> Result<AclFilter, ()> {
     Ok(AclFilter {
-        resource: named(asked.resource_type_filter, ResourceType::of_code)?,
+        resource: named(entry.resource_type_filter, ResourceType::of_code)?,
         name: NameFilter::of_code(
-            asked.pattern_type_filter,
-            asked.resource_name_filter.map(StrBytes::into_string),
+            entry.pattern_type_filter,
+            entry.resource_name_filter.map(StrBytes::into_string),
         )
         .ok_or(())?,
-        principal: asked.principal_filter.map(StrBytes::into_string),
-        host: asked.host_filter.map(StrBytes::into_string),
-        operation: named(asked.operation, AclOperation::of_code)?,
-        permission: named(asked.permission_type, Permission::of_code)?,
+        principal: entry.principal_filter.map(StrBytes::into_string),
+        host: entry.host_filter.map(StrBytes::into_string),
+        operation: named(entry.operation, AclOperation::of_code)?,
+        permission: named(entry.permission_type, Permission::of_code)?,
     })
 }
 
-/// Shows the ACLs that a filter matches; one that names what this release does not know matches none.
+/// Handles DescribeAcls. A filter with an unknown code matches nothing.
 pub(super) async fn describe(
     gateway: &Gateway,
     request: DescribeAclsRequest,
     _version: i16,
     context: &RequestContext,
 ) -> DescribeAclsResponse {
-    if let Err(error) = permit(gateway, context, Operation::Describe) {
+    if let Err(error) = check_access(gateway, context, Operation::Describe) {
         return message!(DescribeAclsResponse {
             error_code: error.code.code(),
             error_message: error.message,
@@ -94,10 +95,13 @@ pub(super) async fn describe(
         permission_type: request.permission_type,
     }));
     let image = gateway.image.load_full();
-    let acls = image.security.acls.iter();
-    let found = acls.filter(|acl| filter.as_ref().is_ok_and(|filter| filter.matches(acl)));
-    // In order of their resources, so that those of one are neighbours.
-    let found: Vec<&Acl> = found.collect();
+    // ACLs are ordered by resource, so those of one resource are adjacent.
+    let found: Vec<&Acl> = image
+        .security
+        .acls
+        .iter()
+        .filter(|acl| filter.as_ref().is_ok_and(|filter| filter.matches(acl)))
+        .collect();
     let of_one = found.chunk_by(|a, b| (a.resource, &a.pattern) == (b.resource, &b.pattern));
     let resources = of_one.map(|acls| {
         let Acl {
@@ -124,7 +128,7 @@ fn described(acl: &Acl) -> AclDescription {
     })
 }
 
-/// Creates those that can be.
+/// Handles CreateAcls. An invalid entry does not prevent the others from being created.
 pub(super) async fn create(
     gateway: &Gateway,
     request: CreateAclsRequest,
@@ -132,18 +136,19 @@ pub(super) async fn create(
     context: &RequestContext,
 ) -> CreateAclsResponse {
     let count = request.creations.len();
-    let permitted = permit(gateway, context, Operation::Alter).and_then(|()| few(count));
+    let permitted =
+        check_access(gateway, context, Operation::Alter).and_then(|()| check_count(count));
     let mut acls = Vec::new();
-    let judged: Vec<Result<(), ApiError>> = match permitted {
+    let validated: Vec<Result<(), ApiError>> = match permitted {
         Err(error) => vec![Err(error); count],
         Ok(()) => {
-            let judge = |creation| acl(creation).map(|acl| acls.push(acl));
-            request.creations.into_iter().map(judge).collect()
+            let validate = |creation| acl(creation).map(|acl| acls.push(acl));
+            request.creations.into_iter().map(validate).collect()
         }
     };
-    let mut created = ask_to_create(gateway, acls).await.into_iter();
-    let results = judged.into_iter().map(|judged| {
-        let error = match judged {
+    let mut created = submit_creations(gateway, acls).await.into_iter();
+    let results = validated.into_iter().map(|validated| {
+        let error = match validated {
             Ok(()) => created
                 .next()
                 .unwrap_or(ErrorCode::UnknownServerError.into()),
@@ -162,63 +167,62 @@ pub(super) async fn create(
     })
 }
 
-/// What one request changes is stored in one piece.
-fn few(count: usize) -> Result<(), ApiError> {
+/// Limits the size of a request, because its changes are stored in a single metadata log entry.
+fn check_count(count: usize) -> Result<(), ApiError> {
     if count <= ACLS_PER_REQUEST_MAX {
         return Ok(());
     }
-    let sentence =
-        format!("One request names at most {ACLS_PER_REQUEST_MAX} ACLs; ask several times.");
-    Err(ApiError::new(ErrorCode::PolicyViolation, sentence))
+    let message = format!("A request may contain at most {ACLS_PER_REQUEST_MAX} ACLs; split it.");
+    Err(ApiError::new(ErrorCode::PolicyViolation, message))
 }
 
-/// The ACL that a request describes, or what is wrong with it.
-fn acl(asked: AclCreation) -> Result<Acl, ApiError> {
-    let invalid = |sentence: String| ApiError::invalid_request(sentence);
+/// Validates a creation entry and converts it to an ACL.
+fn acl(entry: AclCreation) -> Result<Acl, ApiError> {
+    let invalid = |message: String| ApiError::invalid_request(message);
     let no = |what: &str, code: i8| match code {
         ANY => invalid(format!("Invalid {what} ANY")),
         2 if what == "patternType" => invalid(format!("Invalid {what} MATCH")),
         _ => invalid(format!("Invalid {what} UNKNOWN")),
     };
-    let resource = ResourceType::of_code(asked.resource_type)
-        .ok_or_else(|| no("resourceType", asked.resource_type))?;
-    let name = asked.resource_name.into_string();
+    let resource = ResourceType::of_code(entry.resource_type)
+        .ok_or_else(|| no("resourceType", entry.resource_type))?;
+    let name = entry.resource_name.into_string();
     if resource == ResourceType::Cluster && name != CLUSTER_NAME {
-        let sentence = format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}");
-        return Err(invalid(sentence));
+        let message = format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}");
+        return Err(invalid(message));
     }
     if name.is_empty() {
         return Err(invalid("Invalid empty resource name".to_owned()));
     }
-    let pattern_type = asked.resource_pattern_type;
+    let pattern_type = entry.resource_pattern_type;
     let pattern =
         AclPattern::of_code(pattern_type, name).ok_or_else(|| no("patternType", pattern_type))?;
     let operation =
-        AclOperation::of_code(asked.operation).ok_or_else(|| no("operation", asked.operation))?;
-    let permission = Permission::of_code(asked.permission_type)
-        .ok_or_else(|| no("permissionType", asked.permission_type))?;
-    if asked.host.is_empty() {
-        let sentence = "Host pattern cannot be null or empty".to_owned();
-        return Err(invalid(sentence));
+        AclOperation::of_code(entry.operation).ok_or_else(|| no("operation", entry.operation))?;
+    let permission = Permission::of_code(entry.permission_type)
+        .ok_or_else(|| no("permissionType", entry.permission_type))?;
+    if entry.host.is_empty() {
+        let message = "Host pattern cannot be null or empty".to_owned();
+        return Err(invalid(message));
     }
-    if !asked.principal.contains(':') {
+    if !entry.principal.contains(':') {
         return Err(invalid(format!(
             "Could not parse principal from `{}` (no colon is present separating the principal type from the principal name)",
-            asked.principal
+            entry.principal
         )));
     }
     Ok(Acl {
         resource,
         pattern,
-        principal: asked.principal.into_string(),
-        host: asked.host.into_string(),
+        principal: entry.principal.into_string(),
+        host: entry.host.into_string(),
         operation,
         permission,
     })
 }
 
-/// One answer for each, in order.
-async fn ask_to_create(gateway: &Gateway, acls: Vec<Acl>) -> Vec<ApiError> {
+/// Sends the ACLs to the controller. Returns one result per ACL, in order.
+async fn submit_creations(gateway: &Gateway, acls: Vec<Acl>) -> Vec<ApiError> {
     let count = acls.len();
     if count == 0 {
         return Vec::new();
@@ -231,7 +235,7 @@ async fn ask_to_create(gateway: &Gateway, acls: Vec<Acl>) -> Vec<ApiError> {
     }
 }
 
-/// Deletes what each filter matches, and tells what that was.
+/// Handles DeleteAcls. The response lists the deleted ACLs for each filter.
 pub(super) async fn delete(
     gateway: &Gateway,
     request: DeleteAclsRequest,
@@ -239,20 +243,21 @@ pub(super) async fn delete(
     context: &RequestContext,
 ) -> DeleteAclsResponse {
     let count = request.filters.len();
-    let permitted = permit(gateway, context, Operation::Alter).and_then(|()| few(count));
+    let permitted =
+        check_access(gateway, context, Operation::Alter).and_then(|()| check_count(count));
     let mut filters = Vec::new();
-    let judge = |asked: DeleteAclsFilter| {
+    let validate = |entry: DeleteAclsFilter| {
         permitted.clone()?;
         let unknown = |()| ApiError::invalid_request("Unknown patternFilter.");
-        filter(asked)
+        filter(entry)
             .map(|filter| filters.push(filter))
             .map_err(unknown)
     };
-    let judged: Vec<Result<(), ApiError>> = request.filters.into_iter().map(judge).collect();
-    let mut deleted = ask_to_delete(gateway, filters).await.into_iter();
-    let results = judged.into_iter().map(|judged| {
-        let unanswered = Err(ErrorCode::UnknownServerError.into());
-        match judged.and_then(|()| deleted.next().unwrap_or(unanswered)) {
+    let validated: Vec<Result<(), ApiError>> = request.filters.into_iter().map(validate).collect();
+    let mut deleted = submit_deletions(gateway, filters).await.into_iter();
+    let results = validated.into_iter().map(|validated| {
+        let missing = Err(ErrorCode::UnknownServerError.into());
+        match validated.and_then(|()| deleted.next().unwrap_or(missing)) {
             Ok(acls) => message!(DeleteAclsFilterResult {
                 error_message: None,
                 matching_acls: acls.iter().map(matching).collect(),
@@ -281,8 +286,8 @@ fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {
     })
 }
 
-/// One answer for each filter, in order.
-async fn ask_to_delete(
+/// Sends the filters to the controller. Returns one result per filter, in order.
+async fn submit_deletions(
     gateway: &Gateway,
     filters: Vec<AclFilter>,
 ) -> Vec<Result<Vec<Acl>, ApiError>> {

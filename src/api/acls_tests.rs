@@ -1,4 +1,4 @@
-//! ACLs as tools make, show and delete them, against answers of a live Kafka 4.4.0.
+//! Tests of the ACL requests. The expected responses were recorded from Kafka 4.4.0.
 
 use super::*;
 use crate::testing_tests::Fixture;
@@ -20,16 +20,21 @@ fn creation() -> AclCreation {
     })
 }
 
-/// What each creation is answered with.
+/// Returns the error code and message of each creation.
 fn create(fixture: &Fixture, creations: Vec<AclCreation>) -> Vec<(i16, Option<String>)> {
     let request = message!(CreateAclsRequest {
         creations: creations
     });
-    let answer: CreateAclsResponse = fixture.ask(3, request);
-    let told = |text: StrBytes| text.into_string();
-    let results = answer.results.into_iter();
-    results
-        .map(|result| (result.error_code, result.error_message.map(told)))
+    let response: CreateAclsResponse = fixture.ask(3, request);
+    response
+        .results
+        .into_iter()
+        .map(|result| {
+            (
+                result.error_code,
+                result.error_message.map(StrBytes::into_string),
+            )
+        })
         .collect()
 }
 
@@ -53,7 +58,7 @@ fn named(pattern_type: i8, name: &str) -> DeleteAclsFilter {
     filter
 }
 
-/// The patterns of the resources that are shown, as `kind:name`.
+/// Returns the matching resource patterns as `pattern_type:name`.
 fn describe(fixture: &Fixture, filter: DeleteAclsFilter) -> Vec<String> {
     let request = message!(DescribeAclsRequest {
         resource_type_filter: filter.resource_type_filter,
@@ -64,16 +69,17 @@ fn describe(fixture: &Fixture, filter: DeleteAclsFilter) -> Vec<String> {
         operation: filter.operation,
         permission_type: filter.permission_type,
     });
-    let answer: DescribeAclsResponse = fixture.ask(3, request);
-    assert_eq!(answer.error_code, 0);
-    let resources = answer.resources.iter();
-    resources
+    let response: DescribeAclsResponse = fixture.ask(3, request);
+    assert_eq!(response.error_code, 0);
+    response
+        .resources
+        .iter()
         .map(|resource| format!("{}:{}", resource.pattern_type, &*resource.resource_name))
         .collect()
 }
 
 #[test]
-fn where_acls_do_not_count_they_are_neither_described_nor_changed() {
+fn without_an_authorizer_acl_requests_return_security_disabled() {
     let fixture = Fixture::new();
     for version in 1..=3 {
         let described: DescribeAclsResponse = fixture.ask(
@@ -101,16 +107,16 @@ fn where_acls_do_not_count_they_are_neither_described_nor_changed() {
 }
 
 #[test]
-fn what_is_wrong_with_an_acl_is_said_in_kafkas_words() {
+fn invalid_acls_are_rejected_with_kafkas_messages() {
     let fixture = Fixture::new().with_acls("root");
     let refused = |change: fn(&mut AclCreation)| {
-        let mut asked = creation();
-        change(&mut asked);
-        let (code, sentence) = create(&fixture, vec![asked]).remove(0);
-        assert_eq!(code, 42, "{sentence:?}");
-        sentence.unwrap()
+        let mut entry = creation();
+        change(&mut entry);
+        let (code, message) = create(&fixture, vec![entry]).remove(0);
+        assert_eq!(code, 42, "{message:?}");
+        message.unwrap()
     };
-    for (change, sentence) in [
+    for (change, message) in [
         (
             (|it| it.principal = "alice".into()) as fn(&mut AclCreation),
             "Could not parse principal from `alice` (no colon is present separating the principal type from the principal name)",
@@ -136,17 +142,18 @@ fn what_is_wrong_with_an_acl_is_said_in_kafkas_words() {
         (|it| it.operation = 99, "Invalid operation UNKNOWN"),
         (|it| it.permission_type = 1, "Invalid permissionType ANY"),
     ] {
-        assert_eq!(refused(change), sentence);
+        assert_eq!(refused(change), message);
     }
     assert_eq!(describe(&fixture, any()), Vec::<String>::new());
 }
 
 #[test]
-fn the_good_acls_of_a_request_are_created_and_found_by_what_they_concern() {
+fn valid_acls_are_created_and_matched_by_filters() {
     let fixture = Fixture::new().with_acls("root");
     let with = |pattern_type: i8, name: &str| {
         let mut creation = creation();
-        (creation.resource_pattern_type, creation.resource_name) = (pattern_type, name.into());
+        creation.resource_pattern_type = pattern_type;
+        creation.resource_name = name.into();
         creation
     };
     let created = create(
@@ -177,16 +184,17 @@ fn the_good_acls_of_a_request_are_created_and_found_by_what_they_concern() {
     let filters = vec![named(LITERAL, "t"), named(MATCH, "t"), unknown];
     let request = message!(DeleteAclsRequest { filters: filters });
     let deleted: DeleteAclsResponse = fixture.ask(3, request);
-    let told = deleted.filter_results.iter();
-    let told: Vec<_> = told
+    let results: Vec<_> = deleted
+        .filter_results
+        .iter()
         .map(|result| (result.error_code, result.matching_acls.len()))
         .collect();
-    assert_eq!(told, [(0, 1), (0, 2), (42, 0)]);
+    assert_eq!(results, [(0, 1), (0, 2), (42, 0)]);
     assert_eq!(describe(&fixture, any()), ["4:pre"]);
 }
 
 #[test]
-fn one_request_creates_no_more_than_fit_in_one_piece() {
+fn a_request_with_too_many_acls_is_rejected() {
     let fixture = Fixture::new().with_acls("root");
     let created = create(&fixture, vec![creation(); ACLS_PER_REQUEST_MAX + 1]);
     assert!(created.iter().all(|(code, _)| *code == 44));

@@ -1,5 +1,5 @@
-//! AddOffsetsToTxn: a producer is about to commit offsets of a group in its transaction, which is a write
-//! to the group's partition of `__consumer_offsets`.
+//! AddOffsetsToTxn: adds the group's partition of `__consumer_offsets` to a transaction, before the
+//! producer commits offsets in it.
 
 use std::sync::Arc;
 
@@ -15,7 +15,6 @@ use milena_wire::protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnRes
 
 const FIRST_FENCED: i16 = 2;
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: AddOffsetsToTxnRequest,
@@ -34,7 +33,8 @@ async fn add(
     version: i16,
     context: &RequestContext,
 ) -> ErrorCode {
-    let (id, group) = (&*request.transactional_id, &*request.group_id);
+    let id = &*request.transactional_id;
+    let group = &*request.group_id;
     if !authorize(context, Operation::Write, Resource::TransactionalId(id)) {
         return ErrorCode::TransactionalIdAuthorizationFailed;
     }
@@ -43,9 +43,11 @@ async fn add(
     }
     see_to(gateway, CONSUMER_OFFSETS).await;
     let image = gateway.image.load_full();
-    let partitions = image.topic(CONSUMER_OFFSETS).map(|it| it.partitions.len());
-    let partitions = partitions.and_then(|count| i32::try_from(count).ok());
-    let Some(partition) = partitions.and_then(|count| partition_of(group, count)) else {
+    let Some(partition) = image
+        .topic(CONSUMER_OFFSETS)
+        .and_then(|topic| i32::try_from(topic.partitions.len()).ok())
+        .and_then(|count| partition_of(group, count))
+    else {
         return ErrorCode::CoordinatorNotAvailable;
     };
     let add = Request::AddPartitions(AddPartitions {

@@ -1,5 +1,7 @@
-//! AddPartitionsToTxn: a producer is about to write to partitions in its transaction; or, from version 4
-//! on, brokers ask whether producers have said so, or say it for them (KIP-890).
+//! AddPartitionsToTxn: adds partitions to a producer's transaction.
+//!
+//! Clients use versions up to 3. From version 4 on, brokers use it to verify or add partitions on
+//! behalf of producers (KIP-890).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,23 +27,23 @@ use milena_wire::protocol::messages::{
 };
 
 const FIRST_FENCED: i16 = 2;
-/// Since this version brokers ask, for many transactions at once.
-const FIRST_OF_BROKERS: i16 = 4;
-/// How long brokers wait for the end of the transaction before; others are in the same request.
+/// The first version that only brokers send. It batches several transactions.
+const FIRST_BROKER_ONLY: i16 = 4;
+/// How long a broker's request waits for the previous transaction to complete. It is short because
+/// other transactions share the request.
 const BROKER_WAIT: Duration = Duration::from_millis(20);
 
 type Partition = (Arc<str>, i32);
 type Results = Vec<(Partition, ErrorCode)>;
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: AddPartitionsToTxnRequest,
     version: i16,
     context: &RequestContext,
 ) -> AddPartitionsToTxnResponse {
-    if version >= FIRST_OF_BROKERS {
-        return of_brokers(gateway, request, version, context).await;
+    if version >= FIRST_BROKER_ONLY {
+        return handle_batched(gateway, request, version, context).await;
     }
     let transaction = message!(AddPartitionsToTxnTransaction {
         transactional_id: request.v3_and_below_transactional_id,
@@ -49,13 +51,13 @@ pub(super) async fn handle(
         producer_epoch: request.v3_and_below_producer_epoch,
         topics: request.v3_and_below_topics,
     });
-    let results = add(gateway, &transaction, version, context).answer().await;
+    let results = add(gateway, &transaction, version, context).results().await;
     message!(AddPartitionsToTxnResponse {
         results_by_topic_v3_and_below: by_topic(results),
     })
 }
 
-async fn of_brokers(
+async fn handle_batched(
     gateway: &Gateway,
     request: AddPartitionsToTxnRequest,
     version: i16,
@@ -66,20 +68,20 @@ async fn of_brokers(
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
         });
     }
-    // All are asked before the first answer is waited for.
-    let asked: Vec<(StrBytes, Asked)> = request
+    // Send all requests before awaiting the first reply.
+    let pending: Vec<(StrBytes, PendingAdd)> = request
         .transactions
         .into_iter()
         .map(|transaction| {
-            let asked = add(gateway, &transaction, version, context);
-            (transaction.transactional_id, asked)
+            let pending = add(gateway, &transaction, version, context);
+            (transaction.transactional_id, pending)
         })
         .collect();
-    let mut results = Vec::with_capacity(asked.len());
-    for (id, asked) in asked {
+    let mut results = Vec::with_capacity(pending.len());
+    for (id, pending) in pending {
         results.push(message!(AddPartitionsToTxnResult {
             transactional_id: id,
-            topic_results: by_topic(asked.answer().await),
+            topic_results: by_topic(pending.results().await),
         }));
     }
     message!(AddPartitionsToTxnResponse {
@@ -87,17 +89,17 @@ async fn of_brokers(
     })
 }
 
-/// Partitions of one transaction, and what becomes of them.
-enum Asked {
+/// The partitions of one transaction: rejected by the handler, or sent to the coordinator.
+enum PendingAdd {
     Refused(Results),
     Sent(Vec<Partition>, i16, LocalBoxFuture<'static, Reply>),
 }
 
-impl Asked {
-    async fn answer(self) -> Results {
+impl PendingAdd {
+    async fn results(self) -> Results {
         let (partitions, version, reply) = match self {
-            Asked::Refused(results) => return results,
-            Asked::Sent(partitions, version, reply) => (partitions, version, reply.await),
+            PendingAdd::Refused(results) => return results,
+            PendingAdd::Sent(partitions, version, reply) => (partitions, version, reply.await),
         };
         match reply {
             Reply::AddPartitions(results) => {
@@ -116,52 +118,53 @@ fn add(
     transaction: &AddPartitionsToTxnTransaction,
     version: i16,
     context: &RequestContext,
-) -> Asked {
+) -> PendingAdd {
     let id = &*transaction.transactional_id;
     let partitions = partitions(&transaction.topics);
-    let is_of_broker = version >= FIRST_OF_BROKERS;
-    if !is_of_broker && !authorize(context, Operation::Write, Resource::TransactionalId(id)) {
+    let from_broker = version >= FIRST_BROKER_ONLY;
+    if !from_broker && !authorize(context, Operation::Write, Resource::TransactionalId(id)) {
         let refused = all(partitions, ErrorCode::TransactionalIdAuthorizationFailed);
-        return Asked::Refused(refused);
+        return PendingAdd::Refused(refused);
     }
     let image = gateway.image.load();
-    let objection = |(topic, index): &Partition| {
+    let partition_error = |(topic, index): &Partition| {
         let may_write = || authorize(context, Operation::Write, Resource::Topic(topic));
-        if !is_of_broker && (is_internal(topic) || !may_write()) {
+        if !from_broker && (is_internal(topic) || !may_write()) {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
         (!exists(&image, topic, *index)).then_some(ErrorCode::UnknownTopicOrPartition)
     };
-    if partitions.iter().any(|it| objection(it).is_some()) {
+    if partitions.iter().any(|it| partition_error(it).is_some()) {
         let result = |partition| {
-            let objection = objection(&partition);
+            let partition_error = partition_error(&partition);
             (
                 partition,
-                objection.unwrap_or(ErrorCode::OperationNotAttempted),
+                partition_error.unwrap_or(ErrorCode::OperationNotAttempted),
             )
         };
-        return Asked::Refused(partitions.into_iter().map(result).collect());
+        return PendingAdd::Refused(partitions.into_iter().map(result).collect());
     }
-    let question = TransactionQuestion {
+    let call = TransactionQuestion {
         request: Request::AddPartitions(AddPartitions {
             producer_id: ProducerId(transaction.producer_id),
             producer_epoch: ProducerEpoch(transaction.producer_epoch),
             partitions: partitions.clone(),
             verify_only: transaction.verify_only,
-            version: match is_of_broker {
-                true => ClientVersion::V2,
-                false => ClientVersion::V1,
+            version: if from_broker {
+                ClientVersion::V2
+            } else {
+                ClientVersion::V1
             },
         }),
-        wait: if is_of_broker {
+        wait: if from_broker {
             BROKER_WAIT
         } else {
             CLIENT_WAIT
         },
         fresh: None,
     };
-    let reply = gateway.transactions.ask(id, question);
-    Asked::Sent(partitions, version, reply)
+    let reply = gateway.transactions.ask(id, call);
+    PendingAdd::Sent(partitions, version, reply)
 }
 
 fn exists(image: &Image, topic: &str, index: i32) -> bool {
@@ -170,18 +173,24 @@ fn exists(image: &Image, topic: &str, index: i32) -> bool {
 }
 
 fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<Partition> {
-    let partitions = topics.iter().flat_map(|topic| {
-        // A name of its own: a slice of the request would keep its frame.
-        let name: Arc<str> = Arc::from(&*topic.name);
-        let indexes = topic.partitions.iter();
-        indexes.map(move |index| (Arc::clone(&name), *index))
-    });
-    partitions.collect()
+    topics
+        .iter()
+        .flat_map(|topic| {
+            // Copy the name, because a slice would keep the whole request frame alive.
+            let name: Arc<str> = Arc::from(&*topic.name);
+            topic
+                .partitions
+                .iter()
+                .map(move |index| (Arc::clone(&name), *index))
+        })
+        .collect()
 }
 
 fn all(partitions: Vec<Partition>, error: ErrorCode) -> Results {
-    let partitions = partitions.into_iter();
-    partitions.map(|partition| (partition, error)).collect()
+    partitions
+        .into_iter()
+        .map(|partition| (partition, error))
+        .collect()
 }
 
 fn by_topic(results: Results) -> Vec<AddPartitionsToTxnTopicResult> {
@@ -193,11 +202,13 @@ fn by_topic(results: Results) -> Vec<AddPartitionsToTxnTopicResult> {
         });
         topics.entry(topic).or_default().push(result);
     }
-    let topics = topics.into_iter().map(|(name, results)| {
-        message!(AddPartitionsToTxnTopicResult {
-            name: (&*name).into(),
-            results_by_partition: results,
+    topics
+        .into_iter()
+        .map(|(name, results)| {
+            message!(AddPartitionsToTxnTopicResult {
+                name: (&*name).into(),
+                results_by_partition: results,
+            })
         })
-    });
-    topics.collect()
+        .collect()
 }

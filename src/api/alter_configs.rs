@@ -1,4 +1,5 @@
-//! AlterConfigs, the legacy request: what it does not name returns to its default.
+//! AlterConfigs, the legacy request that replaces a configuration: omitted keys revert to their
+//! defaults.
 
 use super::config_changes::{AskedConfig, AskedResource, Options, alter};
 use super::gateway::Gateway;
@@ -7,10 +8,9 @@ use milena_wire::message;
 use milena_wire::protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use milena_wire::protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-/// Every key is set.
+/// The operation code applied to every key.
 const SET: i8 = 0;
 
-/// Alters, or only tells what would happen.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: AlterConfigsRequest,
@@ -39,15 +39,15 @@ pub(super) async fn handle(
                 .collect(),
         });
     }
-    let answers = alter(gateway, resources, options, context).await;
+    let results = alter(gateway, resources, options, context).await;
     message!(AlterConfigsResponse {
         responses: identities
             .into_iter()
-            .zip(answers)
-            .map(|((resource_type, resource_name), answer)| {
+            .zip(results)
+            .map(|((resource_type, resource_name), result)| {
                 message!(AlterConfigsResourceResponse {
-                    error_code: answer.code.code(),
-                    error_message: answer.message,
+                    error_code: result.code.code(),
+                    error_message: result.message,
                     resource_type: resource_type,
                     resource_name: resource_name,
                 })

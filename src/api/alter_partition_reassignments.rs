@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: which brokers shall have a partition (KIP-455).
+//! AlterPartitionReassignments: starts or cancels replica reassignments (KIP-455).
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
@@ -15,10 +15,9 @@ use milena_wire::protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 
-/// The first version that says whether the replication factor may change.
+/// The first version with `allow_replication_factor_change`.
 const FIRST_WITH_FACTOR: i16 = 1;
 
-/// Answers each partition, in order.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: AlterPartitionReassignmentsRequest,
@@ -26,14 +25,14 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> AlterPartitionReassignmentsResponse {
     let results = if authorize(context, Operation::Alter, Resource::Cluster) {
-        ask(gateway, &request).await
+        submit(gateway, &request).await
     } else {
         Err(ErrorCode::ClusterAuthorizationFailed.into())
     };
     let mut response = match results {
         Ok(results) => message!(AlterPartitionReassignmentsResponse {
             error_message: None,
-            responses: answer(request.topics, results),
+            responses: topic_responses(request.topics, results),
         }),
         Err(error) => message!(AlterPartitionReassignmentsResponse {
             error_code: error.code.code(),
@@ -46,7 +45,7 @@ pub(super) async fn handle(
     response
 }
 
-async fn ask(
+async fn submit(
     gateway: &Gateway,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<Vec<ApiError>, ApiError> {
@@ -60,13 +59,13 @@ async fn ask(
         });
         (topic.name.to_string(), partitions.collect())
     });
-    let question = Request::ReassignPartitions {
+    let reassign = Request::ReassignPartitions {
         topics: topics.collect(),
         allow_factor_change: request.allow_replication_factor_change,
     };
     match gateway
         .controller
-        .ask(question, timeout(request.timeout_ms))
+        .ask(reassign, timeout(request.timeout_ms))
         .await
     {
         Ok(Reply::ReassignPartitions(results)) => {
@@ -77,24 +76,30 @@ async fn ask(
     }
 }
 
-fn answer(
+fn topic_responses(
     topics: Vec<ReassignableTopic>,
     results: Vec<ApiError>,
 ) -> Vec<ReassignableTopicResponse> {
     let mut results = results.into_iter();
-    let topics = topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(results.by_ref());
-        let partitions = partitions.map(|(partition, error)| {
-            message!(ReassignablePartitionResponse {
-                partition_index: partition.partition_index,
-                error_code: error.code.code(),
-                error_message: error.message,
+    topics
+        .into_iter()
+        .map(|topic| {
+            let partitions =
+                topic
+                    .partitions
+                    .iter()
+                    .zip(results.by_ref())
+                    .map(|(partition, error)| {
+                        message!(ReassignablePartitionResponse {
+                            partition_index: partition.partition_index,
+                            error_code: error.code.code(),
+                            error_message: error.message,
+                        })
+                    });
+            message!(ReassignableTopicResponse {
+                partitions: partitions.collect(),
+                name: topic.name,
             })
-        });
-        message!(ReassignableTopicResponse {
-            partitions: partitions.collect(),
-            name: topic.name,
         })
-    });
-    topics.collect()
+        .collect()
 }

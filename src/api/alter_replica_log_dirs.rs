@@ -1,6 +1,6 @@
-//! AlterReplicaLogDirs: this broker's replicas go to other log directories of it (KIP-113).
+//! AlterReplicaLogDirs: moves replicas between the log directories of this broker (KIP-113).
 //!
-//! The answer tells that a move has begun, or why it has not; DescribeLogDirs tells how far it is.
+//! The response reports only whether each move has started. DescribeLogDirs shows its progress.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,47 +20,48 @@ use milena_wire::protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, StrBytes,
 };
 
-/// The longest name of a directory.
+/// The maximum length of a directory name.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: AlterReplicaLogDirsRequest,
     _version: i16,
     context: &RequestContext,
 ) -> AlterReplicaLogDirsResponse {
-    // As in Kafka, of several directories for one partition the last one counts.
-    let mut asked: BTreeMap<(StrBytes, i32), StrBytes> = BTreeMap::new();
+    // As in Kafka, the last directory wins if a partition is listed more than once.
+    let mut targets: BTreeMap<(StrBytes, i32), StrBytes> = BTreeMap::new();
     for dir in request.dirs {
         for topic in dir.topics {
             for partition in topic.partitions {
-                asked.insert((topic.name.clone(), partition), dir.path.clone());
+                targets.insert((topic.name.clone(), partition), dir.path.clone());
             }
         }
     }
     if !authorize(context, Operation::Alter, Resource::Cluster) {
         let refused = ErrorCode::ClusterAuthorizationFailed;
-        return respond(asked.into_keys().map(|partition| (partition, refused)));
+        return respond(targets.into_keys().map(|partition| (partition, refused)));
     }
     let image = gateway.image.load_full();
-    let (mut requested, mut asking, mut answers) = (Vec::new(), Vec::new(), Vec::new());
-    for ((topic, partition), path) in asked {
+    let mut requested = Vec::new();
+    let mut moving = Vec::new();
+    let mut results = Vec::new();
+    for ((topic, partition), path) in targets {
         let name = TopicPartition::new(&*topic, partition);
-        match judge_name(&name) {
-            Err(error) => answers.push(((topic, partition), error)),
+        match validate_name(&name) {
+            Err(error) => results.push(((topic, partition), error)),
             Ok(()) => {
                 requested.push(RequestedDirectory {
                     key: replica_here(&image, &name, gateway.facts.broker_id),
                     name,
                     to: PathBuf::from(&*path),
                 });
-                asking.push((topic, partition));
+                moving.push((topic, partition));
             }
         }
     }
     let begun = gateway.log_dirs.move_replicas(requested).await;
-    for ((topic, partition), begun) in asking.into_iter().zip(begun) {
+    for ((topic, partition), begun) in moving.into_iter().zip(begun) {
         let known = || {
             let topic = image.topic(&topic);
             topic.is_some_and(|topic| topic.partition(partition).is_some())
@@ -70,14 +71,14 @@ pub(super) async fn handle(
             Err(NotMoved::NotHere) if !known() => ErrorCode::UnknownTopicOrPartition,
             Err(not_moved) => not_moved_code(not_moved),
         };
-        answers.push(((topic, partition), error));
+        results.push(((topic, partition), error));
     }
-    respond(answers.into_iter())
+    respond(results.into_iter())
 }
 
-/// A name too long for the directory of a copy cannot move (KAFKA-4893), and one that no topic can
-/// have is not remembered.
-fn judge_name(name: &TopicPartition) -> Result<(), ErrorCode> {
+/// Rejects a name that is too long for the future replica's directory (KAFKA-4893). Also rejects an
+/// invalid topic name, so that no preferred directory is recorded for it.
+fn validate_name(name: &TopicPartition) -> Result<(), ErrorCode> {
     let copy = suffixed_directory_name(name, DirectoryRole::Future, Uuid::ZERO);
     match validate_topic_name(&name.topic) {
         Ok(()) if copy.len() <= NAME_BYTES_MAX => Ok(()),
@@ -85,7 +86,7 @@ fn judge_name(name: &TopicPartition) -> Result<(), ErrorCode> {
     }
 }
 
-/// The identity of a partition that has a replica on this broker.
+/// Returns the topic id and partition index if `broker` has a replica of the partition.
 pub fn replica_here(image: &Image, name: &TopicPartition, broker: BrokerId) -> Option<(Uuid, i32)> {
     let topic = image.topic(&name.topic)?;
     let partition = topic.partition(name.partition)?;
@@ -94,10 +95,10 @@ pub fn replica_here(image: &Image, name: &TopicPartition, broker: BrokerId) -> O
 }
 
 fn respond(
-    answers: impl Iterator<Item = ((StrBytes, i32), ErrorCode)>,
+    results: impl Iterator<Item = ((StrBytes, i32), ErrorCode)>,
 ) -> AlterReplicaLogDirsResponse {
     let mut topics: BTreeMap<StrBytes, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
-    for ((topic, partition), error) in answers {
+    for ((topic, partition), error) in results {
         let result = message!(AlterReplicaLogDirPartitionResult {
             partition_index: partition,
             error_code: error.code(),

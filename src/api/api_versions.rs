@@ -1,6 +1,6 @@
-//! ApiVersions: which requests this broker serves, in which versions, and which features it has.
+//! ApiVersions: lists the supported requests, their versions and the broker's features.
 //!
-//! Called by the dispatcher for the first request of nearly every connection.
+//! It is the first request on nearly every connection.
 
 use super::gateway::{BrokerFacts, Gateway};
 use super::request_context::{ClientSoftware, RequestContext};
@@ -19,27 +19,27 @@ const FIRST_WITH_FEATURES: i16 = 3;
 /// The first version whose clients can read a feature with minimum 0 (KAFKA-17492).
 const FIRST_WITH_MINIMUM_ZERO: i16 = 4;
 
-/// The lowest version of Produce that is told, though 3 is the lowest that is served: librdkafka takes
-/// a minimum above 0 for a broker that cannot compress (KAFKA-18659).
+/// The advertised minimum version of Produce, although the real minimum is 3. With a minimum above
+/// 0, librdkafka assumes that the broker does not support compression (KAFKA-18659).
 const PRODUCE_ADVERTISED_MIN: i16 = 0;
 
-/// "Any node", in the node id of a request.
+/// The node id of a request that expects no particular node.
 const NO_NODE: i32 = -1;
 
-/// Answers, and remembers how the client calls itself.
+/// Handles ApiVersions, and records the client's software name and version on the connection.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ApiVersionsRequest,
     version: i16,
     context: &RequestContext,
 ) -> ApiVersionsResponse {
-    if let Err(error) = judge(&gateway.facts, &request, version) {
+    if let Err(error) = validate(&gateway.facts, &request, version) {
         return message!(ApiVersionsResponse {
             error_code: error.code()
         });
     }
     if version >= FIRST_WITH_FEATURES {
-        // Copies: slices of the request would keep its frame for as long as the connection lives.
+        // Copy them, because slices would keep the request frame alive as long as the connection.
         context.connection.introduce(ClientSoftware {
             name: request.client_software_name.as_str().into(),
             version: request.client_software_version.as_str().into(),
@@ -49,9 +49,9 @@ pub(super) async fn handle(
         api_keys: table::API_TABLE
             .iter()
             .map(|row| {
-                let mut told = advertised(row);
-                told.max_version = row.max_with(gateway.facts.has_two_phase_commit);
-                told
+                let mut api = advertised(row);
+                api.max_version = row.max_with(gateway.facts.has_two_phase_commit);
+                api
             })
             .collect(),
     });
@@ -61,10 +61,14 @@ pub(super) async fn handle(
     response
 }
 
-/// Refuses a client that misnames itself, or that looks for another cluster or node than it has
-/// reached: its metadata is stale, as after an address has changed hands (KIP-1242). Versions before
-/// the field leave it at its default.
-fn judge(facts: &BrokerFacts, request: &ApiVersionsRequest, version: i16) -> Result<(), ErrorCode> {
+/// Rejects an invalid software name or version. Also rejects a client that expects another cluster
+/// or node, which means that its metadata is stale, for example after an address was reassigned
+/// (KIP-1242). In older versions those fields have their defaults.
+fn validate(
+    facts: &BrokerFacts,
+    request: &ApiVersionsRequest,
+    version: i16,
+) -> Result<(), ErrorCode> {
     let names = [
         &request.client_software_name,
         &request.client_software_version,
@@ -82,8 +86,8 @@ fn judge(facts: &BrokerFacts, request: &ApiVersionsRequest, version: i16) -> Res
     }
 }
 
-/// The answer to a version of ApiVersions that is not served: error 35 and the range of
-/// ApiVersions alone, to be encoded as version 0 (KIP-511).
+/// The response to an unsupported version of ApiVersions: UNSUPPORTED_VERSION and the version range
+/// of ApiVersions itself. It must be encoded as version 0 (KIP-511).
 pub(super) fn unsupported_version() -> ApiVersionsResponse {
     message!(ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
@@ -94,7 +98,7 @@ pub(super) fn unsupported_version() -> ApiVersionsResponse {
     })
 }
 
-/// A request as ApiVersions lists it.
+/// Returns the ApiVersions entry for a row of the table.
 pub(super) fn advertised(row: &table::Row) -> ApiVersion {
     message!(ApiVersion {
         api_key: row.key,
@@ -133,8 +137,8 @@ fn add_features(gateway: &Gateway, version: i16, response: &mut ApiVersionsRespo
         .collect();
 }
 
-/// Letters, digits, dots and dashes, neither of the latter first or last
-/// (`ApiVersionsRequest.SOFTWARE_NAME_VERSION_PATTERN`).
+/// Whether `name` consists of letters, digits, dots and dashes, and starts and ends with a letter
+/// or digit (`ApiVersionsRequest.SOFTWARE_NAME_VERSION_PATTERN`).
 fn is_software_name(name: &str) -> bool {
     let bytes = name.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {

@@ -1,4 +1,4 @@
-//! What ApiVersions tells, against answers of a live Kafka 4.4.0.
+//! Tests of ApiVersions. The expected responses were recorded from Kafka 4.4.0.
 
 use super::*;
 use crate::testing_tests::Fixture;
@@ -15,7 +15,7 @@ fn introduce(name: &str, version: &str) -> ApiVersionsRequest {
 }
 
 #[test]
-fn an_unknown_version_is_answered_in_version_0_with_error_35_and_its_own_range() {
+fn an_unsupported_version_gets_a_version_0_response_with_the_supported_range() {
     for version in [6i16, 9, -1, i16::MAX] {
         let mut frame = vec![0x00, 0x12];
         frame.extend(version.to_be_bytes());
@@ -34,7 +34,7 @@ fn an_unknown_version_is_answered_in_version_0_with_error_35_and_its_own_range()
 }
 
 #[test]
-fn every_version_lists_the_table_and_only_what_it_can_carry() {
+fn every_version_lists_the_table_and_the_features_it_can_represent() {
     let fixture = Fixture::new();
     fixture.controller.plan(Request::UpdateFeatures {
         updates: vec![FeatureUpdate {
@@ -49,21 +49,24 @@ fn every_version_lists_the_table_and_only_what_it_can_carry() {
             0..=2 => ApiVersionsRequest::default(),
             _ => introduce("librdkafka", "2.15.0-rc1"),
         };
-        let answer: ApiVersionsResponse = fixture.ask(version, request);
-        let told = answer.api_keys.iter();
-        let told: Vec<_> = told
+        let response: ApiVersionsResponse = fixture.ask(version, request);
+        let advertised: Vec<_> = response
+            .api_keys
+            .iter()
             .map(|row| (row.api_key, row.min_version, row.max_version))
             .collect();
-        let table = table::API_TABLE.iter();
-        let mut table: Vec<_> = table.map(|row| (row.key, row.min, row.max)).collect();
-        table[0] = (0, 0, 13); // Produce, as Kafka tells it
-        assert_eq!((answer.error_code, told), (0, table), "{version}");
-        let supported: Vec<_> = answer
+        let mut table: Vec<_> = table::API_TABLE
+            .iter()
+            .map(|row| (row.key, row.min, row.max))
+            .collect();
+        table[0] = (0, 0, 13); // Produce, as Kafka advertises it
+        assert_eq!((response.error_code, advertised), (0, table), "{version}");
+        let supported: Vec<_> = response
             .supported_features
             .iter()
             .map(|feature| (&*feature.name, feature.min_version, feature.max_version))
             .collect();
-        let finalized: Vec<_> = answer
+        let finalized: Vec<_> = response
             .finalized_features
             .iter()
             .map(|f| (&*f.name, f.min_version_level, f.max_version_level))
@@ -92,14 +95,14 @@ fn every_version_lists_the_table_and_only_what_it_can_carry() {
                 ]
             );
             let epoch = i64::try_from(fixture.gateway.image.load().version).unwrap();
-            assert_eq!(answer.finalized_features_epoch, epoch);
-            assert!(!answer.zk_migration_ready);
+            assert_eq!(response.finalized_features_epoch, epoch);
+            assert!(!response.zk_migration_ready);
         }
     }
 }
 
 #[test]
-fn a_client_that_misnames_itself_is_refused_and_learns_nothing() {
+fn an_invalid_software_name_or_version_is_rejected() {
     let fixture = Fixture::new();
     for (name, version) in [
         ("-bad name-", "1"),
@@ -109,19 +112,19 @@ fn a_client_that_misnames_itself_is_refused_and_learns_nothing() {
         (".ask", "1"),
         ("käse", "1"),
     ] {
-        let answer: ApiVersionsResponse = fixture.ask(3, introduce(name, version));
+        let response: ApiVersionsResponse = fixture.ask(3, introduce(name, version));
         assert_eq!(
-            (answer.error_code, answer.api_keys.len()),
+            (response.error_code, response.api_keys.len()),
             (42, 0),
             "{name}"
         );
-        assert_eq!(answer.finalized_features_epoch, -1);
+        assert_eq!(response.finalized_features_epoch, -1);
         assert_eq!(fixture.connection.software(), None);
     }
 }
 
 #[test]
-fn how_a_client_calls_itself_is_remembered_for_its_connection() {
+fn the_client_software_is_recorded_on_the_connection() {
     let fixture = Fixture::new();
     let _: ApiVersionsResponse = fixture.ask(4, introduce("apache-kafka-java", "4.4.0"));
     let software = fixture.connection.software().unwrap();
@@ -130,14 +133,14 @@ fn how_a_client_calls_itself_is_remembered_for_its_connection() {
 }
 
 #[test]
-fn a_client_that_looks_for_another_cluster_or_node_is_sent_back_to_its_bootstrap_servers() {
+fn a_client_that_expects_another_cluster_or_node_must_rebootstrap() {
     let fixture = Fixture::new();
     let intending = |cluster: Option<&str>, node: i32| {
         let mut request = introduce("apache-kafka-java", "4.4.0");
         request.cluster_id = cluster.map(Into::into);
         request.node_id = node;
-        let answer: ApiVersionsResponse = fixture.ask(5, request);
-        (answer.error_code, answer.api_keys.is_empty())
+        let response: ApiVersionsResponse = fixture.ask(5, request);
+        (response.error_code, response.api_keys.is_empty())
     };
     assert_eq!(intending(None, -1), (0, false));
     assert_eq!(intending(Some("cluster"), 1), (0, false));

@@ -1,8 +1,9 @@
-//! What clients may do: the broker's authorizer, and the log of what it decides.
+//! The broker's authorizer and its audit log.
 //!
-//! One for all connections. Handlers ask it through `request_context` alone. The log has Kafka's words, and
-//! its own logger (`kafka.authorizer.logger`): refusals at the level INFO, all else at DEBUG, a few lines in a
-//! second. Invariant: an ACL counts from the moment at which the metadata that has it is published.
+//! One [`Authorization`] is shared by all connections, and handlers use it only through
+//! `request_context`. The log has Kafka's format and its own logger (`kafka.authorizer.logger`):
+//! denials at INFO and grants at DEBUG, both rate-limited. Invariant: an ACL takes effect as soon
+//! as the metadata image that contains it is published.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,26 +19,26 @@ use milena_telemetry::warnings::RateLimitedWarnings;
 
 const LOGGER: &str = module_path!();
 
-/// See the module.
+/// Makes and logs authorization decisions.
 pub struct Authorization {
-    judge: Judge,
+    judge: Backend,
     refusals: RateLimitedWarnings,
     grants: RateLimitedWarnings,
 }
 
-enum Judge {
+enum Backend {
     /// The cluster's ACLs.
     Acls(StandardAuthorizer, Arc<ArcSwap<Image>>),
-    /// The program around the broker.
+    /// The authorizer of the host program.
     Host(Arc<dyn Authorizer>),
 }
 
-/// Where a refusal is told.
+/// Whether a denial is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Told {
-    /// Somebody wanted what he may not have.
+    /// The client explicitly requested the operation.
     InTheLog,
-    /// He only wanted what there is for him.
+    /// The check only filters a listing.
     Nowhere,
 }
 
@@ -48,7 +49,7 @@ impl fmt::Debug for Authorization {
 }
 
 impl Authorization {
-    fn new(judge: Judge) -> Authorization {
+    fn new(judge: Backend) -> Authorization {
         let lines = || RateLimitedWarnings::new(LOGGER, Duration::from_secs(1));
         Authorization {
             judge,
@@ -57,58 +58,67 @@ impl Authorization {
         }
     }
 
-    /// By the ACLs in the cluster's metadata.
+    /// Authorizes by the ACLs in the metadata image.
     pub fn of_acls(authorizer: StandardAuthorizer, image: Arc<ArcSwap<Image>>) -> Authorization {
-        Authorization::new(Judge::Acls(authorizer, image))
+        Authorization::new(Backend::Acls(authorizer, image))
     }
 
-    /// By what a host program says.
+    /// Delegates to the authorizer of a host program.
     pub fn of_host(authorizer: Arc<dyn Authorizer>) -> Authorization {
-        Authorization::new(Judge::Host(authorizer))
+        Authorization::new(Backend::Host(authorizer))
     }
 
-    /// Whether ACLs count.
+    /// Whether ACLs are in effect.
     pub(super) fn has_acls(&self) -> bool {
-        matches!(self.judge, Judge::Acls(..))
+        matches!(self.judge, Backend::Acls(..))
     }
 
     /// A number that changes whenever the ACLs may have changed. `None` for the authorizer of a host program.
     pub(super) fn version(&self) -> Option<u64> {
         match &self.judge {
-            Judge::Acls(_, image) => Some(image.load().version),
-            Judge::Host(_) => None,
+            Backend::Acls(_, image) => Some(image.load().version),
+            Backend::Host(_) => None,
         }
     }
 
-    /// Whether the action may be done, which `request` wants.
+    /// Whether the action is allowed. `request` is the request name for the log.
     pub(super) fn allows(&self, action: &Action<'_>, request: &str, told: Told) -> bool {
         let (allowed, rule) = match &self.judge {
-            Judge::Acls(authorizer, image) => {
+            Backend::Acls(authorizer, image) => {
                 authorizer.judge(&image.load().security.acl_index, action)
             }
-            Judge::Host(authorizer) => (authorizer.authorize(action), Rule::Default),
+            Backend::Host(authorizer) => (authorizer.authorize(action), Rule::Default),
         };
-        self.tell(action, request, told, allowed, rule);
+        self.log_decision(action, request, told, allowed, rule);
         allowed
     }
 
-    /// Whether it may be done to some resource of its kind.
+    /// Whether the action is allowed on at least one resource of its type.
     pub(super) fn allows_somewhere(&self, action: &Action<'_>, request: &str) -> bool {
         let (allowed, rule) = match &self.judge {
-            Judge::Acls(authorizer, image) => {
+            Backend::Acls(authorizer, image) => {
                 authorizer.judge_by_resource_type(&image.load().security.acl_index, action)
             }
-            Judge::Host(host) => (host.authorize_by_resource_type(action), Rule::Default),
+            Backend::Host(host) => (host.authorize_by_resource_type(action), Rule::Default),
         };
-        self.tell(action, request, Told::InTheLog, allowed, rule);
+        self.log_decision(action, request, Told::InTheLog, allowed, rule);
         allowed
     }
 
-    fn tell(&self, action: &Action<'_>, request: &str, told: Told, allowed: bool, rule: Rule) {
-        let (lines, level, verdict) = match allowed {
-            true => (&self.grants, Level::Debug, "Allowed"),
-            false if told == Told::InTheLog => (&self.refusals, Level::Info, "Denied"),
-            false => return,
+    fn log_decision(
+        &self,
+        action: &Action<'_>,
+        request: &str,
+        told: Told,
+        allowed: bool,
+        rule: Rule,
+    ) {
+        let (lines, level, verdict) = if allowed {
+            (&self.grants, Level::Debug, "Allowed")
+        } else if told == Told::InTheLog {
+            (&self.refusals, Level::Info, "Denied")
+        } else {
+            return;
         };
         if !log::log_enabled!(target: LOGGER, level) {
             return;
@@ -126,7 +136,8 @@ impl Authorization {
             resource,
             name,
         } = action;
-        let (operation, resource) = (operation.name(), resource.name());
+        let operation = operation.name();
+        let resource = resource.name();
         let request = request.trim_end_matches("Request");
         lines.log(
             level,

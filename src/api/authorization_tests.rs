@@ -1,5 +1,5 @@
-//! Who may ask what: each request with the operations and resources it needs, and the error of who lacks
-//! them. The errors are those of a live Kafka 4.4.0 for a user without rights.
+//! The permissions that each request requires, and the error without them. The errors were recorded
+//! from Kafka 4.4.0 for a user with no ACLs.
 
 use std::fmt::Debug;
 use std::rc::Rc;
@@ -23,23 +23,26 @@ const T: Resource<'_> = Topic("t");
 const G: Resource<'_> = Group("g");
 const X: Resource<'_> = TransactionalId("x");
 
-/// One request, and what it needs.
+/// A request and the permissions that it requires.
 struct Case {
     request: &'static str,
     needs: &'static [(Operation, Resource<'static>)],
     refused: ErrorCode,
-    /// Asks, and gives the errors in the answer.
-    ask: fn(&Fixture) -> Vec<i16>,
+    /// Sends the request and returns the error codes in the response.
+    send: fn(&Fixture) -> Vec<i16>,
 }
 
-/// Every error code in an answer, wherever it stands.
-fn errors(answer: &impl Debug) -> Vec<i16> {
-    let text = format!("{answer:?}");
-    let codes = text.split("error_code: ").skip(1).filter_map(|rest| {
-        let end = rest.find(|letter: char| letter != '-' && !letter.is_ascii_digit());
-        rest[..end.unwrap_or(rest.len())].parse::<i16>().ok()
-    });
-    codes.filter(|code| *code != 0).collect()
+/// Returns every nonzero error code in a response, at any depth.
+fn errors(response: &impl Debug) -> Vec<i16> {
+    let text = format!("{response:?}");
+    text.split("error_code: ")
+        .skip(1)
+        .filter_map(|rest| {
+            let end = rest.find(|letter: char| letter != '-' && !letter.is_ascii_digit());
+            rest[..end.unwrap_or(rest.len())].parse::<i16>().ok()
+        })
+        .filter(|code| *code != 0)
+        .collect()
 }
 
 macro_rules! cases {
@@ -49,26 +52,26 @@ macro_rules! cases {
             request: stringify!($request),
             needs: $needs,
             refused: ErrorCode::$refused,
-            ask: |fixture| {
+            send: |fixture| {
                 let request = message!($request { $($field: $value),* });
-                let answer: $response = fixture.ask($version, request);
-                errors(&answer)
+                let response: $response = fixture.ask($version, request);
+                errors(&response)
             },
         }),*]
     };
 }
 
-/// Requests that whoever asks may, or that have rules of their own.
+/// Requests that need no permission or have their own rules.
 const OPEN: &[&str] = &[
     "ApiVersionsRequest",
-    // Who somebody is comes before what he may do.
+    // Authentication precedes authorization.
     "SaslHandshakeRequest",
     "SaslAuthenticateRequest",
-    // Lists what may be seen.
+    // The results are filtered by permission.
     "ListGroupsRequest",
     "ListTransactionsRequest",
     "DescribeClusterRequest",
-    // Only for who has authenticated.
+    // These require an authenticated principal.
     "CreateDelegationTokenRequest",
     "RenewDelegationTokenRequest",
     "ExpireDelegationTokenRequest",
@@ -257,8 +260,8 @@ const CASES: &[Case] = cases! {
         needs &[(Alter, Cluster)], else ClusterAuthorizationFailed;
 };
 
-/// A broker with a topic, and whoever has no rights there.
-fn nobody() -> Fixture {
+/// A broker with one topic, and a connection whose user has no permissions.
+fn unprivileged() -> Fixture {
     let fixture = Fixture::new();
     fixture.create("t", 1, &[]);
     fixture.controller.asked.set(0);
@@ -295,20 +298,20 @@ fn is_refusal(code: &i16) -> bool {
 }
 
 #[test]
-fn every_request_that_is_served_is_judged() {
+fn every_served_request_is_covered() {
     for row in API_TABLE {
-        let is_judged = CASES.iter().any(|case| case.request == row.name);
-        assert_ne!(is_judged, OPEN.contains(&row.name), "{}", row.name);
+        let is_covered = CASES.iter().any(|case| case.request == row.name);
+        assert_ne!(is_covered, OPEN.contains(&row.name), "{}", row.name);
     }
 }
 
-/// Asks everything as somebody without rights.
+/// Asserts that every request is denied and has no effect.
 fn assert_refused(fixture: &Fixture) {
     let version = fixture.gateway.image.load().version;
     for case in CASES {
-        let told = (case.ask)(fixture);
-        let is_refused = !told.is_empty() && told.iter().all(|code| *code == case.refused.code());
-        assert!(is_refused, "{} was answered with {told:?}", case.request);
+        let codes = (case.ask)(fixture);
+        let is_refused = !codes.is_empty() && codes.iter().all(|code| *code == case.refused.code());
+        assert!(is_refused, "{} returned {codes:?}", case.request);
     }
     assert_eq!(fixture.gateway.image.load().version, version);
     assert_eq!(fixture.controller.asked.get(), 0);
@@ -316,11 +319,11 @@ fn assert_refused(fixture: &Fixture) {
 }
 
 #[test]
-fn who_has_no_rights_is_refused_everything_and_changes_nothing() {
-    assert_refused(&nobody());
+fn a_user_without_permissions_is_denied_everything() {
+    assert_refused(&unprivileged());
 }
 
-/// Lets nobody do anything.
+/// An authorizer that denies everything.
 struct Nothing;
 
 impl Authorizer for Nothing {
@@ -334,32 +337,36 @@ impl Authorizer for Nothing {
 }
 
 #[test]
-fn the_authorizer_of_a_host_program_is_asked_in_the_place_of_acls() {
-    let fixture = nobody();
+fn the_authorizer_of_a_host_program_replaces_acls() {
+    let fixture = unprivileged();
     let guarded = fixture.guarded(Authorization::of_host(Arc::new(Nothing)), "root");
     assert_refused(&guarded);
 }
 
 #[test]
-fn each_right_is_needed_and_together_they_are_enough() {
+fn each_listed_permission_is_necessary_and_together_they_are_sufficient() {
     for case in CASES {
         for missing in 0..case.needs.len() {
-            let fixture = nobody();
-            let others = case.needs.iter().enumerate();
-            let others = others.filter(|(at, _)| *at != missing);
-            let others: Vec<_> = others.map(|(_, need)| *need).collect();
+            let fixture = unprivileged();
+            let others: Vec<_> = case
+                .needs
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| *at != missing)
+                .map(|(_, need)| *need)
+                .collect();
             grant(&fixture, &others);
-            let told = (case.ask)(&fixture);
+            let codes = (case.ask)(&fixture);
             assert!(
-                told.iter().any(is_refusal),
-                "{} without {:?}: {told:?}",
+                codes.iter().any(is_refusal),
+                "{} without {:?}: {codes:?}",
                 case.request,
                 case.needs[missing]
             );
             revoke(&fixture);
             grant(&fixture, case.needs);
-            let told = (case.ask)(&fixture);
-            assert!(!told.iter().any(is_refusal), "{}: {told:?}", case.request);
+            let codes = (case.ask)(&fixture);
+            assert!(!codes.iter().any(is_refusal), "{}: {codes:?}", case.request);
         }
     }
 }
@@ -387,21 +394,21 @@ fn only_an_authorized_follower_fetch_keeps_a_leader_without_a_lease_serving() {
 }
 
 #[test]
-fn whether_a_topic_exists_is_told_only_to_who_may_see_it() {
-    let fixture = nobody();
-    let ask = |name: &str| {
+fn topic_existence_is_hidden_without_describe_permission() {
+    let fixture = unprivileged();
+    let send = |name: &str| {
         let topics = vec![message!(metadata_request::MetadataRequestTopic {
             name: Some(name.into())
         })];
         let request = message!(MetadataRequest {
             topics: Some(topics)
         });
-        let mut answer: MetadataResponse = fixture.ask(12, request);
-        let mut topic = answer.topics.remove(0);
+        let mut response: MetadataResponse = fixture.ask(12, request);
+        let mut topic = response.topics.remove(0);
         topic.name = None;
         topic
     };
-    assert_eq!(ask("t"), ask("nosuch"));
+    assert_eq!(send("t"), send("nosuch"));
     let all: MetadataResponse = fixture.ask(12, message!(MetadataRequest { topics: None }));
     assert!(all.topics.is_empty());
 
@@ -422,13 +429,13 @@ fn whether_a_topic_exists_is_told_only_to_who_may_see_it() {
 
 #[test]
 fn authorized_operations_are_those_that_acls_allow() {
-    let fixture = nobody();
+    let fixture = unprivileged();
     let cluster = || {
         let request = message!(DescribeClusterRequest {
             include_cluster_authorized_operations: true
         });
-        let answer: DescribeClusterResponse = fixture.ask(1, request);
-        answer.cluster_authorized_operations
+        let response: DescribeClusterResponse = fixture.ask(1, request);
+        response.cluster_authorized_operations
     };
     grant(&fixture, &[(Create, Cluster)]);
     assert_eq!(cluster(), 0);
@@ -440,14 +447,14 @@ fn authorized_operations_are_those_that_acls_allow() {
         topics: None,
         include_topic_authorized_operations: true,
     });
-    let answer: MetadataResponse = fixture.ask(12, request);
-    let operations = answer.topics[0].topic_authorized_operations;
+    let response: MetadataResponse = fixture.ask(12, request);
+    let operations = response.topics[0].topic_authorized_operations;
     assert_eq!(operations, bits(&[Read, Describe]));
 }
 
 #[test]
 fn deleting_a_missing_topic_with_describe_permission_returns_unknown_topic() {
-    let fixture = nobody();
+    let fixture = unprivileged();
     let delete = |name: &str| {
         let request = message!(DeleteTopicsRequest {
             topic_names: vec![name.into()]
@@ -463,7 +470,7 @@ fn deleting_a_missing_topic_with_describe_permission_returns_unknown_topic() {
 
 #[test]
 fn deleting_by_id_returns_the_name_only_with_describe_permission() {
-    let fixture = nobody();
+    let fixture = unprivileged();
     let id = fixture.gateway.image.load().topic("t").unwrap().id;
     let delete = || {
         let topic = message!(delete_topics_request::DeleteTopicState {

@@ -23,19 +23,21 @@ const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 
-/// How many values one request changes at most: they are stored in one piece.
+/// The maximum number of values per request, because they are stored in a single metadata log
+/// entry.
 const VALUES_MAX: usize = 10_000;
 
-/// Shows the quotas that a filter matches.
+/// Handles DescribeClientQuotas.
 pub(super) async fn describe(
     gateway: &Gateway,
     request: DescribeClientQuotasRequest,
     _version: i16,
     context: &RequestContext,
 ) -> DescribeClientQuotasResponse {
-    let permitted = match authorize(context, Operation::DescribeConfigs, Resource::Cluster) {
-        true => judge_filter(&request.components),
-        false => Err(ErrorCode::ClusterAuthorizationFailed.into()),
+    let permitted = if authorize(context, Operation::DescribeConfigs, Resource::Cluster) {
+        validate_filter(&request.components)
+    } else {
+        Err(ErrorCode::ClusterAuthorizationFailed.into())
     };
     if let Err(error) = permitted {
         return message!(DescribeClientQuotasResponse {
@@ -52,31 +54,32 @@ pub(super) async fn describe(
         components.iter().all(|component| is_met(component, entity))
             && (!request.strict || is_whole())
     };
-    let entries = quotas.filter(|(entity, _)| matches(entity));
-    let entries = entries.map(|(entity, values)| {
-        let entity = parts(entity).map(|(kind, name)| {
-            message!(described::EntityData {
-                entity_type: kind.into(),
-                entity_name: name_of(name),
+    let entries = quotas
+        .filter(|(entity, _)| matches(entity))
+        .map(|(entity, values)| {
+            let entity = parts(entity).map(|(kind, name)| {
+                message!(described::EntityData {
+                    entity_type: kind.into(),
+                    entity_name: name_of(name),
+                })
+            });
+            let values = values.iter().map(|(key, value)| {
+                message!(described::ValueData {
+                    key: key.as_str().into(),
+                    value: value.0,
+                })
+            });
+            message!(described::EntryData {
+                entity: entity.collect(),
+                values: values.collect(),
             })
         });
-        let values = values.iter().map(|(key, value)| {
-            message!(described::ValueData {
-                key: key.as_str().into(),
-                value: value.0,
-            })
-        });
-        message!(described::EntryData {
-            entity: entity.collect(),
-            values: values.collect(),
-        })
-    });
     message!(DescribeClientQuotasResponse {
         entries: Some(entries.collect())
     })
 }
 
-/// What an entity is made of, in Kafka's order.
+/// Returns the components of an entity, in Kafka's order.
 fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName)> {
     let parts = [
         (CLIENT_ID, &entity.client_id),
@@ -114,7 +117,7 @@ fn is_met(component: &ComponentData, entity: &QuotaEntity) -> bool {
     }
 }
 
-/// A name as it is kept: an address may be written in several ways.
+/// Returns the stored form of a name. IP addresses are canonicalized.
 fn named(kind: &str, name: &str) -> QuotaName {
     let address = name.parse::<IpAddr>().ok().filter(|_| kind == IP);
     QuotaName::Named(address.map_or_else(
@@ -123,9 +126,9 @@ fn named(kind: &str, name: &str) -> QuotaName {
     ))
 }
 
-/// Refuses what no Kafka takes for a filter (`ClientQuotasImage.describe`).
-fn judge_filter(components: &[ComponentData]) -> Result<(), ApiError> {
-    let invalid = |sentence: String| Err(ApiError::invalid_request(sentence));
+/// Validates a filter as Kafka does (`ClientQuotasImage.describe`).
+fn validate_filter(components: &[ComponentData]) -> Result<(), ApiError> {
+    let invalid = |message: String| Err(ApiError::invalid_request(message));
     for component in components {
         let why = match (component.match_type, &component.match_) {
             (0, Some(_)) | (1 | 2, None) => continue,
@@ -143,8 +146,8 @@ fn judge_filter(components: &[ComponentData]) -> Result<(), ApiError> {
             USER | CLIENT_ID | IP => {}
             "" => return invalid("Invalid empty entity type.".to_owned()),
             _ => {
-                let sentence = format!("Unsupported entity type {entity}");
-                return Err(ApiError::new(ErrorCode::UnsupportedVersion, sentence));
+                let message = format!("Unsupported entity type {entity}");
+                return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
             }
         }
         if !types.insert(entity) {
@@ -159,7 +162,7 @@ fn judge_filter(components: &[ComponentData]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Sets and removes quotas; each entity is changed wholly or not at all.
+/// Handles AlterClientQuotas. The changes to each entity are atomic.
 pub(super) async fn alter(
     gateway: &Gateway,
     request: AlterClientQuotasRequest,
@@ -167,65 +170,70 @@ pub(super) async fn alter(
     context: &RequestContext,
 ) -> AlterClientQuotasResponse {
     let values: usize = request.entries.iter().map(|entry| entry.ops.len()).sum();
-    let refusal = match authorize(context, Operation::AlterConfigs, Resource::Cluster) {
-        false => Some(ErrorCode::ClusterAuthorizationFailed.into()),
-        true if values.max(request.entries.len()) > VALUES_MAX => Some(ApiError::new(
+    let refusal = if !authorize(context, Operation::AlterConfigs, Resource::Cluster) {
+        Some(ErrorCode::ClusterAuthorizationFailed.into())
+    } else if values.max(request.entries.len()) > VALUES_MAX {
+        Some(ApiError::new(
             ErrorCode::PolicyViolation,
-            format!("One request changes at most {VALUES_MAX} quotas; ask several times."),
-        )),
-        true => None,
+            format!("A request may change at most {VALUES_MAX} quotas; split it."),
+        ))
+    } else {
+        None
     };
     let mut changes = Vec::new();
-    let judge = |entry: &EntryData| match &refusal {
+    let validate = |entry: &EntryData| match &refusal {
         Some(refusal) => Err(refusal.clone()),
         None => change(entry).map(|change| changes.push(change)),
     };
-    let mut judged: Vec<Result<(), ApiError>> = request.entries.iter().map(judge).collect();
-    refuse_repeated(&mut judged, &mut changes);
-    let mut results = ask(gateway, changes, request.validate_only)
+    let mut validated: Vec<Result<(), ApiError>> = request.entries.iter().map(validate).collect();
+    reject_duplicates(&mut validated, &mut changes);
+    let mut results = submit(gateway, changes, request.validate_only)
         .await
         .into_iter();
-    let entries = request.entries.into_iter().zip(judged);
-    let entries = entries.map(|(entry, judged)| {
-        let unanswered = || ErrorCode::UnknownServerError.into();
-        let error = match judged {
-            Ok(()) => results.next().unwrap_or_else(unanswered),
-            Err(error) => error,
-        };
-        let entity = entry.entity.into_iter().map(|part| {
-            message!(altered::EntityData {
-                entity_type: part.entity_type,
-                entity_name: part.entity_name,
+    let entries = request
+        .entries
+        .into_iter()
+        .zip(validated)
+        .map(|(entry, validated)| {
+            let missing = || ErrorCode::UnknownServerError.into();
+            let error = match validated {
+                Ok(()) => results.next().unwrap_or_else(missing),
+                Err(error) => error,
+            };
+            let entity = entry.entity.into_iter().map(|part| {
+                message!(altered::EntityData {
+                    entity_type: part.entity_type,
+                    entity_name: part.entity_name,
+                })
+            });
+            message!(altered::EntryData {
+                error_code: error.code.code(),
+                error_message: error.message,
+                entity: entity.collect(),
             })
         });
-        message!(altered::EntryData {
-            error_code: error.code.code(),
-            error_message: error.message,
-            entity: entity.collect(),
-        })
-    });
     message!(AlterClientQuotasResponse {
         entries: entries.collect()
     })
 }
 
-/// An entity that is named twice is not changed: which of the two was meant?
-fn refuse_repeated(judged: &mut [Result<(), ApiError>], changes: &mut Vec<QuotaChange>) {
+/// Rejects all entries of an entity that occurs more than once, because they are ambiguous.
+fn reject_duplicates(validated: &mut [Result<(), ApiError>], changes: &mut Vec<QuotaChange>) {
     let repeated = super::repeated(changes.iter().map(|change| &change.entity));
     if repeated.is_empty() {
         return;
     }
-    let good = judged.iter_mut().filter(|judged| judged.is_ok());
-    for (judged, change) in good.zip(&*changes) {
+    let good = validated.iter_mut().filter(|validated| validated.is_ok());
+    for (validated, change) in good.zip(&*changes) {
         if repeated.contains(&change.entity) {
-            let sentence = "The entity is named twice; neither was changed.";
-            *judged = Err(ApiError::invalid_request(sentence));
+            let message = "The entity occurs more than once in the request and was not changed.";
+            *validated = Err(ApiError::invalid_request(message));
         }
     }
     changes.retain(|change| !repeated.contains(&change.entity));
 }
 
-/// What an entry wants, or what is wrong with it.
+/// Validates an entry and converts it to a change.
 fn change(entry: &EntryData) -> Result<QuotaChange, ApiError> {
     let entity = entity(&entry.entity)?;
     let mut values = Vec::with_capacity(entry.ops.len());
@@ -237,13 +245,12 @@ fn change(entry: &EntryData) -> Result<QuotaChange, ApiError> {
                 "Duplicate quota key {key}"
             )));
         }
-        let value = match operation.remove {
-            true => None,
-            false => {
-                let judged = entity.judge(key, operation.value);
-                judged.map_err(ApiError::invalid_request)?;
-                Some(QuotaValue(operation.value))
-            }
+        let value = if operation.remove {
+            None
+        } else {
+            let validated = entity.judge(key, operation.value);
+            validated.map_err(ApiError::invalid_request)?;
+            Some(QuotaValue(operation.value))
         };
         values.push((key.to_owned(), value));
     }
@@ -251,7 +258,7 @@ fn change(entry: &EntryData) -> Result<QuotaChange, ApiError> {
 }
 
 fn entity(parts: &[EntityData]) -> Result<QuotaEntity, ApiError> {
-    let invalid = |sentence: String| Err(ApiError::invalid_request(sentence));
+    let invalid = |message: String| Err(ApiError::invalid_request(message));
     let mut entity = QuotaEntity::default();
     for part in parts {
         let kind = part.entity_type.as_str();
@@ -280,8 +287,12 @@ fn entity(parts: &[EntityData]) -> Result<QuotaEntity, ApiError> {
     }
 }
 
-/// One answer for each change, in order.
-async fn ask(gateway: &Gateway, changes: Vec<QuotaChange>, validate_only: bool) -> Vec<ApiError> {
+/// Sends the changes to the controller. Returns one result per change, in order.
+async fn submit(
+    gateway: &Gateway,
+    changes: Vec<QuotaChange>,
+    validate_only: bool,
+) -> Vec<ApiError> {
     let count = changes.len();
     if count == 0 {
         return Vec::new();

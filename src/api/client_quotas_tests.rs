@@ -1,4 +1,4 @@
-//! Quotas as they are told and changed, against answers of a live Kafka 4.4.0.
+//! Tests of the client quota requests. The expected responses were recorded from Kafka 4.4.0.
 
 use crate::testing_tests::Fixture;
 use milena_wire::message;
@@ -33,16 +33,18 @@ fn alter(fixture: &Fixture, entries: Vec<EntryData>, validate_only: bool) -> Vec
         entries: entries,
         validate_only: validate_only,
     });
-    let answer: AlterClientQuotasResponse = fixture.ask(1, request);
-    let told = answer.entries.into_iter();
-    let told = told.map(|one| {
-        let sentence = one.error_message.map(|sentence| sentence.to_string());
-        (one.error_code, sentence.unwrap_or_default())
-    });
-    told.collect()
+    let response: AlterClientQuotasResponse = fixture.ask(1, request);
+    response
+        .entries
+        .into_iter()
+        .map(|one| {
+            let message = one.error_message.map(|message| message.to_string());
+            (one.error_code, message.unwrap_or_default())
+        })
+        .collect()
 }
 
-/// What a filter of (type, match type, name) finds, in short, or its error.
+/// Returns the matches of a filter of (entity type, match type, name) as text, or the error code.
 fn describe(fixture: &Fixture, filter: &[(&str, i8, Option<&str>)], strict: bool) -> Vec<String> {
     let components = filter.iter().map(|(entity, match_type, name)| {
         message!(ComponentData {
@@ -55,21 +57,25 @@ fn describe(fixture: &Fixture, filter: &[(&str, i8, Option<&str>)], strict: bool
         components: components.collect(),
         strict: strict,
     });
-    let answer: DescribeClientQuotasResponse = fixture.ask(1, request);
-    let Some(entries) = answer.entries else {
-        return vec![answer.error_code.to_string()];
+    let response: DescribeClientQuotasResponse = fixture.ask(1, request);
+    let Some(entries) = response.entries else {
+        return vec![response.error_code.to_string()];
     };
-    assert_eq!(answer.error_code, 0);
-    let told = entries.into_iter().map(|entry| {
-        let parts = entry.entity.iter().map(|part| {
-            let name = part.entity_name.as_deref().unwrap_or("*");
-            format!("{} {name}, ", part.entity_type)
-        });
-        let values = entry.values.iter();
-        let values = values.map(|value| format!("{}={}", value.key, value.value));
-        parts.chain(values).collect()
-    });
-    told.collect()
+    assert_eq!(response.error_code, 0);
+    entries
+        .into_iter()
+        .map(|entry| {
+            let parts = entry.entity.iter().map(|part| {
+                let name = part.entity_name.as_deref().unwrap_or("*");
+                format!("{} {name}, ", part.entity_type)
+            });
+            let values = entry
+                .values
+                .iter()
+                .map(|value| format!("{}={}", value.key, value.value));
+            parts.chain(values).collect()
+        })
+        .collect()
 }
 
 #[test]
@@ -113,7 +119,7 @@ fn quotas_are_set_found_and_removed() {
 }
 
 #[test]
-fn a_filter_that_is_none_is_refused() {
+fn invalid_filters_are_rejected() {
     let fixture = Fixture::new();
     for (filter, code) in [
         (&[("user", 0, None)][..], "42"),
@@ -130,10 +136,11 @@ fn a_filter_that_is_none_is_refused() {
 }
 
 #[test]
-fn what_cannot_be_a_quota_is_refused_and_the_others_are_set() {
+fn invalid_entries_are_rejected_and_valid_ones_are_applied() {
     let fixture = Fixture::new();
     let rate = [("consumer_byte_rate", Some(5.0))];
-    let (ok, user) = ([("client-id", Some("ok"))], [("user", Some("a"))]);
+    let ok = [("client-id", Some("ok"))];
+    let user = [("user", Some("a"))];
     let mixed = [("user", Some("a")), ("ip", Some("127.0.0.1"))];
     let entries = vec![
         entry(&ok, &rate),
@@ -150,13 +157,13 @@ fn what_cannot_be_a_quota_is_refused_and_the_others_are_set() {
         entry(&[("client-id", Some("twice"))], &rate),
         entry(&[("client-id", Some("twice"))], &rate),
     ];
-    let told = alter(&fixture, entries, false);
-    let codes: Vec<i16> = told.iter().map(|(code, _)| *code).collect();
+    let results = alter(&fixture, entries, false);
+    let codes: Vec<i16> = results.iter().map(|(code, _)| *code).collect();
     assert_eq!(codes, [0, 42, 42, 42, 42, 42, 42, 42, 42, 42]);
-    assert_eq!(told[1].1, "Invalid configuration key nosuch");
-    assert_eq!(told[4].1, "Unhandled client quota entity type: none");
+    assert_eq!(results[1].1, "Invalid configuration key nosuch");
+    assert_eq!(results[4].1, "Unhandled client quota entity type: none");
     let all = || describe(&fixture, &[], false);
     assert_eq!(all(), ["client-id ok, consumer_byte_rate=5"]);
-    let only_asked = alter(&fixture, vec![entry(&user, &rate)], true);
-    assert_eq!((only_asked[0].0, all().len()), (0, 1));
+    let validated = alter(&fixture, vec![entry(&user, &rate)], true);
+    assert_eq!((validated[0].0, all().len()), (0, 1));
 }

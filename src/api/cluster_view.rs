@@ -1,7 +1,7 @@
-//! What clients are shown of brokers and partitions: Metadata, DescribeCluster and
-//! DescribeTopicPartitions build on this, so that they never disagree.
+//! The client's view of brokers and partitions. Metadata, DescribeCluster and
+//! DescribeTopicPartitions share it, so that they always agree.
 //!
-//! Invariant: a broker is shown only with its endpoint of the listener that was asked.
+//! Invariant: a broker is shown only with its endpoint on the listener that received the request.
 
 use std::sync::Arc;
 
@@ -12,17 +12,15 @@ use milena_wire::model::{BrokerId, ErrorCode};
 /// One partition as a client of one listener sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PartitionView {
-    /// `LeaderNotAvailable` or `ListenerNotFound` when nobody can be asked, else none.
+    /// `LeaderNotAvailable` or `ListenerNotFound` if the leader is unreachable.
     pub(super) error: ErrorCode,
-    /// The leader's id, -1 when there is none that can be reached.
+    /// The leader's id, or -1 if it is unreachable.
     pub(super) leader_id: i32,
-    /// The leader's epoch.
     pub(super) leader_epoch: i32,
     /// All replicas, the preferred leader first.
     pub(super) replicas: Vec<i32>,
-    /// Those in sync.
     pub(super) isr: Vec<i32>,
-    /// Those that are not to be reached.
+    /// The replicas that are unreachable or in an offline log directory.
     pub(super) offline: Vec<i32>,
 }
 
@@ -35,7 +33,6 @@ pub(super) struct ClusterView<'a> {
 }
 
 impl<'a> ClusterView<'a> {
-    /// The view from a listener.
     pub(super) fn new(image: &'a Image, listener: &'a str) -> ClusterView<'a> {
         ClusterView {
             image,
@@ -52,7 +49,7 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// The live brokers that can be reached through the listener, in order of id.
+    /// The unfenced brokers that have the listener, ordered by id.
     pub(super) fn brokers(self) -> impl Iterator<Item = (&'a Arc<BrokerImage>, &'a Endpoint)> {
         let listener = self.listener;
         self.image
@@ -72,8 +69,8 @@ impl<'a> ClusterView<'a> {
             .filter_map(move |broker| Some((broker, broker.endpoint(listener)?)))
     }
 
-    /// A broker that takes administrative requests: this one if it is alive, because every broker
-    /// passes them on to the controller, else any other (as KRaft brokers answer).
+    /// The controller id to report. As in KRaft, any live broker will do, because brokers forward
+    /// admin requests. This broker is preferred.
     pub(super) fn controller(self, myself: BrokerId) -> i32 {
         if self.is_alive(myself) {
             return myself.0;
@@ -84,7 +81,6 @@ impl<'a> ClusterView<'a> {
             .map_or(BrokerId::NONE.0, |broker| broker.id.0)
     }
 
-    /// One partition.
     pub(super) fn partition(self, partition: &PartitionImage) -> PartitionView {
         let is_suspended = self.lease.is_some_and(|lease| lease.suspends(partition));
         let leader = if is_suspended {
@@ -135,7 +131,7 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// The numbers of brokers.
+/// Converts broker ids to their wire form.
 pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|broker| broker.0).collect()
 }

@@ -1,9 +1,9 @@
-//! Altering configurations: what AlterConfigs and IncrementalAlterConfigs share.
+//! The shared implementation of AlterConfigs and IncrementalAlterConfigs.
 //!
-//! Request validation judges the shape of a request (`ConfigAdminManager.preprocess`): each
-//! resource once, each key once, no nulls, resources of this broker. Loggers are changed here;
-//! everything else is decided by the controller. Invariant: each resource is changed wholly or not
-//! at all.
+//! The request is validated here as in `ConfigAdminManager.preprocess`: no duplicate resources or
+//! keys, no null values, and broker resources must name this broker. Log levels are changed
+//! locally; all other changes go to the controller. Invariant: the changes to each resource are
+//! atomic.
 
 use std::collections::HashSet;
 
@@ -21,38 +21,33 @@ use milena_wire::protocol::messages::StrBytes;
 
 const ROOT_LOGGER: &str = "root";
 
-/// One key and what to do with it, as it came.
+/// An unvalidated change to one key.
 #[derive(Debug)]
 pub(super) struct AskedConfig {
-    /// The key.
     pub(super) name: StrBytes,
     /// 0 set, 1 delete, 2 append, 3 subtract.
     pub(super) operation: i8,
-    /// The value.
     pub(super) value: Option<StrBytes>,
 }
 
-/// One resource and what to do with it, as it came.
+/// The unvalidated changes to one resource.
 #[derive(Debug)]
 pub(super) struct AskedResource {
-    /// The kind's number.
+    /// The wire code of the resource type.
     pub(super) resource_type: i8,
-    /// The name.
     pub(super) name: StrBytes,
-    /// What to do.
     pub(super) configs: Vec<AskedConfig>,
 }
 
-/// How a request alters.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Options {
-    /// The legacy request: keys that are not named return to their defaults.
+    /// Keys that are omitted revert to their defaults, as in the legacy AlterConfigs.
     pub(super) replace: bool,
-    /// Only tell what would happen.
+    /// Validates the changes without applying them.
     pub(super) validate_only: bool,
 }
 
-/// Alters; one answer per resource, in order.
+/// Applies the changes. Returns one result per resource, in order.
 pub(super) async fn alter(
     gateway: &Gateway,
     resources: Vec<AskedResource>,
@@ -62,40 +57,41 @@ pub(super) async fn alter(
     let identity = |resource: &AskedResource| (resource.resource_type, resource.name.clone());
     let identities: Vec<_> = resources.iter().map(identity).collect();
     let repeated = repeated(identities.iter());
-    let mut answers = Vec::with_capacity(resources.len());
-    let mut asked = Vec::new();
+    let mut outcomes = Vec::with_capacity(resources.len());
+    let mut pending = Vec::new();
     for (resource, identity) in resources.into_iter().zip(&identities) {
-        let judged = if repeated.contains(identity) {
+        let validated = if repeated.contains(identity) {
             Err(ApiError::invalid_request(
                 "Each resource must appear at most once.",
             ))
         } else {
-            judge(gateway, resource, options, context)
+            validate(gateway, resource, options, context)
         };
-        match judged {
+        match validated {
             Ok(Some(change)) => {
-                // Its answer takes this place.
-                asked.push((answers.len(), change));
-                answers.push(ErrorCode::UnknownServerError.into());
+                // A placeholder for the controller's result.
+                pending.push((outcomes.len(), change));
+                outcomes.push(ErrorCode::UnknownServerError.into());
             }
-            Ok(None) => answers.push(ApiError::NONE),
-            Err(error) => answers.push(error),
+            Ok(None) => outcomes.push(ApiError::NONE),
+            Err(error) => outcomes.push(error),
         }
     }
-    let (places, changes): (Vec<usize>, Vec<_>) = asked.into_iter().unzip();
-    let results = ask(gateway, changes, options).await;
+    let (places, changes): (Vec<usize>, Vec<_>) = pending.into_iter().unzip();
+    let results = submit(gateway, changes, options).await;
     for (place, result) in places.into_iter().zip(results) {
-        if let Some(answer) = answers.get_mut(place) {
-            *answer = result;
+        if let Some(outcome) = outcomes.get_mut(place) {
+            *outcome = result;
         }
     }
-    answers
+    outcomes
 }
 
 type ConfigChange = (ConfigResource, Vec<ConfigOperation>);
 
-/// What to ask the controller; nothing when it is done already.
-fn judge(
+/// Validates the changes to a resource. Returns the change for the controller, or `None` if it was
+/// handled locally.
+fn validate(
     gateway: &Gateway,
     resource: AskedResource,
     options: Options,
@@ -110,7 +106,7 @@ fn judge(
     if options.replace && resource_type == ResourceType::BrokerLogger {
         return Err(unknown());
     }
-    permit(resource_type, name, context)?;
+    check_access(resource_type, name, context)?;
     if !repeated(resource.configs.iter().map(|config| &config.name)).is_empty() {
         return Err(ApiError::invalid_request(
             "Error due to duplicate config keys",
@@ -133,7 +129,7 @@ fn judge(
         _ => {}
     }
     if resource_type == ResourceType::Broker {
-        judge_listeners(gateway, name, &operations)?;
+        validate_listener_keys(gateway, name, &operations)?;
     }
     let kind = resource_type.kept_as().unwrap_or(ResourceKind::Broker);
     let resource = ConfigResource {
@@ -143,19 +139,24 @@ fn judge(
     Ok(Some((resource, operations)))
 }
 
-/// Keys of one listener are for the broker that has it, which looks whether it could be served so.
-fn judge_listeners(
+/// Validates `listener.name.*` keys. They must target this broker, which checks that its listeners
+/// can use them.
+fn validate_listener_keys(
     gateway: &Gateway,
     broker: &str,
     operations: &[ConfigOperation],
 ) -> Result<(), ApiError> {
-    let of_listeners = operations.iter().filter_map(|operation| {
-        let key = operation.key.as_str();
-        let value = operation.value.as_deref();
-        let value = value.filter(|_| operation.operation != Operation::Delete);
-        key.starts_with("listener.name.").then_some((key, value))
-    });
-    let changes: Vec<(&str, Option<&str>)> = of_listeners.collect();
+    let changes: Vec<(&str, Option<&str>)> = operations
+        .iter()
+        .filter_map(|operation| {
+            let key = operation.key.as_str();
+            let value = operation
+                .value
+                .as_deref()
+                .filter(|_| operation.operation != Operation::Delete);
+            key.starts_with("listener.name.").then_some((key, value))
+        })
+        .collect();
     if changes.is_empty() {
         return Ok(());
     }
@@ -166,11 +167,11 @@ fn judge_listeners(
             keys.join(", ")
         )));
     }
-    let judged = gateway.listeners.check(&changes);
-    judged.map_err(ApiError::invalid_request)
+    let validated = gateway.listeners.check(&changes);
+    validated.map_err(ApiError::invalid_request)
 }
 
-fn permit(
+fn check_access(
     resource_type: ResourceType,
     name: &str,
     context: &RequestContext,
@@ -252,31 +253,31 @@ fn alter_loggers(
 }
 
 fn logger_change<'a>(
-    asked: &'a ConfigOperation,
+    pending: &'a ConfigOperation,
     known: &HashSet<String>,
 ) -> Result<(&'a str, Option<Level>), ApiError> {
-    let logger = asked.key.as_str();
+    let logger = pending.key.as_str();
     let exists = || {
         if known.contains(logger) {
             return Ok(());
         }
-        let sentence = format!("Logger {logger} does not exist!");
-        Err(ApiError::new(ErrorCode::InvalidConfig, sentence))
+        let message = format!("Logger {logger} does not exist!");
+        Err(ApiError::new(ErrorCode::InvalidConfig, message))
     };
     let not_allowed = |operation| {
         Err(ApiError::invalid_request(format!(
             "{operation} operation is not allowed for the BROKER_LOGGER resource"
         )))
     };
-    match asked.operation {
+    match pending.operation {
         Operation::Set => {
             exists()?;
-            let text = asked.value.as_deref().unwrap_or_default();
+            let text = pending.value.as_deref().unwrap_or_default();
             let level = log_level(text).ok_or_else(|| {
-                let sentence = format!(
+                let message = format!(
                     "Cannot set the log level of {logger} to {text} as it is not a supported log level. Valid log levels are DEBUG, ERROR, FATAL, INFO, TRACE, WARN"
                 );
-                ApiError::new(ErrorCode::InvalidConfig, sentence)
+                ApiError::new(ErrorCode::InvalidConfig, message)
             })?;
             Ok((logger, Some(level)))
         }
@@ -294,7 +295,7 @@ fn logger_change<'a>(
     }
 }
 
-/// The level of this name; Kafka's `FATAL` counts as `ERROR`.
+/// Parses a log level. Kafka's `FATAL` maps to `ERROR`.
 fn log_level(name: &str) -> Option<Level> {
     Some(match name {
         "FATAL" | "ERROR" => Level::Error,
@@ -306,8 +307,12 @@ fn log_level(name: &str) -> Option<Level> {
     })
 }
 
-/// One answer per change, in order.
-async fn ask(gateway: &Gateway, resources: Vec<ConfigChange>, options: Options) -> Vec<ApiError> {
+/// Sends the changes to the controller. Returns one result per resource, in order.
+async fn submit(
+    gateway: &Gateway,
+    resources: Vec<ConfigChange>,
+    options: Options,
+) -> Vec<ApiError> {
     let count = resources.len();
     if count == 0 {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Altering configurations from request to answer, against answers of a live Kafka 4.3.1.
+//! Tests of AlterConfigs and IncrementalAlterConfigs. The expected responses were recorded from
+//! Kafka 4.3.1.
 
 use log::Level;
 
@@ -30,7 +31,7 @@ fn resource(kind: i8, name: &str, changes: &[Change<'_>]) -> AlterConfigsResourc
     })
 }
 
-fn ask(
+fn alter_all(
     fixture: &Fixture,
     resources: Vec<AlterConfigsResource>,
     validate_only: bool,
@@ -39,23 +40,23 @@ fn ask(
         resources: resources,
         validate_only: validate_only,
     });
-    let mut told = Vec::new();
+    let mut outcome = Vec::new();
     for version in if validate_only { 0..=1 } else { 1..=1 } {
-        let answer: IncrementalAlterConfigsResponse = fixture.ask(version, request.clone());
-        told = answer
+        let response: IncrementalAlterConfigsResponse = fixture.ask(version, request.clone());
+        outcome = response
             .responses
             .iter()
             .map(|response| match response.error_message.as_deref() {
-                Some(sentence) => format!("{} {sentence}", response.error_code),
+                Some(message) => format!("{} {message}", response.error_code),
                 None => response.error_code.to_string(),
             })
             .collect();
     }
-    told
+    outcome
 }
 
 fn alter(fixture: &Fixture, kind: i8, name: &str, changes: &[Change<'_>]) -> String {
-    ask(fixture, vec![resource(kind, name, changes)], false).concat()
+    alter_all(fixture, vec![resource(kind, name, changes)], false).concat()
 }
 
 fn value(fixture: &Fixture, kind: ResourceKind, name: &str, key: &str) -> Option<String> {
@@ -73,9 +74,9 @@ fn fixture() -> Fixture {
 }
 
 #[test]
-fn keys_are_set_grown_and_returned_to_their_defaults() {
+fn keys_are_set_appended_subtracted_and_deleted() {
     let fixture = fixture();
-    let told = alter(
+    let outcome = alter(
         &fixture,
         2,
         "conf",
@@ -84,7 +85,7 @@ fn keys_are_set_grown_and_returned_to_their_defaults() {
             ("cleanup.policy", 2, Some("compact")),
         ],
     );
-    assert_eq!(told, "0");
+    assert_eq!(outcome, "0");
     let topic = |key| value(&fixture, ResourceKind::Topic, "conf", key);
     assert_eq!(topic("retention.ms").as_deref(), Some("2000"));
     assert_eq!(topic("cleanup.policy").as_deref(), Some("delete,compact"));
@@ -105,7 +106,7 @@ fn keys_are_set_grown_and_returned_to_their_defaults() {
     assert_eq!(topic("retention.ms"), None);
 }
 
-/// Kind, name, changes, answer.
+/// Resource type, name, changes, expected result.
 type Case<'a> = (i8, &'a str, &'a [Change<'a>], &'a str);
 
 const CASES: &[Case<'_>] = &[
@@ -175,7 +176,7 @@ const CASES: &[Case<'_>] = &[
         &[("log.retention.ms", 0, Some("abc"))],
         "42 Invalid value abc for configuration log.retention.ms: Not a number of type LONG",
     ),
-    // Kafka changes these while it runs; nothing here would follow.
+    // These are dynamic in Kafka, but Milena cannot apply them at run time.
     (
         4,
         "1",
@@ -220,19 +221,19 @@ const CASES: &[Case<'_>] = &[
 ];
 
 #[test]
-fn what_cannot_be_is_refused_in_kafkas_words() {
+fn invalid_changes_are_rejected_with_kafkas_messages() {
     let fixture = fixture();
-    for (kind, name, changes, told) in CASES {
-        assert_eq!(alter(&fixture, *kind, name, changes), *told);
+    for (kind, name, changes, outcome) in CASES {
+        assert_eq!(alter(&fixture, *kind, name, changes), *outcome);
     }
     assert!(alter(&fixture, 2, "conf", &[("retention.ms", 9, Some("1"))]).starts_with("42 "));
 }
 
 #[test]
-fn a_resource_that_is_named_twice_is_refused_both_times_and_the_rest_is_altered() {
+fn a_duplicate_resource_is_rejected_and_the_others_are_altered() {
     let fixture = fixture();
     fixture.create("other", 1, &[]);
-    let told = ask(
+    let outcome = alter_all(
         &fixture,
         vec![
             resource(2, "conf", &[("retention.ms", 0, Some("1"))]),
@@ -242,16 +243,16 @@ fn a_resource_that_is_named_twice_is_refused_both_times_and_the_rest_is_altered(
         false,
     );
     let twice = "42 Each resource must appear at most once.";
-    assert_eq!(told, [twice, "0", twice]);
+    assert_eq!(outcome, [twice, "0", twice]);
     assert!(value(&fixture, ResourceKind::Topic, "conf", "retention.ms").is_none());
     let other = value(&fixture, ResourceKind::Topic, "other", "flush.ms");
     assert_eq!(other.as_deref(), Some("5"));
 }
 
 #[test]
-fn only_telling_what_would_happen_changes_nothing() {
+fn validate_only_changes_nothing() {
     let fixture = fixture();
-    let told = ask(
+    let outcome = alter_all(
         &fixture,
         vec![
             resource(2, "conf", &[("retention.ms", 0, Some("77"))]),
@@ -259,13 +260,13 @@ fn only_telling_what_would_happen_changes_nothing() {
         ],
         true,
     );
-    assert_eq!(told, ["0", "0"]);
+    assert_eq!(outcome, ["0", "0"]);
     assert!(value(&fixture, ResourceKind::Topic, "conf", "retention.ms").is_none());
     assert_eq!(fixture.gateway.loggers.levels()["milena::net"], Level::Info);
 }
 
 #[test]
-fn the_levels_of_loggers_change_here_all_or_none() {
+fn log_levels_change_locally_and_atomically() {
     let fixture = fixture();
     let net = |fixture: &Fixture| fixture.gateway.loggers.levels()["milena::net"];
     assert_eq!(
@@ -273,7 +274,7 @@ fn the_levels_of_loggers_change_here_all_or_none() {
         "0"
     );
     assert_eq!(net(&fixture), Level::Debug);
-    for (name, changes, told) in [
+    for (name, changes, outcome) in [
         (
             "1",
             &[("milena::net", 0, Some("LOUD"))][..],
@@ -305,7 +306,7 @@ fn the_levels_of_loggers_change_here_all_or_none() {
             "42 Unexpected node id. Expected 1, but received 7",
         ),
     ] {
-        assert_eq!(alter(&fixture, 8, name, changes), told);
+        assert_eq!(alter(&fixture, 8, name, changes), outcome);
         assert_eq!(net(&fixture), Level::Debug);
     }
     assert_eq!(alter(&fixture, 8, "1", &[("milena::net", 1, None)]), "0");
@@ -320,7 +321,7 @@ fn replace(
     name: &str,
     values: &[(&str, Option<&str>)],
 ) -> String {
-    let answer: AlterConfigsResponse = fixture.ask(
+    let response: AlterConfigsResponse = fixture.ask(
         version,
         message!(AlterConfigsRequest {
             resources: vec![message!(alter_configs_request::AlterConfigsResource {
@@ -338,15 +339,15 @@ fn replace(
             })],
         }),
     );
-    let response = &answer.responses[0];
+    let response = &response.responses[0];
     match response.error_message.as_deref() {
-        Some(sentence) => format!("{} {sentence}", response.error_code),
+        Some(message) => format!("{} {message}", response.error_code),
         None => response.error_code.to_string(),
     }
 }
 
 #[test]
-fn the_legacy_request_returns_what_it_does_not_name_to_its_default() {
+fn the_legacy_request_resets_omitted_keys_to_their_defaults() {
     let fixture = fixture();
     alter(&fixture, 2, "conf", &[("retention.ms", 0, Some("2000"))]);
     for version in 0..=2 {
@@ -365,7 +366,7 @@ fn the_legacy_request_returns_what_it_does_not_name_to_its_default() {
         value(&fixture, ResourceKind::Topic, "conf", "retention.ms"),
         None
     );
-    for (kind, values, told) in [
+    for (kind, values, outcome) in [
         (
             2,
             &[("segment.ms", Some("-5"))][..],
@@ -384,7 +385,7 @@ fn the_legacy_request_returns_what_it_does_not_name_to_its_default() {
         (8, &[("root", Some("INFO"))], "42 Unknown resource type 8"),
     ] {
         let name = if kind == 2 { "conf" } else { "1" };
-        assert_eq!(replace(&fixture, 2, kind, name, values), told);
+        assert_eq!(replace(&fixture, 2, kind, name, values), outcome);
     }
     assert_eq!(replace(&fixture, 2, 2, "conf", &[]), "0");
     assert!(

@@ -1,16 +1,16 @@
-//! The kinds of resources that have configurations, as requests number them, and the checks of
-//! their names that describing and altering share.
+//! The types of configuration resources, and the name check that the describe and alter handlers
+//! share.
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
 use milena_metadata::ResourceKind;
 
-/// A kind of resource (`ConfigResource.Type`).
+/// The type of a configuration resource (`ConfigResource.Type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum ResourceType {
     /// A topic, by name.
     Topic,
-    /// A broker by id, or all of them under the empty name.
+    /// A broker by id, or the cluster-wide default under the empty name.
     Broker,
     /// The loggers of a broker, by its id.
     BrokerLogger,
@@ -21,7 +21,6 @@ pub(super) enum ResourceType {
 }
 
 impl ResourceType {
-    /// The kinds there are.
     pub(super) const ALL: [ResourceType; 5] = [
         ResourceType::Group,
         ResourceType::ClientMetrics,
@@ -30,14 +29,14 @@ impl ResourceType {
         ResourceType::Topic,
     ];
 
-    /// The kind of this number.
+    /// Parses a wire code.
     pub(super) fn parse(number: i8) -> Option<ResourceType> {
         ResourceType::ALL
             .into_iter()
             .find(|kind| kind.wire() == number)
     }
 
-    /// Its number.
+    /// The wire code.
     pub(super) const fn wire(self) -> i8 {
         match self {
             ResourceType::Topic => 2,
@@ -48,7 +47,7 @@ impl ResourceType {
         }
     }
 
-    /// What its values are kept under in the cluster's metadata; loggers' are not kept.
+    /// The kind under which the metadata image stores the values. Log levels are not stored.
     pub(super) const fn kept_as(self) -> Option<ResourceKind> {
         match self {
             ResourceType::Topic => Some(ResourceKind::Topic),
@@ -60,8 +59,9 @@ impl ResourceType {
     }
 }
 
-/// Checks that a resource's name is this broker's id. `noun` begins the sentence about a name that
-/// is no number; `other` makes the sentence about another broker's id of ours and the one received.
+/// Checks that a resource name is this broker's id. `noun` starts the message for a name that is
+/// not a number. `other` builds the message for another broker's id, from this broker's id and the
+/// received one.
 pub(super) fn own_broker_id(
     gateway: &Gateway,
     name: &str,

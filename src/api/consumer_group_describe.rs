@@ -1,6 +1,6 @@
 //! ConsumerGroupDescribe: consumer groups with their members and assignments (KIP-848).
 //!
-//! Version 1 tells which members speak the classic protocol (KIP-1099).
+//! Version 1 reports which members use the classic protocol (KIP-1099).
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
@@ -25,7 +25,6 @@ use milena_wire::protocol::messages::{
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ConsumerGroupDescribeRequest,
@@ -45,18 +44,22 @@ pub(super) async fn handle(
             None
         }
     };
-    // Judged once: ACLs may change until the answers are there.
-    let judged = named.into_iter().map(|group| (refusal(&group), group));
-    let judged: Vec<(Option<ErrorCode>, StrBytes)> = judged.collect();
-    let asked = judged.iter().filter(|(refusal, _)| refusal.is_none());
-    let questions = asked.map(|(_, group)| (owned(group), Request::DescribeConsumer));
+    // Authorize only once, because ACLs may change before the replies arrive.
+    let checked: Vec<(Option<ErrorCode>, StrBytes)> = named
+        .into_iter()
+        .map(|group| (refusal(&group), group))
+        .collect();
+    let requests = checked
+        .iter()
+        .filter(|(refusal, _)| refusal.is_none())
+        .map(|(_, group)| (owned(group), Request::DescribeConsumer));
     let mut replies = gateway
         .groups
-        .ask_many(questions.collect())
+        .ask_many(requests.collect())
         .await
         .into_iter();
     let operations = request.include_authorized_operations;
-    let groups = judged.into_iter().map(|(refusal, group)| {
+    let groups = checked.into_iter().map(|(refusal, group)| {
         if let Some(code) = refusal {
             return refused(group, code.into());
         }
@@ -71,7 +74,7 @@ pub(super) async fn handle(
                 if !described
                     .members
                     .iter()
-                    .all(|member| is_seen(member, context))
+                    .all(|member| is_visible(member, context))
                 {
                     return refused(described.group_id, hidden_topics());
                 }
@@ -89,19 +92,20 @@ pub(super) async fn handle(
     })
 }
 
-/// Whether the client may know of every topic that a member has, or is to have.
-fn is_seen(member: &Member, context: &RequestContext) -> bool {
-    let assignments = [&member.assignment, &member.target_assignment].into_iter();
-    let mut topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
-    topics.all(|topic| {
-        let topic = Resource::Topic(&topic.topic_name);
-        may_see(context, Operation::Describe, topic)
-    })
+/// Whether the client may describe every topic in the member's current and target assignments.
+fn is_visible(member: &Member, context: &RequestContext) -> bool {
+    [&member.assignment, &member.target_assignment]
+        .into_iter()
+        .flat_map(|assignment| &assignment.topic_partitions)
+        .all(|topic| {
+            let topic = Resource::Topic(&topic.topic_name);
+            may_see(context, Operation::Describe, topic)
+        })
 }
 
 fn hidden_topics() -> ApiError {
-    let sentence = "The group reads topics that the client is not authorized to describe.";
-    ApiError::new(ErrorCode::TopicAuthorizationFailed, sentence)
+    let message = "The group reads topics that the client is not authorized to describe.";
+    ApiError::new(ErrorCode::TopicAuthorizationFailed, message)
 }
 
 fn describe(group: StrBytes, description: ConsumerDescription, image: &Image) -> DescribedGroup {
@@ -128,7 +132,7 @@ fn member(member: ConsumerMemberDescription, image: &Image) -> Member {
         client_id: (&*member.client.id).into(),
         client_host: (&*member.client.host).into(),
         subscribed_topic_names: topics.map(|topic| (&**topic).into()).collect(),
-        // Kafka tells of no expression as of an empty one.
+        // Kafka returns an empty string if there is no regex.
         subscribed_topic_regex: Some(
             member
                 .subscribed_regex
@@ -146,7 +150,7 @@ fn member(member: ConsumerMemberDescription, image: &Image) -> Member {
     })
 }
 
-/// Partitions with the names of their topics; topics that are gone have none and are left out.
+/// Adds topic names to an assignment. Deleted topics are omitted.
 fn assignment(partitions: &consumer_offsets::Assignment, image: &Image) -> Assignment {
     let topics = partitions.iter().filter_map(|(id, partitions)| {
         let topic = image.topic_by_id(id)?;

@@ -1,7 +1,7 @@
-//! ConsumerGroupHeartbeat: the one request of members of the consumer protocol (KIP-848).
+//! ConsumerGroupHeartbeat: the membership request of the consumer protocol (KIP-848).
 //!
-//! Version 1 has expressions and wants members to choose their ids. What makes no sense whatever
-//! the group is refused here
+//! Version 1 adds regex subscriptions and client-generated member ids. Validation that needs no
+//! group state happens here
 //! (`GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid`).
 
 use super::errors::ApiError;
@@ -17,34 +17,35 @@ use milena_wire::protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, StrBytes, model_uuid, wire_uuid,
 };
 
-/// The first version in which every member brings its own id (KIP-1082).
+/// The first version in which the client generates its member id (KIP-1082).
 const FIRST_WITH_OWN_MEMBER_ID: i16 = 1;
-/// Epochs with a meaning of their own.
+/// The member epochs with which a dynamic member leaves, and a static member leaves temporarily.
 const LEAVE: i32 = -1;
-const LEAVE_FOR_A_WHILE: i32 = -2;
+const STATIC_LEAVE: i32 = -2;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ConsumerGroupHeartbeatRequest,
     version: i16,
     context: &RequestContext,
 ) -> ConsumerGroupHeartbeatResponse {
-    if let Err(error) = permit(gateway, &request, context) {
+    if let Err(error) = check_access(gateway, &request, context) {
         return refused(error);
     }
-    if let Err(error) = judge(&request, version).and_then(|()| judge_assignor(gateway, &request)) {
+    if let Err(error) =
+        validate(&request, version).and_then(|()| validate_assignor(gateway, &request))
+    {
         return refused(error);
     }
     let heartbeat = Request::ConsumerHeartbeat(heartbeat(gateway, &request, context));
     match gateway.groups.ask(&request.group_id, heartbeat).await {
-        Reply::ConsumerHeartbeat(Ok(reply)) => answer(reply),
+        Reply::ConsumerHeartbeat(Ok(reply)) => build_response(reply),
         Reply::ConsumerHeartbeat(Err(error)) => refused((&error).into()),
         other => refused((&failure(other)).into()),
     }
 }
 
-fn permit(
+fn check_access(
     gateway: &Gateway,
     request: &ConsumerGroupHeartbeatRequest,
     context: &RequestContext,
@@ -62,11 +63,11 @@ fn permit(
     Ok(())
 }
 
-fn judge(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), ApiError> {
-    let invalid = |sentence: &str| Err(ApiError::invalid_request(sentence));
+fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), ApiError> {
+    let invalid = |message: &str| Err(ApiError::invalid_request(message));
     let epoch = request.member_epoch;
     let needs_id = version >= FIRST_WITH_OWN_MEMBER_ID || epoch > 0 || epoch == LEAVE;
-    // Kafka calls what only holds blanks empty.
+    // Kafka treats a string of only whitespace as empty.
     let is_empty = |text: &StrBytes| text.trim().is_empty();
     if needs_id && is_empty(&request.member_id) {
         return invalid("MemberId can't be empty.");
@@ -81,15 +82,15 @@ fn judge(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Ap
         return invalid("RackId can't be empty.");
     }
     match epoch {
-        0 => judge_joining(request),
-        LEAVE_FOR_A_WHILE if request.instance_id.is_none() => invalid("InstanceId can't be null."),
-        ..LEAVE_FOR_A_WHILE => invalid("MemberEpoch is invalid."),
+        0 => validate_join(request),
+        STATIC_LEAVE if request.instance_id.is_none() => invalid("InstanceId can't be null."),
+        ..STATIC_LEAVE => invalid("MemberEpoch is invalid."),
         _ => Ok(()),
     }
 }
 
-fn judge_joining(request: &ConsumerGroupHeartbeatRequest) -> Result<(), ApiError> {
-    let invalid = |sentence: &str| Err(ApiError::invalid_request(sentence));
+fn validate_join(request: &ConsumerGroupHeartbeatRequest) -> Result<(), ApiError> {
+    let invalid = |message: &str| Err(ApiError::invalid_request(message));
     if request.rebalance_timeout_ms == -1 {
         return invalid("RebalanceTimeoutMs must be provided in first request.");
     }
@@ -108,7 +109,7 @@ fn judge_joining(request: &ConsumerGroupHeartbeatRequest) -> Result<(), ApiError
     Ok(())
 }
 
-fn judge_assignor(
+fn validate_assignor(
     gateway: &Gateway,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<(), ApiError> {
@@ -150,7 +151,7 @@ fn heartbeat(
     }
 }
 
-/// The partitions a member says it has, each once.
+/// The partitions that the member reports as owned, sorted and deduplicated.
 fn owned_partitions(request: &ConsumerGroupHeartbeatRequest) -> Option<Assignment> {
     let mut owned = Assignment::new();
     for topic in request.topic_partitions.as_ref()? {
@@ -164,7 +165,7 @@ fn owned_partitions(request: &ConsumerGroupHeartbeatRequest) -> Option<Assignmen
     Some(owned)
 }
 
-fn answer(reply: ConsumerHeartbeatReply) -> ConsumerGroupHeartbeatResponse {
+fn build_response(reply: ConsumerHeartbeatReply) -> ConsumerGroupHeartbeatResponse {
     let assignment = reply.assignment.map(|assignment| {
         let topics = assignment.into_iter().map(|(topic, partitions)| {
             message!(response::TopicPartitions {

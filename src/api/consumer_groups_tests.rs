@@ -1,8 +1,8 @@
-//! The requests of the consumer protocol (KIP-848) as their handlers answer them, with groups that answer from a page.
+//! Tests of the consumer protocol handlers (KIP-848), against a scripted group coordinator.
 
 use std::sync::Arc;
 
-use super::groups_tests::{answer_with, asked};
+use super::groups_tests::{answer_with, heartbeat};
 use super::testing_tests::Fixture;
 use milena_coordination::messages::{
     Client, ConsumerDescription, ConsumerHeartbeatReply, ConsumerMemberDescription, GroupError,
@@ -17,7 +17,7 @@ use milena_wire::protocol::messages::{
     ConsumerGroupHeartbeatResponse, wire_uuid,
 };
 
-/// A join of the consumer protocol.
+/// A heartbeat that joins a group.
 fn joining() -> ConsumerGroupHeartbeatRequest {
     message!(ConsumerGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -29,7 +29,7 @@ fn joining() -> ConsumerGroupHeartbeatRequest {
 }
 
 #[test]
-fn a_heartbeat_that_makes_no_sense_does_not_reach_the_group() {
+fn an_invalid_heartbeat_does_not_reach_the_group() {
     let fixture = Fixture::new();
     type Break = fn(&mut ConsumerGroupHeartbeatRequest);
     let breaks: &[(Break, i16, &str)] = &[
@@ -57,13 +57,13 @@ fn a_heartbeat_that_makes_no_sense_does_not_reach_the_group() {
             "uniform, range",
         ),
     ];
-    for (spoil, code, sentence) in breaks {
+    for (spoil, code, message) in breaks {
         let mut request = joining();
         spoil(&mut request);
-        let answer: ConsumerGroupHeartbeatResponse = fixture.ask(1, request);
-        let told = answer.error_message.unwrap_or_default();
-        assert!(told.contains(sentence), "{told}");
-        assert_eq!((answer.error_code, answer.assignment), (*code, None));
+        let response: ConsumerGroupHeartbeatResponse = fixture.ask(1, request);
+        let actual = response.error_message.unwrap_or_default();
+        assert!(actual.contains(message), "{actual}");
+        assert_eq!((response.error_code, response.assignment), (*code, None));
     }
     assert!(asked(&fixture).is_empty());
     // In version 0 the broker may choose the id of a member that joins.
@@ -71,13 +71,13 @@ fn a_heartbeat_that_makes_no_sense_does_not_reach_the_group() {
     request.member_id = "".into();
     let _: ConsumerGroupHeartbeatResponse = fixture.ask(0, request.clone());
     request.member_epoch = 1;
-    let answer: ConsumerGroupHeartbeatResponse = fixture.ask(0, request);
-    assert_eq!(answer.error_code, 42);
+    let response: ConsumerGroupHeartbeatResponse = fixture.ask(0, request);
+    assert_eq!(response.error_code, 42);
     assert_eq!(asked(&fixture).len(), 1);
 }
 
 #[test]
-fn a_member_is_told_its_partitions_by_topic_id() {
+fn the_assignment_is_returned_by_topic_id() {
     let fixture = Fixture::new();
     let partitions = Assignment::from([(Uuid([3; 16]), vec![0, 2])]);
     let reply = ConsumerHeartbeatReply {
@@ -97,43 +97,43 @@ fn a_member_is_told_its_partitions_by_topic_id() {
     request.member_epoch = 4;
     request.rebalance_timeout_ms = -1;
     request.topic_partitions = Some(vec![part(&[2, 0]), part(&[2])]);
-    let answer: ConsumerGroupHeartbeatResponse = fixture.ask(1, request);
-    let told = (
-        answer.error_code,
-        answer.member_epoch,
-        answer.heartbeat_interval_ms,
+    let response: ConsumerGroupHeartbeatResponse = fixture.ask(1, request);
+    let actual = (
+        response.error_code,
+        response.member_epoch,
+        response.heartbeat_interval_ms,
     );
-    assert_eq!(told, (0, 4, 5_000));
-    let assignment = answer.assignment.unwrap();
+    assert_eq!(actual, (0, 4, 5_000));
+    let assignment = response.assignment.unwrap();
     assert_eq!(assignment.topic_partitions[0].partitions, [0, 2]);
-    let Some((_, Request::ConsumerHeartbeat(asked))) = asked(&fixture).pop() else {
-        panic!("not asked");
+    let Some((_, Request::ConsumerHeartbeat(heartbeat))) = asked(&fixture).pop() else {
+        panic!("the group received no heartbeat");
     };
-    assert_eq!(asked.owned.unwrap()[&Uuid([3; 16])], [0, 2]);
-    assert_eq!(asked.rebalance_timeout_ms, None);
+    assert_eq!(heartbeat.owned.unwrap()[&Uuid([3; 16])], [0, 2]);
+    assert_eq!(heartbeat.rebalance_timeout_ms, None);
     let fenced = GroupError::FencedMemberEpoch("too old".to_owned());
     answer_with(&fixture, Reply::ConsumerHeartbeat(Err(fenced)));
-    let answer: ConsumerGroupHeartbeatResponse = fixture.ask(1, joining());
-    let sentence = answer.error_message.unwrap();
-    assert_eq!((answer.error_code, &*sentence), (110, "too old"));
+    let response: ConsumerGroupHeartbeatResponse = fixture.ask(1, joining());
+    let message = response.error_message.unwrap();
+    assert_eq!((response.error_code, &*message), (110, "too old"));
 }
 
 #[test]
-fn without_its_feature_the_consumer_protocol_is_not_served() {
+fn the_consumer_protocol_is_unsupported_when_disabled() {
     let off = ("group.coordinator.rebalance.protocols", "classic");
     let fixture = Fixture::with_file(&[off]);
-    let answer: ConsumerGroupHeartbeatResponse = fixture.ask(1, joining());
-    assert_eq!(answer.error_code, 35);
+    let response: ConsumerGroupHeartbeatResponse = fixture.ask(1, joining());
+    assert_eq!(response.error_code, 35);
     let request = message!(ConsumerGroupDescribeRequest {
         group_ids: vec!["g".into()],
     });
-    let answer: ConsumerGroupDescribeResponse = fixture.ask(1, request);
-    assert_eq!(answer.groups[0].error_code, 35);
+    let response: ConsumerGroupDescribeResponse = fixture.ask(1, request);
+    assert_eq!(response.groups[0].error_code, 35);
     assert!(asked(&fixture).is_empty());
 }
 
 #[test]
-fn consumer_groups_are_described_with_the_names_of_topics_that_are_there() {
+fn described_assignments_have_topic_names_and_omit_deleted_topics() {
     let fixture = Fixture::new();
     fixture.create("t", 2, &[]);
     let id = fixture.gateway.image.load().topic("t").unwrap().id;
@@ -165,9 +165,9 @@ fn consumer_groups_are_described_with_the_names_of_topics_that_are_there() {
             group_ids: vec!["g".into(), "".into()],
             include_authorized_operations: true,
         });
-        let answer: ConsumerGroupDescribeResponse = fixture.ask(version, request);
-        let [group, empty] = &answer.groups[..] else {
-            panic!("{answer:?}");
+        let response: ConsumerGroupDescribeResponse = fixture.ask(version, request);
+        let [group, empty] = &response.groups[..] else {
+            panic!("{response:?}");
         };
         assert_eq!((group.error_code, &*group.group_state), (0, "Stable"));
         assert_eq!(group.authorized_operations, 3400);

@@ -1,10 +1,10 @@
-//! What is served on the controller listener: what Kafka's tools ask a controller, and one request of
-//! our own in which the nodes of a cluster talk to each other.
+//! The request dispatcher of the controller listener. It serves the requests that Kafka's tools
+//! send to a controller, and Milena's own node-to-node request.
 //!
-//! A connection there has a [`ControllerDispatcher`]. Our request has a number far above Kafka's, is
-//! listed here alone, and is answered with an error code in front: on every other listener it is
-//! UNSUPPORTED_VERSION. Invariant: nothing here needs the broker to be up, because without the quorum it
-//! never would be.
+//! Each connection has a [`ControllerDispatcher`]. The node request has an API key far above
+//! Kafka's and is advertised only here. Its response starts with an error code, which is
+//! UNSUPPORTED_VERSION on all other listeners. Invariant: nothing here requires a running broker,
+//! because the broker cannot start without the quorum.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,12 +28,12 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{RequestHead, Response, Segment, api_key, parse_request};
 
-/// The number of our own request.
+/// The API key of the node-to-node request.
 pub const NODE_REQUEST: i16 = 20_000;
-/// The lowest and the highest version of it.
+/// The lowest and highest version of [`NODE_REQUEST`].
 pub const NODE_REQUEST_VERSIONS: (i16, i16) = (0, 0);
 
-/// Kafka's requests that are served.
+/// The Kafka requests that this listener serves.
 const SERVED: [i16; 5] = [
     api_key::API_VERSIONS,
     api_key::DESCRIBE_QUORUM,
@@ -42,37 +42,33 @@ const SERVED: [i16; 5] = [
     api_key::REMOVE_RAFT_VOTER,
 ];
 
-/// Those that `api::sasl` answers before anybody is served.
+/// The requests that `sasl` handles before they reach this dispatcher.
 const LOGIN: [i16; 2] = [api_key::SASL_HANDSHAKE, api_key::SASL_AUTHENTICATE];
 
-/// Why another node is not answered.
+/// The rejection of a node request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// Kafka's code for it.
     pub code: ErrorCode,
-    /// A sentence for whoever runs the other node.
+    /// An explanation for the operator of the requesting node.
     pub reason: String,
 }
 
-/// This node as the others know it.
+/// The local node's handler for node requests.
 pub trait AnswerNodes: AskQuorum {
-    /// Its cluster, once it belongs to one.
+    /// The cluster id, once the node has one.
     fn cluster_id(&self) -> Option<ClusterId>;
 
-    /// Answers another node.
-    fn answer(&self, question: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
+    /// Handles the body of a node request and returns the body of the response.
+    fn answer(&self, request: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
 }
 
 /// Serves one connection to the controller listener.
 pub struct ControllerDispatcher {
-    /// This node.
     pub node: Rc<dyn AnswerNodes>,
-    /// What time it is.
     pub clock: Clock,
-    /// Who asks.
     pub connection: Rc<Connection>,
-    /// Who says what may be done, if anybody does. Until this node has the cluster's metadata, only super
-    /// users may do anything.
+    /// The authorizer, if configured. Until the node has the cluster's metadata, only super users
+    /// are authorized.
     pub authorization: Option<Arc<Authorization>>,
 }
 
@@ -88,42 +84,46 @@ impl ControllerDispatcher {
     }
 }
 
-/// What another node hears that is not known as one.
-fn stranger(context: &RequestContext) -> Refused {
+/// The rejection for a peer that lacks ClusterAction on the cluster.
+fn unauthorized_node(context: &RequestContext) -> Refused {
     let principal = context.connection.principal();
     Refused {
         code: ErrorCode::ClusterAuthorizationFailed,
-        reason: match *principal == Principal::anonymous() {
-            true => "it has not said who it is, and may not do what nodes of this cluster do; have nodes log in to each other, which docs/security.md shows".to_owned(),
-            false => format!(
-                "{principal} may not do what nodes of this cluster do; name it in super.users of every node"
-            ),
+        reason: if *principal == Principal::anonymous() {
+            "the node did not authenticate and lacks ClusterAction on the cluster; configure authentication between nodes as described in docs/security.md".to_owned()
+        } else {
+            format!(
+                "{principal} lacks ClusterAction on the cluster; add it to super.users on every node"
+            )
         },
     }
 }
 
-fn is_of_nodes(frame: &[u8]) -> bool {
+fn is_node_request(frame: &[u8]) -> bool {
     frame.starts_with(&NODE_REQUEST.to_be_bytes())
 }
 
 impl Service for ControllerDispatcher {
-    /// A sign of life does not wait until the entries before it are on the disk.
+    /// Node requests are pipelined, so that a Raft heartbeat does not wait for earlier entries to
+    /// be flushed.
     fn may_pipeline(&self, frame: &[u8]) -> bool {
-        is_of_nodes(frame)
+        is_node_request(frame)
     }
 
-    /// Nodes ask again.
+    /// Nodes retry their requests.
     fn may_abandon(&self, frame: &[u8]) -> bool {
-        is_of_nodes(frame)
+        is_node_request(frame)
     }
 
-    /// So that the controller knows at once when a broker is gone that has a heartbeat there.
+    /// Lets the controller notice immediately that a broker with a pending heartbeat has
+    /// disconnected.
     fn ends_with_client(&self, frame: &[u8]) -> bool {
-        is_of_nodes(frame)
+        is_node_request(frame)
     }
 
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply> {
-        let (node, clock) = (Rc::clone(&self.node), self.clock);
+        let node = Rc::clone(&self.node);
+        let clock = self.clock;
         let head = match parse_request(frame) {
             Ok(head) => head,
             Err(error) => return Box::pin(std::future::ready(Reply::Close(error.to_string()))),
@@ -131,34 +131,38 @@ impl Service for ControllerDispatcher {
         if head.api_key == NODE_REQUEST && head.api_version == NODE_REQUEST_VERSIONS.0 {
             let context = self.context("Node");
             if !authorize(&context, Operation::ClusterAction, Resource::Cluster) {
-                let refused = respond(head.correlation_id, Err(stranger(&context)));
+                let refused = respond(head.correlation_id, Err(unauthorized_node(&context)));
                 return Box::pin(std::future::ready(refused));
             }
-            let answer = node.answer(head.body);
-            return Box::pin(async move { respond(head.correlation_id, answer.await) });
+            let response = node.answer(head.body);
+            return Box::pin(async move { respond(head.correlation_id, response.await) });
         }
         let context = self.context(table::find(head.api_key).map_or("", |row| row.name));
         Box::pin(async move {
-            let answered = answer_client(node.as_ref(), clock, head, &context).await;
-            answered.unwrap_or_else(|refused| refused)
+            let result = serve_client(node.as_ref(), clock, head, &context).await;
+            result.unwrap_or_else(|refused| refused)
         })
     }
 }
 
-/// Answers one of Kafka's requests.
-async fn answer_client(
+/// Handles one of the Kafka requests in [`SERVED`].
+async fn serve_client(
     node: &dyn AnswerNodes,
     clock: Clock,
     head: RequestHead,
     context: &RequestContext,
 ) -> Result<Reply, Reply> {
-    let row = table::find(head.api_key).filter(|row| SERVED.contains(&row.key));
-    let row = row.ok_or_else(|| {
-        let key = head.api_key;
-        Reply::Close(format!("request {key} is not served by a controller"))
-    })?;
+    let row = table::find(head.api_key)
+        .filter(|row| SERVED.contains(&row.key))
+        .ok_or_else(|| {
+            let key = head.api_key;
+            Reply::Close(format!(
+                "API key {key} is not supported on a controller listener"
+            ))
+        })?;
     dispatch::judge_version(row, row.max, &head)?;
-    let (id, version) = (head.correlation_id, head.api_version);
+    let id = head.correlation_id;
+    let version = head.api_version;
     let may = |operation| authorize(context, operation, Resource::Cluster);
     let may_alter = || may(Operation::Alter).then(|| node.cluster_id().unwrap_or_default());
     Ok(match head.api_key {
@@ -171,27 +175,27 @@ async fn answer_client(
         api_key::DESCRIBE_QUORUM => {
             let request: DescribeQuorumRequest = dispatch::decode(head)?;
             let status = node.status().await;
-            let answer = describe_quorum::describe(&status, clock.wall(), request, version);
-            dispatch::respond(id, version, &answer)
+            let response = describe_quorum::describe(&status, clock.wall(), request, version);
+            dispatch::respond(id, version, &response)
         }
         api_key::DESCRIBE_CLUSTER => {
             let request: DescribeClusterRequest = dispatch::decode(head)?;
             let status = node.status().await;
             let cluster = node.cluster_id().unwrap_or_default();
-            let answer = describe_cluster::controllers(&request, &cluster, &status);
-            dispatch::respond(id, version, &answer)
+            let response = describe_cluster::controllers(&request, &cluster, &status);
+            dispatch::respond(id, version, &response)
         }
         api_key::ADD_RAFT_VOTER => {
             let request: AddRaftVoterRequest = dispatch::decode(head)?;
             let cluster = may_alter();
-            let answer = raft_voters::add_voter(node, cluster.as_deref(), request).await;
-            dispatch::respond(id, version, &answer)
+            let response = raft_voters::add_voter(node, cluster.as_deref(), request).await;
+            dispatch::respond(id, version, &response)
         }
         api_key::REMOVE_RAFT_VOTER => {
             let request: RemoveRaftVoterRequest = dispatch::decode(head)?;
             let cluster = may_alter();
-            let answer = raft_voters::remove_voter(node, cluster.as_deref(), request).await;
-            dispatch::respond(id, version, &answer)
+            let response = raft_voters::remove_voter(node, cluster.as_deref(), request).await;
+            dispatch::respond(id, version, &response)
         }
         _ => {
             dispatch::decode::<ApiVersionsRequest>(head)?;
@@ -201,8 +205,10 @@ async fn answer_client(
 }
 
 fn versions() -> ApiVersionsResponse {
-    let served = SERVED.iter().chain(&LOGIN);
-    let rows = served.filter_map(|key| table::find(*key));
+    let rows = SERVED
+        .iter()
+        .chain(&LOGIN)
+        .filter_map(|key| table::find(*key));
     let ours = message!(ApiVersion {
         api_key: NODE_REQUEST,
         min_version: NODE_REQUEST_VERSIONS.0,
@@ -213,14 +219,15 @@ fn versions() -> ApiVersionsResponse {
     })
 }
 
-/// An answer to [`NODE_REQUEST`]: an error code, and what belongs to it.
-pub(super) fn respond(correlation_id: i32, answer: Result<Vec<u8>, Refused>) -> Reply {
-    let (code, body) = match answer {
+/// Encodes a response to [`NODE_REQUEST`]: an error code, followed by the body or the error
+/// message.
+pub(super) fn respond(correlation_id: i32, response: Result<Vec<u8>, Refused>) -> Reply {
+    let (code, body) = match response {
         Ok(body) => (ErrorCode::None, body),
         Err(refused) => (refused.code, refused.reason.into_bytes()),
     };
     let Ok(size) = i32::try_from(body.len().saturating_add(6)) else {
-        return Reply::Close("an answer to another node is too long".to_owned());
+        return Reply::Close("the response to a node request is too large".to_owned());
     };
     let mut head = BytesMut::with_capacity(10);
     head.put_i32(size);
@@ -230,7 +237,7 @@ pub(super) fn respond(correlation_id: i32, answer: Result<Vec<u8>, Refused>) -> 
     Reply::Respond(Response::from_parts(head.freeze(), body))
 }
 
-/// The answer to [`NODE_REQUEST`] on a listener that is not the controllers'.
+/// The response to [`NODE_REQUEST`] on a broker listener.
 pub(super) fn unsupported(correlation_id: i32) -> Reply {
     let refused = Refused {
         code: ErrorCode::UnsupportedVersion,
@@ -239,15 +246,15 @@ pub(super) fn unsupported(correlation_id: i32) -> Reply {
     respond(correlation_id, Err(refused))
 }
 
-/// What another node answered to [`NODE_REQUEST`].
+/// Decodes a response to [`NODE_REQUEST`].
 ///
 /// # Errors
-/// When it refuses.
+/// If the peer rejected the request, or the response is truncated.
 pub fn read_answer(mut body: Bytes) -> Result<Bytes, Refused> {
     if body.len() < 2 {
         return Err(Refused {
             code: ErrorCode::UnknownServerError,
-            reason: "the answer is cut off".to_owned(),
+            reason: "the response is truncated".to_owned(),
         });
     }
     match ErrorCode::from_code(body.get_i16()) {

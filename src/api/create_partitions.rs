@@ -1,4 +1,4 @@
-//! CreatePartitions: more partitions for topics that exist; never fewer.
+//! CreatePartitions: increases the partition count of existing topics.
 
 use std::collections::HashMap;
 
@@ -16,9 +16,8 @@ use milena_wire::protocol::messages::{
 };
 
 /// The first version whose clients know THROTTLING_QUOTA_EXCEEDED (KIP-599).
-const FIRST_WITH_REFUSAL_BY_QUOTA: i16 = 3;
+const FIRST_WITH_QUOTA_ERROR: i16 = 3;
 
-/// Adds partitions, or only tells what would happen.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: CreatePartitionsRequest,
@@ -27,34 +26,34 @@ pub(super) async fn handle(
 ) -> CreatePartitionsResponse {
     let repeated = repeated(request.topics.iter().map(|topic| &topic.name));
     let mut order = Vec::new();
-    let mut answers: HashMap<StrBytes, ApiError> = HashMap::new();
-    let mut asked = Vec::new();
+    let mut outcomes: HashMap<StrBytes, ApiError> = HashMap::new();
+    let mut accepted = Vec::new();
     for topic in request.topics {
-        if answers.contains_key(&topic.name) {
+        if outcomes.contains_key(&topic.name) {
             continue;
         }
         order.push(topic.name.clone());
         if repeated.contains(&topic.name) {
             let error = ApiError::invalid_request("Duplicate topic name.");
-            answers.insert(topic.name, error);
+            outcomes.insert(topic.name, error);
         } else if !authorize(context, Operation::Alter, Resource::Topic(&topic.name)) {
-            answers.insert(topic.name, ErrorCode::TopicAuthorizationFailed.into());
+            outcomes.insert(topic.name, ErrorCode::TopicAuthorizationFailed.into());
         } else if !request.validate_only
             && let Err(error) = take_from_quota(gateway, &topic, version, context)
         {
-            answers.insert(topic.name, error);
+            outcomes.insert(topic.name, error);
         } else {
-            asked.push(topic);
+            accepted.push(topic);
         }
     }
-    let names: Vec<StrBytes> = asked.iter().map(|topic| topic.name.clone()).collect();
-    let results = ask(gateway, asked, request.validate_only, request.timeout_ms).await;
-    answers.extend(names.into_iter().zip(results));
+    let names: Vec<StrBytes> = accepted.iter().map(|topic| topic.name.clone()).collect();
+    let results = submit(gateway, accepted, request.validate_only, request.timeout_ms).await;
+    outcomes.extend(names.into_iter().zip(results));
     message!(CreatePartitionsResponse {
         results: order
             .into_iter()
             .map(|name| {
-                let error = answers
+                let error = outcomes
                     .remove(&name)
                     .unwrap_or(ErrorCode::UnknownServerError.into());
                 message!(CreatePartitionsTopicResult {
@@ -67,7 +66,7 @@ pub(super) async fn handle(
     })
 }
 
-/// Takes the new partitions from the client's quota.
+/// Charges the new partitions to the client's controller mutation quota.
 fn take_from_quota(
     gateway: &Gateway,
     topic: &CreatePartitionsTopic,
@@ -76,18 +75,19 @@ fn take_from_quota(
 ) -> Result<(), ApiError> {
     let count = usize::try_from(topic.count).unwrap_or(0);
     let image = gateway.image.load();
-    let added = image.topic(&topic.name);
-    let added = added.map_or(0, |known| count.saturating_sub(known.partitions.len()));
-    let knows_refusal = version >= FIRST_WITH_REFUSAL_BY_QUOTA;
+    let added = image
+        .topic(&topic.name)
+        .map_or(0, |known| count.saturating_sub(known.partitions.len()));
+    let supports_quota_error = version >= FIRST_WITH_QUOTA_ERROR;
     match added {
-        // The controller will say what is wrong.
+        // The controller will reject the request.
         0 => Ok(()),
-        added => context.note_changes(added, knows_refusal, gateway.data.clock),
+        added => context.note_changes(added, supports_quota_error, gateway.data.clock),
     }
 }
 
-/// One result per topic, in order.
-async fn ask(
+/// Sends the topics to the controller. Returns one result per topic, in order.
+async fn submit(
     gateway: &Gateway,
     topics: Vec<CreatePartitionsTopic>,
     validate_only: bool,

@@ -1,6 +1,7 @@
-//! CreateTopics: asks the controller, and describes what came of it.
+//! CreateTopics: forwards the topics to the controller and describes the results.
 //!
-//! From version 5 on counts and configurations are always there, never null: clients count on it.
+//! From version 5 on, a rejected topic has an empty configuration list and not null, because
+//! clients depend on that.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,16 +21,15 @@ use milena_wire::protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, StrBytes, wire_uuid,
 };
 
-/// The first version that describes what was created (KIP-525).
+/// The first version that describes the created topic (KIP-525).
 const FIRST_WITH_DESCRIPTION: i16 = 5;
 /// The first version that carries the topic's id.
 const FIRST_WITH_TOPIC_ID: i16 = 7;
 /// The first version whose clients know THROTTLING_QUOTA_EXCEEDED (KIP-599).
-const FIRST_WITH_REFUSAL_BY_QUOTA: i16 = 6;
-/// The name of Kafka's metadata log, which nobody may take.
+const FIRST_WITH_QUOTA_ERROR: i16 = 6;
+/// The reserved name of Kafka's metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Creates, or only tells what would happen.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: CreateTopicsRequest,
@@ -38,41 +38,43 @@ pub(super) async fn handle(
 ) -> CreateTopicsResponse {
     let repeated: HashSet<StrBytes> = repeated(request.topics.iter().map(|topic| &topic.name));
     let mut order = Vec::new();
-    let mut answers = HashMap::new();
-    let mut asked = Vec::new();
+    let mut outcomes = HashMap::new();
+    let mut accepted = Vec::new();
     for topic in request.topics {
-        if answers.contains_key(&topic.name) {
+        if outcomes.contains_key(&topic.name) {
             continue;
         }
         order.push(topic.name.clone());
-        let objection = objection(&topic, &repeated, context);
-        let objection = objection.or_else(|| match request.validate_only {
-            true => None,
-            false => over_quota(gateway, &topic, version, context),
-        });
-        match objection {
-            Some(error) => {
-                answers.insert(topic.name, Err(error));
+        let validation_error = validation_error(&topic, &repeated, context).or_else(|| {
+            if request.validate_only {
+                None
+            } else {
+                over_quota(gateway, &topic, version, context)
             }
-            None => asked.push(topic),
+        });
+        match validation_error {
+            Some(error) => {
+                outcomes.insert(topic.name, Err(error));
+            }
+            None => accepted.push(topic),
         }
     }
-    let names: Vec<StrBytes> = asked.iter().map(|topic| topic.name.clone()).collect();
-    let results = ask(gateway, asked, request.validate_only, request.timeout_ms).await;
-    answers.extend(names.into_iter().zip(results));
+    let names: Vec<StrBytes> = accepted.iter().map(|topic| topic.name.clone()).collect();
+    let results = submit(gateway, accepted, request.validate_only, request.timeout_ms).await;
+    outcomes.extend(names.into_iter().zip(results));
     message!(CreateTopicsResponse {
         topics: order
             .into_iter()
             .map(|name| {
-                let answer = answers.remove(&name);
-                let result = answer.unwrap_or(Err(ErrorCode::UnknownServerError.into()));
+                let entry = outcomes.remove(&name);
+                let result = entry.unwrap_or(Err(ErrorCode::UnknownServerError.into()));
                 describe(name, result, version, context)
             })
             .collect(),
     })
 }
 
-fn objection(
+fn validation_error(
     topic: &CreatableTopic,
     repeated: &HashSet<StrBytes>,
     context: &RequestContext,
@@ -80,7 +82,7 @@ fn objection(
     if repeated.contains(&topic.name) {
         return Some(ApiError::invalid_request("Duplicate topic name."));
     }
-    // Before authorization, as in Kafka; the controller judges all else about names.
+    // Checked before authorization, as in Kafka. The controller does all other name validation.
     if *topic.name == *METADATA_TOPIC {
         return Some(ApiError::invalid_request(
             "Creation of internal topic __cluster_metadata is prohibited.",
@@ -91,7 +93,8 @@ fn objection(
     (!allowed).then(|| ErrorCode::TopicAuthorizationFailed.into())
 }
 
-/// Takes the partitions from the client's quota, or says that it is used up.
+/// Charges the partitions to the client's controller mutation quota. Returns an error if it is
+/// exceeded.
 fn over_quota(
     gateway: &Gateway,
     topic: &CreatableTopic,
@@ -107,13 +110,13 @@ fn over_quota(
         }
         assigned => assigned,
     };
-    let knows_refusal = version >= FIRST_WITH_REFUSAL_BY_QUOTA;
-    let noted = context.note_changes(partitions, knows_refusal, gateway.data.clock);
+    let supports_quota_error = version >= FIRST_WITH_QUOTA_ERROR;
+    let noted = context.note_changes(partitions, supports_quota_error, gateway.data.clock);
     noted.err()
 }
 
-/// One result per topic, in order.
-async fn ask(
+/// Sends the topics to the controller. Returns one result per topic, in order.
+async fn submit(
     gateway: &Gateway,
     topics: Vec<CreatableTopic>,
     validate_only: bool,
@@ -155,12 +158,12 @@ async fn ask(
     }
 }
 
-/// Kafka's tools say this themselves; other clients do not.
+/// Logs the warning that Kafka's tools print, for the benefit of other clients.
 fn warn_of_collisions(name: &str) {
     if name.contains('.') && name.contains('_') {
         log::warn!(
-            "topic {name} has both '.' and '_' in its name; the two are the same in the names of \
-             metrics, so a name that differs from it only there will be refused"
+            "topic {name} has both '.' and '_' in its name; they collide in metric names, so a \
+             topic whose name differs only in these characters will be rejected"
         );
     }
 }
@@ -197,38 +200,38 @@ fn describe(
 ) -> CreatableTopicResult {
     let topic = Resource::Topic(&name);
     let shows_configs = may_see(context, Operation::DescribeConfigs, topic);
-    let mut answer = message!(CreatableTopicResult {
+    let mut entry = message!(CreatableTopicResult {
         name: name,
         error_message: None,
     });
     let described = version >= FIRST_WITH_DESCRIPTION;
     match result {
         Err(error) => {
-            answer.error_code = error.code.code();
-            answer.error_message = error.message;
+            entry.error_code = error.code.code();
+            entry.error_message = error.message;
             if described {
-                answer.num_partitions = -1;
-                answer.replication_factor = -1;
-                answer.configs = Some(Vec::new());
+                entry.num_partitions = -1;
+                entry.replication_factor = -1;
+                entry.configs = Some(Vec::new());
             }
         }
         Ok(created) => {
             if version >= FIRST_WITH_TOPIC_ID {
-                answer.topic_id = wire_uuid(created.id);
+                entry.topic_id = wire_uuid(created.id);
             }
             if described && !shows_configs {
-                answer.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
-                answer.num_partitions = -1;
-                answer.replication_factor = -1;
-                answer.configs = None;
+                entry.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+                entry.num_partitions = -1;
+                entry.replication_factor = -1;
+                entry.configs = None;
             } else if described {
-                answer.num_partitions = created.partitions;
-                answer.replication_factor = created.replication_factor;
-                answer.configs = Some(configs(created));
+                entry.num_partitions = created.partitions;
+                entry.replication_factor = created.replication_factor;
+                entry.configs = Some(configs(created));
             }
         }
     }
-    answer
+    entry
 }
 
 fn configs(created: CreatedTopic) -> Vec<CreatableTopicConfigs> {

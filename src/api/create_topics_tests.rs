@@ -1,5 +1,5 @@
-//! CreateTopics and CreatePartitions from request to answer, against a live Kafka 4.3.1. What the
-//! controller decides is tested with the controller.
+//! Tests of CreateTopics and CreatePartitions. The expected responses were recorded from Kafka
+//! 4.3.1. The controller's own validation is tested with the controller.
 
 use super::*;
 use crate::testing_tests::Fixture;
@@ -21,14 +21,14 @@ fn create(
     version: i16,
     topics: Vec<CreatableTopic>,
 ) -> Vec<CreatableTopicResult> {
-    let answer: CreateTopicsResponse = fixture.ask(
+    let response: CreateTopicsResponse = fixture.ask(
         version,
         message!(CreateTopicsRequest {
             topics: topics,
             timeout_ms: 5_000,
         }),
     );
-    answer.topics
+    response.topics
 }
 
 fn show(result: &CreatableTopicResult) -> String {
@@ -45,9 +45,9 @@ fn show(result: &CreatableTopicResult) -> String {
 }
 
 #[test]
-fn a_new_topic_is_described_as_far_as_the_version_goes() {
+fn a_new_topic_is_described_according_to_the_version() {
     let fixture = Fixture::new();
-    for (version, told) in [
+    for (version, outcome) in [
         (2, "error 0 None counts -1x-1 configs Some(0) id false"),
         (4, "error 0 None counts -1x-1 configs Some(0) id false"),
         (5, "error 0 None counts 2x1 configs Some(37) id false"),
@@ -56,12 +56,12 @@ fn a_new_topic_is_described_as_far_as_the_version_goes() {
     ] {
         let name = format!("v{version}");
         let results = create(&fixture, version, vec![topic(&name, 2)]);
-        assert_eq!(show(&results[0]), format!("{name} {told}"));
+        assert_eq!(show(&results[0]), format!("{name} {outcome}"));
     }
 }
 
 #[test]
-fn a_refused_topic_has_counts_of_minus_one_and_an_empty_list_never_null() {
+fn a_rejected_topic_has_counts_of_minus_one_and_an_empty_config_list() {
     let fixture = Fixture::new();
     create(&fixture, 7, vec![topic("plain", 2)]);
     for version in 5..=7 {
@@ -74,7 +74,7 @@ fn a_refused_topic_has_counts_of_minus_one_and_an_empty_list_never_null() {
 }
 
 #[test]
-fn what_validation_refuses_is_answered_in_its_place_and_the_rest_is_created() {
+fn invalid_topics_are_rejected_in_request_order_and_the_others_are_created() {
     let fixture = Fixture::new();
     let topics = vec![
         topic("twice", 2),
@@ -83,16 +83,16 @@ fn what_validation_refuses_is_answered_in_its_place_and_the_rest_is_created() {
         topic("twice", 1),
         topic("a/b", 1),
     ];
-    let told: Vec<(String, i16, String)> = create(&fixture, 7, topics)
+    let outcome: Vec<(String, i16, String)> = create(&fixture, 7, topics)
         .into_iter()
         .map(|result| {
-            let sentence = result.error_message.as_deref().unwrap_or("").to_owned();
-            (result.name.into_string(), result.error_code, sentence)
+            let message = result.error_message.as_deref().unwrap_or("").to_owned();
+            (result.name.into_string(), result.error_code, message)
         })
         .collect();
-    let told: Vec<(&str, i16, &str)> = told.iter().map(|t| (&*t.0, t.1, &*t.2)).collect();
+    let outcome: Vec<(&str, i16, &str)> = outcome.iter().map(|t| (&*t.0, t.1, &*t.2)).collect();
     assert_eq!(
-        told,
+        outcome,
         [
             ("twice", 42, "Duplicate topic name."),
             ("fine", 0, ""),
@@ -112,7 +112,7 @@ fn what_validation_refuses_is_answered_in_its_place_and_the_rest_is_created() {
 }
 
 #[test]
-fn values_come_with_where_they_were_set() {
+fn config_values_include_their_source() {
     let fixture = Fixture::with_file(&[
         ("log.retention.hours", "168"),
         ("log.segment.bytes", "2000000"),
@@ -124,21 +124,21 @@ fn values_come_with_where_they_were_set() {
     })];
     let results = create(&fixture, 7, vec![topic]);
     let configs = results[0].configs.as_ref().unwrap();
-    let told = |name: &str| {
+    let outcome = |name: &str| {
         let config = configs.iter().find(|config| *config.name == *name).unwrap();
         (
             config.value.as_deref().unwrap_or("(null)").to_owned(),
             config.config_source,
         )
     };
-    assert_eq!(told("flush.ms"), ("1000".into(), 1));
-    assert_eq!(told("retention.ms"), ("604800000".into(), 4));
-    assert_eq!(told("segment.bytes"), ("2000000".into(), 4));
-    assert_eq!(told("cleanup.policy"), ("delete".into(), 5));
+    assert_eq!(outcome("flush.ms"), ("1000".into(), 1));
+    assert_eq!(outcome("retention.ms"), ("604800000".into(), 4));
+    assert_eq!(outcome("segment.bytes"), ("2000000".into(), 4));
+    assert_eq!(outcome("cleanup.policy"), ("delete".into(), 5));
 }
 
 #[test]
-fn a_controller_that_does_not_answer_is_a_timeout_of_each_topic() {
+fn an_unavailable_controller_times_out_each_topic() {
     let fixture = Fixture::new();
     let unavailable = &fixture.controller.unavailable;
     unavailable.set(Some(ControllerUnavailable::Undecided));
@@ -153,7 +153,7 @@ fn a_controller_that_does_not_answer_is_a_timeout_of_each_topic() {
 }
 
 #[test]
-fn nothing_asked_is_nothing_answered() {
+fn an_empty_request_does_not_reach_the_controller() {
     let fixture = Fixture::new();
     for version in 2..=7 {
         assert!(create(&fixture, version, vec![]).is_empty());
@@ -162,7 +162,7 @@ fn nothing_asked_is_nothing_answered() {
 }
 
 fn grow(fixture: &Fixture, version: i16, topics: &[(&str, i32)]) -> Vec<String> {
-    let answer: CreatePartitionsResponse = fixture.ask(
+    let response: CreatePartitionsResponse = fixture.ask(
         version,
         message!(CreatePartitionsRequest {
             topics: topics
@@ -176,11 +176,14 @@ fn grow(fixture: &Fixture, version: i16, topics: &[(&str, i32)]) -> Vec<String> 
             timeout_ms: 5_000,
         }),
     );
-    let results = answer.results.iter().map(|result| {
-        let sentence = result.error_message.as_deref();
-        format!("{} {} {sentence:?}", result.name, result.error_code)
-    });
-    results.collect()
+    response
+        .results
+        .iter()
+        .map(|result| {
+            let message = result.error_message.as_deref();
+            format!("{} {} {message:?}", result.name, result.error_code)
+        })
+        .collect()
 }
 
 #[test]

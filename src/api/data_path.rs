@@ -1,8 +1,8 @@
-//! What the handlers of records share on one arbiter: the way to the partitions, the rules of each
-//! topic, buffers that are used again.
+//! The per-arbiter state of the data handlers: the partition router, cached topic settings, fetch
+//! sessions and reusable buffers.
 //!
-//! Used by produce, fetch and the questions about offsets. Invariant: nothing here is shared with
-//! another arbiter but what the router sends and the image that was published.
+//! Used by Produce, Fetch and the offset requests. Invariant: arbiters share only the router's
+//! messages and the published metadata image.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -24,64 +24,60 @@ use milena_wire::model::{BrokerId, ErrorCode, Timestamp, TopicId};
 use milena_wire::protocol::{CurrentLeader, TopicKey};
 use milena_wire::record::{Codec, ProduceRules, Scratch, TimestampType, TopicCompression};
 
-/// Bounds that `broker.rs` hands in.
+/// The limits of the data handlers, set by the broker at startup.
 #[derive(Debug, Clone, Copy)]
 pub struct DataLimits {
-    /// The most bytes the records of one batch may decompress to.
+    /// The maximum decompressed size of one batch.
     pub decompressed_bytes_max: usize,
-    /// From this size on, a range goes from the file to the socket by sendfile(2).
+    /// The minimum size of a file range that is sent with sendfile(2).
     pub sendfile_bytes_min: usize,
-    /// `fetch.max.bytes`: the most bytes in one answer, whatever was asked.
+    /// `fetch.max.bytes`: the maximum size of a Fetch response, regardless of the request.
     pub fetch_bytes_max: usize,
-    /// How long a question to a partition may take before the asker is told it timed out.
+    /// The timeout of a query to a partition.
     pub question_timeout: Duration,
 }
 
-/// The producer ids this arbiter may still give away, shared by all its connections.
+/// The arbiter's block of unassigned producer ids, shared by its connections.
 #[derive(Debug, Default)]
 pub struct ProducerIds(RefCell<Range<i64>>);
 
 impl ProducerIds {
-    /// The next one, if there is one.
+    /// Takes the next id, unless the block is exhausted.
     pub(super) fn take(&self) -> Option<i64> {
         self.0.borrow_mut().next()
     }
 
-    /// Goes on with another block.
+    /// Replaces the block.
     pub(super) fn refill(&self, block: Range<i64>) {
         *self.0.borrow_mut() = block;
     }
 }
 
-/// See the module.
+/// The state that the data handlers of one arbiter share.
 pub struct DataPath {
-    /// The way to the partitions.
+    /// Routes messages to partitions.
     pub router: PartitionRouter,
-    /// The time.
     pub clock: Clock,
-    /// Where fetches wait for their time to be over.
+    /// The timer for delayed fetches and throttled connections.
     pub alarm: Alarm,
-    /// Bounds.
     pub limits: DataLimits,
     settings: SettingsSource,
     rules: RefCell<HashMap<TopicId, Rc<TopicSettings>>>,
     rules_version: Cell<u64>,
     /// Fetch sessions of this arbiter's connections.
     pub sessions: RefCell<FetchSessions>,
-    /// For InitProducerId.
     pub producer_ids: ProducerIds,
     random: Box<dyn Fn() -> u32>,
-    /// About clients that look for a coordinator that is not there.
+    /// Warnings about FindCoordinator requests for an unsupported coordinator type.
     pub coordinator_warnings: RateLimitedWarnings,
-    /// Where batches are decompressed to be looked at.
+    /// The buffer in which batches are decompressed for validation.
     pub codec_scratch: RefCell<Scratch>,
-    /// Where answers are written; the memory leaves with the answer and comes back when the socket
-    /// has taken it.
+    /// The buffer in which responses are encoded. Its memory is reused once the response has been
+    /// written to the socket.
     pub scratch: RefCell<BytesMut>,
 }
 
 impl DataPath {
-    /// The data path of one arbiter.
     pub fn new(
         router: PartitionRouter,
         clock: Clock,
@@ -107,12 +103,12 @@ impl DataPath {
         }
     }
 
-    /// A random number, for the ids of sessions.
+    /// Returns a random number, for session and token ids.
     pub fn random_u32(&self) -> u32 {
         (self.random)()
     }
 
-    /// The settings of a topic, resolved once per change of the metadata.
+    /// Returns the settings of a topic. They are cached per metadata version.
     pub fn settings(&self, image: &Image, topic: &TopicImage) -> Rc<TopicSettings> {
         let mut rules = self.rules.borrow_mut();
         if self.rules_version.replace(image.version) != image.version {
@@ -122,7 +118,7 @@ impl DataPath {
         Rc::clone(rules.entry(topic.id).or_insert_with(resolve))
     }
 
-    /// What a batch produced to a topic with these settings must keep.
+    /// Returns the validation rules for batches in a Produce request of this version.
     pub fn produce_rules(&self, settings: &TopicSettings, api_version: i16) -> ProduceRules {
         produce_rules(
             settings,
@@ -133,7 +129,7 @@ impl DataPath {
     }
 }
 
-/// What a batch appended at the time `now` to a topic with these settings must keep.
+/// Returns the validation rules for a batch appended at `now` to a topic with these settings.
 pub fn produce_rules(
     settings: &TopicSettings,
     decompressed_bytes_max: usize,
@@ -169,7 +165,7 @@ fn compression(settings: &TopicSettings) -> TopicCompression {
     }
 }
 
-/// The topic a request names, or the error that says there is none.
+/// Looks up a topic by name or id. The error code depends on which was used.
 pub fn find_topic<'a>(image: &'a Image, key: &TopicKey) -> Result<&'a Arc<TopicImage>, ErrorCode> {
     match key {
         TopicKey::Name(name) => image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition),
@@ -177,7 +173,8 @@ pub fn find_topic<'a>(image: &'a Image, key: &TopicKey) -> Result<&'a Arc<TopicI
     }
 }
 
-/// The partition of a topic, if this broker leads it; else the error, and who leads (KIP-951).
+/// Returns the partition if `broker` leads it. Otherwise returns the error and the current leader
+/// (KIP-951).
 pub fn find_led_partition(
     topic: &TopicImage,
     index: i32,
@@ -190,7 +187,7 @@ pub fn find_led_partition(
         return Ok(partition);
     }
     if partition.leader == BrokerId::NONE && partition.isr.contains(&broker) {
-        // It would lead, were its log directory not offline (`HostedPartition.Offline`).
+        // The broker would be leader if its log directory were online (`HostedPartition.Offline`).
         return Err((ErrorCode::KafkaStorageError, None));
     }
     Err((
@@ -199,7 +196,7 @@ pub fn find_led_partition(
     ))
 }
 
-/// Who leads a partition, for an answer that sends the client there.
+/// Returns the leader hint for a response (KIP-951).
 pub fn current_leader(partition: &PartitionImage) -> CurrentLeader {
     CurrentLeader {
         leader_id: partition.leader,

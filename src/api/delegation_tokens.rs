@@ -1,7 +1,8 @@
-//! Delegation tokens: created, renewed, ended and described (KIP-48, KIP-373).
+//! Creates, renews, expires and describes delegation tokens (KIP-48, KIP-373).
 //!
-//! Only who has authenticated gets them, and not by another token. Invariant: whoever shows a token's HMAC was given
-//! it by somebody who had it.
+//! These requests require a client that has authenticated by other means than a token. Invariant:
+//! the HMAC of a token is returned only to its requester, its owner, its renewers, and principals
+//! that the authorizer allows to describe it.
 
 use super::errors::ApiError;
 use super::gateway::{Gateway, TokenRules};
@@ -23,11 +24,11 @@ use milena_wire::protocol::messages::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 
-/// The first version that tells who asked, besides the owner.
+/// The first version that returns the requester in addition to the owner.
 const FIRST_WITH_REQUESTER: i16 = 3;
 const NEVER: i64 = -1;
 
-/// Who may ask for tokens, and the rules for them.
+/// Checks that the connection may use token requests. Returns its principal and the token settings.
 fn admit<'a>(
     gateway: &'a Gateway,
     context: &RequestContext,
@@ -40,23 +41,28 @@ fn admit<'a>(
     {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
-    let rules = gateway.facts.tokens.as_ref();
-    let rules = rules.ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
+    let rules = gateway
+        .facts
+        .tokens
+        .as_ref()
+        .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
     Ok((principal, rules))
 }
 
-fn is_of(token: &DelegationToken, principal: &Principal) -> bool {
+fn is_owner_or_renewer(token: &DelegationToken, principal: &Principal) -> bool {
     let name = principal.to_string();
     token.owner == name || token.renewers.contains(&name)
 }
 
-/// Whether he may make tokens for somebody else. Without ACLs nobody may: it would make passwords worthless.
-fn may_speak_for(context: &RequestContext, owner: &str) -> bool {
+/// Whether the client may create tokens for another user. This is denied without an authorizer,
+/// because it would bypass that user's password.
+fn may_create_for(context: &RequestContext, owner: &str) -> bool {
     let user = Resource::User(owner);
     context.authorization.is_some() && authorize(context, Operation::CreateTokens, user)
 }
 
-/// Whether he may see a token that is not his, with the HMAC that is as good as its owner's password.
+/// Whether the client may describe another user's token, including the HMAC, which is equivalent to
+/// the owner's password.
 fn may_see_token(context: &RequestContext, token: &DelegationToken) -> bool {
     context.authorization.is_some()
         && (may_see(
@@ -70,7 +76,7 @@ fn may_see_token(context: &RequestContext, token: &DelegationToken) -> bool {
         ))
 }
 
-/// Stores a token.
+/// Stores a new or renewed token through the controller.
 async fn put(gateway: &Gateway, token: DelegationToken, renews: bool) -> Result<(), ErrorCode> {
     let request = Request::PutDelegationToken { token, renews };
     match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
@@ -81,7 +87,7 @@ async fn put(gateway: &Gateway, token: DelegationToken, renews: bool) -> Result<
     }
 }
 
-/// Makes one for who asks, or for whom he may speak (KIP-373).
+/// Handles CreateDelegationToken, for the requester or for another owner (KIP-373).
 pub(super) async fn create(
     gateway: &Gateway,
     request: CreateDelegationTokenRequest,
@@ -136,7 +142,7 @@ async fn make(
     context: &RequestContext,
 ) -> Result<(DelegationToken, Vec<u8>), ErrorCode> {
     let (requester, rules) = admit(gateway, context)?;
-    if *owner != requester && !may_speak_for(context, &owner.to_string()) {
+    if *owner != requester && !may_create_for(context, &owner.to_string()) {
         return Err(ErrorCode::DelegationTokenAuthorizationFailed);
     }
     if *owner.kind != *USER
@@ -148,8 +154,10 @@ async fn make(
         return Err(ErrorCode::InvalidPrincipalType);
     }
     let now = gateway.data.clock.wall().0;
-    let asked = Some(request.max_lifetime_ms).filter(|ms| *ms > 0);
-    let lifetime = asked.unwrap_or(i64::MAX).min(rules.lifetime_ms);
+    let lifetime = Some(request.max_lifetime_ms)
+        .filter(|ms| *ms > 0)
+        .unwrap_or(i64::MAX)
+        .min(rules.lifetime_ms);
     let ends_ms = now.saturating_add(lifetime);
     let random = std::array::from_fn(|_| gateway.data.random_u32() as u8);
     let renewers = request.renewers.iter();
@@ -169,7 +177,7 @@ async fn make(
     Ok((token, hmac))
 }
 
-/// The token with this HMAC, if whoever asks may change it.
+/// Returns the token with this HMAC, if it is unexpired and the client is its owner or a renewer.
 fn find(
     gateway: &Gateway,
     hmac: &[u8],
@@ -177,20 +185,24 @@ fn find(
 ) -> Result<DelegationToken, ErrorCode> {
     let (principal, rules) = admit(gateway, context)?;
     let image = gateway.image.load();
-    let mut tokens = image.security.tokens.values();
-    let token = tokens.find(|token| rules.secret.is_hmac_of(&token.id, hmac));
-    let token = token.ok_or(ErrorCode::DelegationTokenNotFound)?;
+    let token = image
+        .security
+        .tokens
+        .values()
+        .find(|token| rules.secret.is_hmac_of(&token.id, hmac))
+        .ok_or(ErrorCode::DelegationTokenNotFound)?;
     if token.ends_ms.min(token.expires_ms) < gateway.data.clock.wall().0 {
         return Err(ErrorCode::DelegationTokenExpired);
     }
-    match is_of(token, &principal) {
-        true => Ok((**token).clone()),
-        false => Err(ErrorCode::DelegationTokenOwnerMismatch),
+    if is_owner_or_renewer(token, &principal) {
+        Ok((**token).clone())
+    } else {
+        Err(ErrorCode::DelegationTokenOwnerMismatch)
     }
 }
 
-/// Has a token end so much later than now, and gives when that is.
-async fn move_end(
+/// Sets the expiry to `period_ms` from now, capped at the maximum lifetime. Returns the new expiry.
+async fn set_expiry(
     gateway: &Gateway,
     mut token: DelegationToken,
     period_ms: i64,
@@ -201,7 +213,7 @@ async fn move_end(
     put(gateway, token, true).await.map(|()| expires_ms)
 }
 
-/// Has one hold for longer.
+/// Handles RenewDelegationToken.
 pub(super) async fn renew(
     gateway: &Gateway,
     request: RenewDelegationTokenRequest,
@@ -211,9 +223,11 @@ pub(super) async fn renew(
     let renewed = async {
         let token = find(gateway, &request.hmac, context)?;
         let (_, rules) = admit(gateway, context)?;
-        let asked = Some(request.renew_period_ms).filter(|ms| *ms > 0);
-        let period = asked.unwrap_or(i64::MAX).min(rules.expiry_ms);
-        move_end(gateway, token, period).await
+        let period = Some(request.renew_period_ms)
+            .filter(|ms| *ms > 0)
+            .unwrap_or(i64::MAX)
+            .min(rules.expiry_ms);
+        set_expiry(gateway, token, period).await
     };
     let (code, expires_ms) = outcome(renewed.await);
     message!(RenewDelegationTokenResponse {
@@ -222,7 +236,7 @@ pub(super) async fn renew(
     })
 }
 
-/// Ends one, at once or after a time.
+/// Handles ExpireDelegationToken. A negative period deletes the token immediately.
 pub(super) async fn expire(
     gateway: &Gateway,
     request: ExpireDelegationTokenRequest,
@@ -233,7 +247,7 @@ pub(super) async fn expire(
     let expired = async {
         let token = find(gateway, &request.hmac, context)?;
         if period_ms >= 0 {
-            return move_end(gateway, token, period_ms).await;
+            return set_expiry(gateway, token, period_ms).await;
         }
         let request = Request::RemoveDelegationTokens {
             ids: vec![token.id],
@@ -259,7 +273,8 @@ fn outcome(expires_ms: Result<i64, ErrorCode>) -> (i16, i64) {
     }
 }
 
-/// Tells who asks of tokens that are his, or that he may renew or see.
+/// Handles DescribeDelegationToken. Returns the tokens that the client owns, may renew or may
+/// describe.
 pub(super) async fn describe(
     gateway: &Gateway,
     request: DescribeDelegationTokenRequest,
@@ -274,28 +289,36 @@ pub(super) async fn describe(
             });
         }
     };
-    // Kafka's tool names nobody when it means who asks, and gets nothing from Kafka.
-    let owners = request.owners.filter(|owners| !owners.is_empty());
-    let owners = owners.map(|owners| {
-        let owners = owners.iter();
-        let owners = owners.map(|one| format!("{}:{}", one.principal_type, one.principal_name));
-        owners.collect::<Vec<String>>()
-    });
+    // An empty list means no filter. Kafka's tool sends one for the caller's own tokens, although
+    // Kafka then returns none.
+    let owners = request
+        .owners
+        .filter(|owners| !owners.is_empty())
+        .map(|owners| {
+            owners
+                .iter()
+                .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name))
+                .collect::<Vec<String>>()
+        });
     let image = gateway.image.load();
-    let tokens = image.security.tokens.values();
-    let tokens = tokens.filter(|token| {
-        let is_asked = owners
-            .as_ref()
-            .is_none_or(|owners| owners.contains(&token.owner));
-        is_asked && (is_of(token, &principal) || may_see_token(context, token))
-    });
-    let tokens = tokens.map(|token| describe_token(token, rules.secret.hmac(&token.id), version));
+    let tokens = image
+        .security
+        .tokens
+        .values()
+        .filter(|token| {
+            let is_requested = owners
+                .as_ref()
+                .is_none_or(|owners| owners.contains(&token.owner));
+            is_requested
+                && (is_owner_or_renewer(token, &principal) || may_see_token(context, token))
+        })
+        .map(|token| describe_token(token, rules.secret.hmac(&token.id), version));
     message!(DescribeDelegationTokenResponse {
         tokens: tokens.collect()
     })
 }
 
-/// Kind and name of a principal that is stored as text.
+/// Splits a stored principal into its type and name.
 fn parts(principal: &str) -> (&str, &str) {
     principal.split_once(':').unwrap_or((USER, principal))
 }

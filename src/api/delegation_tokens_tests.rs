@@ -1,4 +1,4 @@
-//! Delegation tokens, as tools ask for them and clients log in by them.
+//! Tests of the delegation token requests, and of authentication with a token.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const FILE: &[(&str, &str)] = &[
 ];
 
 impl Fixture {
-    /// The same broker, asked by somebody else.
+    /// Returns a connection to the same broker that is authenticated as `user`.
     fn by(&self, user: &str, by_token: bool) -> Fixture {
         let mut fixture = self.through("PLAINTEXT");
         let connection = Connection::anonymous("PLAINTEXT", "127.0.0.1");
@@ -42,14 +42,14 @@ impl Fixture {
         self.ask(3, request)
     }
 
-    /// The error, and when it ends.
+    /// Returns the error code and the new expiry.
     fn renew(&self, hmac: &[u8]) -> (i16, i64) {
         let request = message!(RenewDelegationTokenRequest {
             hmac: hmac.to_vec().into(),
             renew_period_ms: 2000,
         });
-        let answer: RenewDelegationTokenResponse = self.ask(2, request);
-        (answer.error_code, answer.expiry_timestamp_ms)
+        let response: RenewDelegationTokenResponse = self.ask(2, request);
+        (response.error_code, response.expiry_timestamp_ms)
     }
 
     fn expire(&self, hmac: &[u8], period_ms: i64) -> i16 {
@@ -57,11 +57,11 @@ impl Fixture {
             hmac: hmac.to_vec().into(),
             expiry_time_period_ms: period_ms,
         });
-        let answer: ExpireDelegationTokenResponse = self.ask(2, request);
-        answer.error_code
+        let response: ExpireDelegationTokenResponse = self.ask(2, request);
+        response.error_code
     }
 
-    /// The error, and the owners of the tokens that are told.
+    /// Returns the error code and the owners of the described tokens.
     fn tokens(&self, owners: Option<&str>) -> (i16, Vec<String>) {
         let owner = |name: &str| {
             message!(DescribeDelegationTokenOwner {
@@ -72,29 +72,29 @@ impl Fixture {
         let request = message!(DescribeDelegationTokenRequest {
             owners: owners.map(|name| vec![owner(name)])
         });
-        let answer: DescribeDelegationTokenResponse = self.ask(3, request);
-        let names = answer
+        let response: DescribeDelegationTokenResponse = self.ask(3, request);
+        let names = response
             .tokens
             .iter()
             .map(|token| token.principal_name.to_string());
-        (answer.error_code, names.collect())
+        (response.error_code, names.collect())
     }
 }
 
 #[test]
-fn who_has_not_authenticated_or_only_by_a_token_gets_no_tokens() {
+fn anonymous_and_token_authenticated_clients_cannot_use_token_requests() {
     let fixture = Fixture::with_file(FILE);
-    for asker in [&fixture, &fixture.by("alice", true)] {
-        assert_eq!(asker.make_token().error_code, 64);
-        assert_eq!(asker.tokens(None).0, 64);
-        assert_eq!((asker.renew(b"x").0, asker.expire(b"x", 1)), (64, 64));
+    for client in [&fixture, &fixture.by("alice", true)] {
+        assert_eq!(client.make_token().error_code, 64);
+        assert_eq!(client.tokens(None).0, 64);
+        assert_eq!((client.renew(b"x").0, client.expire(b"x", 1)), (64, 64));
     }
     let without_secret = Fixture::new().by("alice", false);
     assert_eq!(without_secret.make_token().error_code, 61);
 }
 
 #[test]
-fn a_token_is_made_shown_renewed_and_ended_by_those_who_may() {
+fn only_the_owner_and_renewers_can_describe_renew_and_expire_a_token() {
     let fixture = Fixture::with_file(FILE);
     let [alice, renewer, bob] = ["alice", "renewer", "bob"].map(|user| fixture.by(user, false));
     let made = alice.make_token();
@@ -102,13 +102,13 @@ fn a_token_is_made_shown_renewed_and_ended_by_those_who_may() {
     let times = (made.expiry_timestamp_ms, made.max_timestamp_ms);
     let issued = made.issue_timestamp_ms;
     assert_eq!(times, (issued + 4000, issued + 10_000));
-    for (asker, owner, told) in [
+    for (client, owner, count) in [
         (&alice, None, 1),
         (&renewer, Some("alice"), 1),
         (&renewer, Some("bob"), 0),
         (&bob, None, 0),
     ] {
-        assert_eq!(asker.tokens(owner), (0, vec!["alice".to_owned(); told]));
+        assert_eq!(client.tokens(owner), (0, vec!["alice".to_owned(); count]));
     }
     let (renewed, expires) = renewer.renew(&made.hmac);
     assert_eq!(renewed, 0);
@@ -120,7 +120,7 @@ fn a_token_is_made_shown_renewed_and_ended_by_those_who_may() {
 }
 
 #[test]
-fn a_token_lets_its_owner_in_until_it_ends() {
+fn a_token_authenticates_its_owner_until_it_expires() {
     let fixture = Fixture::with_file(FILE);
     let alice = fixture.by("alice", false);
     let made = alice.make_token();

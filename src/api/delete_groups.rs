@@ -1,4 +1,4 @@
-//! DeleteGroups: groups without members are taken away with their offsets (KIP-229).
+//! DeleteGroups: deletes empty groups and their offsets (KIP-229).
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
@@ -10,7 +10,7 @@ use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::delete_groups_response::DeletableGroupResult;
 use milena_wire::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, StrBytes};
 
-/// Answers each group once, however often it is named.
+/// Returns one result per distinct group.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DeleteGroupsRequest,
@@ -18,18 +18,22 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> DeleteGroupsResponse {
     let named = bounded_once(gateway, request.groups_names, |group| group);
-    // Judged once: ACLs may change until the answers are there.
+    // Authorize only once, because ACLs may change before the replies arrive.
     let may = |group: &StrBytes| authorize(context, Operation::Delete, Resource::Group(group));
-    let judged = named.into_iter().map(|group| (may(&group), group));
-    let judged: Vec<(bool, StrBytes)> = judged.collect();
-    let asked = judged.iter().filter(|(may, _)| *may);
-    let questions = asked.map(|(_, group)| (owned(group), Request::Delete));
+    let checked: Vec<(bool, StrBytes)> = named
+        .into_iter()
+        .map(|group| (may(&group), group))
+        .collect();
+    let requests = checked
+        .iter()
+        .filter(|(may, _)| *may)
+        .map(|(_, group)| (owned(group), Request::Delete));
     let mut replies = gateway
         .groups
-        .ask_many(questions.collect())
+        .ask_many(requests.collect())
         .await
         .into_iter();
-    let results = judged.into_iter().map(|(may, group)| {
+    let results = checked.into_iter().map(|(may, group)| {
         let ApiError { code, message } = if !may {
             ErrorCode::GroupAuthorizationFailed.into()
         } else {

@@ -1,4 +1,4 @@
-//! DeleteRecords: the records before an offset are no longer there, in any replica (KIP-107).
+//! DeleteRecords: advances the log start offset on all replicas (KIP-107).
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use milena_wire::protocol::messages::delete_records_response::{
 };
 use milena_wire::protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
-/// "Up to the high watermark".
+/// The offset that requests deletion up to the high watermark.
 const HIGH_WATERMARK: i64 = -1;
-/// "Unknown" in an answer that tells of an error.
+/// The low watermark in an error response.
 const NO_LOW_WATERMARK: Offset = Offset(-1);
 
-/// Whether the newest record of each key shall stay (`Partition.deleteRecordsOnLeader`).
+/// Whether the cleanup policy is only `compact`, which forbids the request
+/// (`Partition.deleteRecordsOnLeader`).
 fn is_only_compacted(gateway: &Gateway, image: &Image, topic: &TopicImage) -> bool {
     let settings = gateway.data.settings(image, topic);
     settings.compacts && !settings.deletes
 }
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DeleteRecordsRequest,
@@ -34,7 +34,7 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> DeleteRecordsResponse {
     let image = gateway.image.load_full();
-    let mut asked = Vec::new();
+    let mut queries = Vec::new();
     for topic in &request.topics {
         let found = match find_named(&image, context, Operation::Delete, &topic.name) {
             Ok(topic) if topic.is_internal() => Err(ErrorCode::InvalidTopicException),
@@ -45,32 +45,36 @@ pub(super) async fn handle(
         };
         for partition in &topic.partitions {
             let before = (partition.offset != HIGH_WATERMARK).then_some(Offset(partition.offset));
-            asked.push((target(found, partition.partition_index), before));
+            queries.push((target(found, partition.partition_index), before));
         }
     }
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = gateway.data.clock.now() + timeout;
-    let question = |before, slot| DeleteRecords {
+    let query = |before, slot| DeleteRecords {
         before,
         deadline,
         slot,
     };
     let code = |error| errors::delete_records_code(&error);
-    let deleted = ask(gateway, &asked, question, code).await;
+    let deleted = ask(gateway, &queries, query, code).await;
     let mut deleted = deleted.into_iter();
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(deleted.by_ref());
-        let partitions = partitions.map(|(partition, deleted)| {
-            let (error, low_watermark) = match deleted {
-                Ok(low_watermark) => (ErrorCode::None, low_watermark),
-                Err(error) => (error, NO_LOW_WATERMARK),
-            };
-            message!(DeleteRecordsPartitionResult {
-                partition_index: partition.partition_index,
-                low_watermark: low_watermark.0,
-                error_code: error.code(),
-            })
-        });
+        let partitions =
+            topic
+                .partitions
+                .iter()
+                .zip(deleted.by_ref())
+                .map(|(partition, deleted)| {
+                    let (error, low_watermark) = match deleted {
+                        Ok(low_watermark) => (ErrorCode::None, low_watermark),
+                        Err(error) => (error, NO_LOW_WATERMARK),
+                    };
+                    message!(DeleteRecordsPartitionResult {
+                        partition_index: partition.partition_index,
+                        low_watermark: low_watermark.0,
+                        error_code: error.code(),
+                    })
+                });
         message!(DeleteRecordsTopicResult {
             name: topic.name.clone(),
             partitions: partitions.collect(),

@@ -1,4 +1,4 @@
-//! DeleteTopics: by name, and from version 6 on by id.
+//! DeleteTopics: deletes topics by name or, from version 6 on, by id.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,20 +21,19 @@ use milena_wire::protocol::messages::{
 const FIRST_WITH_TOPIC_IDS: i16 = 6;
 /// The first version whose clients know TOPIC_DELETION_DISABLED.
 const FIRST_WITH_DELETION_DISABLED: i16 = 3;
-/// The first version with a sentence beside the code.
+/// The first version with an error message.
 const FIRST_WITH_MESSAGE: i16 = 5;
 
 /// The first version whose clients know THROTTLING_QUOTA_EXCEEDED (KIP-599).
-const FIRST_WITH_REFUSAL_BY_QUOTA: i16 = 5;
+const FIRST_WITH_QUOTA_ERROR: i16 = 5;
 
-/// A topic as it is asked for.
+/// A topic as the request identifies it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Asked {
+struct RequestedTopic {
     name: Option<StrBytes>,
     id: Uuid,
 }
 
-/// Deletes.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DeleteTopicsRequest,
@@ -42,20 +41,23 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> DeleteTopicsResponse {
     let timeout_ms = request.timeout_ms;
-    let topics = asked(request, version);
+    let topics = requested_topics(request, version);
     let image = gateway.image.load_full();
     let mut responses = Vec::new();
     let mut wanted = Vec::new();
     let may_all = may_see(context, Operation::Delete, Resource::Cluster);
     let may = |name: &str| may_all || authorize(context, Operation::Delete, Resource::Topic(name));
-    for (topic, error) in judged(topics, &image, &may) {
-        let objection = || match is_unknown(&topic, &image) && !may_all {
-            // The controller may know it already, and does not know who asks.
-            true => Some(ErrorCode::UnknownTopicId.into()),
-            false => objection(gateway, &topic, &image, version, &may),
+    for (topic, error) in validate(topics, &image, &may) {
+        let deletion_error = || {
+            if is_unknown(&topic, &image) && !may_all {
+                // The controller may already know the id, but it does not authorize.
+                Some(ErrorCode::UnknownTopicId.into())
+            } else {
+                deletion_error(gateway, &topic, &image, version, &may)
+            }
         };
         let over_quota = || over_quota(gateway, &topic, &image, version, context);
-        match error.or_else(objection).or_else(over_quota) {
+        match error.or_else(deletion_error).or_else(over_quota) {
             Some(error) if error.code == ErrorCode::TopicAuthorizationFailed => {
                 responses.push(denied(topic, &image, version, context));
             }
@@ -63,7 +65,7 @@ pub(super) async fn handle(
             None => wanted.push(topic),
         }
     }
-    let results = ask(gateway, &wanted, timeout_ms).await;
+    let results = submit(gateway, &wanted, timeout_ms).await;
     for (topic, result) in wanted.into_iter().zip(results) {
         responses.push(match result {
             Ok(deleted) => message!(DeletableTopicResult {
@@ -82,30 +84,30 @@ pub(super) async fn handle(
     })
 }
 
-fn asked(request: DeleteTopicsRequest, version: i16) -> Vec<Asked> {
+fn requested_topics(request: DeleteTopicsRequest, version: i16) -> Vec<RequestedTopic> {
     if version >= FIRST_WITH_TOPIC_IDS {
         return request
             .topics
             .into_iter()
-            .map(|DeleteTopicState { name, topic_id, .. }| Asked { name, id: topic_id })
+            .map(|DeleteTopicState { name, topic_id, .. }| RequestedTopic { name, id: topic_id })
             .collect();
     }
     request
         .topic_names
         .into_iter()
-        .map(|name| Asked {
+        .map(|name| RequestedTopic {
             name: Some(name),
             id: Uuid::default(),
         })
         .collect()
 }
 
-/// Each topic once, with what is wrong about how it is asked for.
-fn judged(
-    topics: Vec<Asked>,
+/// Deduplicates the topics and pairs each with its validation error, if any.
+fn validate(
+    topics: Vec<RequestedTopic>,
     image: &Image,
     may: &dyn Fn(&str) -> bool,
-) -> Vec<(Asked, Option<ApiError>)> {
+) -> Vec<(RequestedTopic, Option<ApiError>)> {
     let repeated = super::repeated(topics.iter());
     let by_id: HashSet<Uuid> = topics
         .iter()
@@ -114,67 +116,70 @@ fn judged(
         .collect();
     let id_of = |name: &StrBytes| image.topic(name).map(|topic| wire_uuid(topic.id));
     let names = topics.iter().filter_map(|topic| topic.name.as_ref());
-    // Who may not delete it does not learn that name and id belong together.
-    let names = names.filter(|name| !by_id.is_empty() && may(name));
-    let ids_by_name: HashSet<Uuid> = names.filter_map(id_of).collect();
+    // Without permission to delete the topic, the client must not learn which id the name has.
+    let ids_by_name: HashSet<Uuid> = names
+        .filter(|name| !by_id.is_empty() && may(name))
+        .filter_map(id_of)
+        .collect();
     let mut seen = HashSet::new();
-    let mut judged = Vec::with_capacity(topics.len());
+    let mut validated = Vec::with_capacity(topics.len());
     for mut topic in topics {
         if !seen.insert(topic.clone()) {
             continue;
         }
-        let sentence = match &topic.name {
+        let message = match &topic.name {
             None if topic.id.is_zero() => Some("Neither topic name nor id were specified."),
             Some(_) if !topic.id.is_zero() => {
                 Some("You may not specify both topic name and topic id.")
             }
             None if repeated.contains(&topic) => Some("Duplicate topic id."),
             Some(_) if repeated.contains(&topic) => Some("Duplicate topic name."),
-            // Asked for twice, once by name and once by id: answered once, with both.
+            // Requested by both name and id: there is one result, which has both.
             None if ids_by_name.contains(&topic.id) => continue,
             None => None,
-            // Who may not delete it hears nothing of its id.
+            // The id is not revealed without permission to delete the topic.
             Some(name) if !by_id.is_empty() && !may(name) => None,
             Some(name) => id_of(name).filter(|id| by_id.contains(id)).map(|id| {
                 topic.id = id;
                 "The provided topic name maps to an ID that was already supplied."
             }),
         };
-        judged.push((topic, sentence.map(ApiError::invalid_request)));
+        validated.push((topic, message.map(ApiError::invalid_request)));
     }
-    judged
+    validated
 }
 
-/// Whether it is named by an id that this broker does not know, or not yet.
-fn is_unknown(topic: &Asked, image: &Image) -> bool {
+/// Whether the topic is identified by an id that is not in this broker's metadata image.
+fn is_unknown(topic: &RequestedTopic, image: &Image) -> bool {
     topic.name.is_none() && known(topic, image).is_none()
 }
 
-/// The topic that is meant, if there is one.
-fn known<'a>(topic: &Asked, image: &'a Image) -> Option<&'a Arc<TopicImage>> {
+/// Looks up the topic by name or id.
+fn known<'a>(topic: &RequestedTopic, image: &'a Image) -> Option<&'a Arc<TopicImage>> {
     match &topic.name {
         Some(name) => image.topic(name),
         None => image.topic_by_id(&model_uuid(topic.id)),
     }
 }
 
-/// Takes its partitions from the client's quota, or says that it is used up.
+/// Charges the partitions to the client's controller mutation quota. Returns an error if it is
+/// exceeded.
 fn over_quota(
     gateway: &Gateway,
-    topic: &Asked,
+    topic: &RequestedTopic,
     image: &Image,
     version: i16,
     context: &RequestContext,
 ) -> Option<ApiError> {
     let partitions = known(topic, image)?.partitions.len();
-    let knows_refusal = version >= FIRST_WITH_REFUSAL_BY_QUOTA;
-    let noted = context.note_changes(partitions, knows_refusal, gateway.data.clock);
+    let supports_quota_error = version >= FIRST_WITH_QUOTA_ERROR;
+    let noted = context.note_changes(partitions, supports_quota_error, gateway.data.clock);
     noted.err()
 }
 
-fn objection(
+fn deletion_error(
     gateway: &Gateway,
-    topic: &Asked,
+    topic: &RequestedTopic,
     image: &Image,
     version: i16,
     may: &dyn Fn(&str) -> bool,
@@ -194,10 +199,10 @@ fn objection(
     (!allowed).then(|| ErrorCode::TopicAuthorizationFailed.into())
 }
 
-/// One result per topic, in order.
-async fn ask(
+/// Sends the topics to the controller. Returns one result per topic, in order.
+async fn submit(
     gateway: &Gateway,
-    topics: &[Asked],
+    topics: &[RequestedTopic],
     timeout_ms: i32,
 ) -> Vec<Result<DeletedTopic, ApiError>> {
     if topics.is_empty() {
@@ -225,7 +230,7 @@ async fn ask(
 /// The result for a client that may not delete the topic. With Describe permission it learns that the topic
 /// does not exist, or the name that belongs to an id (Kafka's `ControllerApis.deleteTopics`).
 fn denied(
-    mut topic: Asked,
+    mut topic: RequestedTopic,
     image: &Image,
     version: i16,
     context: &RequestContext,
@@ -242,7 +247,7 @@ fn denied(
     refused(topic, code.into(), version)
 }
 
-fn refused(topic: Asked, error: ApiError, version: i16) -> DeletableTopicResult {
+fn refused(topic: RequestedTopic, error: ApiError, version: i16) -> DeletableTopicResult {
     message!(DeletableTopicResult {
         name: topic.name,
         topic_id: topic.id,

@@ -1,4 +1,4 @@
-//! DeleteTopics from request to answer, against a live Kafka 4.3.1.
+//! Tests of DeleteTopics. The expected responses were recorded from Kafka 4.3.1.
 
 use super::*;
 use crate::testing_tests::Fixture;
@@ -14,38 +14,41 @@ fn by_id(id: Uuid) -> DeleteTopicState {
 }
 
 fn delete(fixture: &Fixture, topics: Vec<DeleteTopicState>) -> Vec<String> {
-    let answer: DeleteTopicsResponse = fixture.ask(
+    let response: DeleteTopicsResponse = fixture.ask(
         6,
         message!(DeleteTopicsRequest {
             topics: topics,
             timeout_ms: 5_000,
         }),
     );
-    show(&answer)
+    show(&response)
 }
 
 fn delete_names(fixture: &Fixture, version: i16, names: &[&str]) -> Vec<String> {
-    let answer: DeleteTopicsResponse = fixture.ask(
+    let response: DeleteTopicsResponse = fixture.ask(
         version,
         message!(DeleteTopicsRequest {
             topic_names: names.iter().map(|name| (*name).into()).collect(),
             timeout_ms: 5_000,
         }),
     );
-    show(&answer)
+    show(&response)
 }
 
-fn show(answer: &DeleteTopicsResponse) -> Vec<String> {
-    let responses = answer.responses.iter().map(|topic| {
-        format!(
-            "{} id {} error {} {}",
-            topic.name.as_deref().unwrap_or("(null)"),
-            !topic.topic_id.is_zero(),
-            topic.error_code,
-            topic.error_message.as_deref().unwrap_or("-")
-        )
-    });
-    responses.collect()
+fn show(response: &DeleteTopicsResponse) -> Vec<String> {
+    response
+        .responses
+        .iter()
+        .map(|topic| {
+            format!(
+                "{} id {} error {} {}",
+                topic.name.as_deref().unwrap_or("(null)"),
+                !topic.topic_id.is_zero(),
+                topic.error_code,
+                topic.error_message.as_deref().unwrap_or("-")
+            )
+        })
+        .collect()
 }
 
 fn id_of(fixture: &Fixture, name: &str) -> Uuid {
@@ -73,7 +76,7 @@ fn topics_are_deleted_by_name_and_by_id() {
 }
 
 #[test]
-fn what_is_not_there_is_told_in_the_terms_it_was_asked_in() {
+fn the_error_for_a_missing_topic_depends_on_name_or_id() {
     let fixture = Fixture::new();
     assert_eq!(
         delete(
@@ -98,7 +101,7 @@ fn what_is_not_there_is_told_in_the_terms_it_was_asked_in() {
 }
 
 #[test]
-fn a_topic_that_is_asked_for_twice_is_not_deleted() {
+fn a_topic_that_is_requested_twice_is_not_deleted() {
     let fixture = Fixture::new();
     fixture.create("del3", 1, &[]);
     let id = id_of(&fixture, "del3");
@@ -131,7 +134,7 @@ fn a_topic_that_is_asked_for_twice_is_not_deleted() {
 }
 
 #[test]
-fn a_broker_that_deletes_no_topics_says_so() {
+fn deletion_is_rejected_when_it_is_disabled() {
     let fixture = Fixture::with_file(&[("delete.topic.enable", "false")]);
     fixture.create("keep", 1, &[]);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! DescribeCluster: the cluster's id, a controller to talk to and the brokers (KIP-700).
+//! DescribeCluster: returns the cluster id, a controller id and the brokers (KIP-700).
 
 use super::cluster_view::ClusterView;
 use super::gateway::Gateway;
@@ -12,11 +12,10 @@ use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use milena_wire::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, StrBytes};
 
-/// "Tell me the brokers", as opposed to the controllers (KIP-919).
+/// The endpoint types (KIP-919).
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DescribeClusterRequest,
@@ -58,7 +57,7 @@ pub(super) async fn handle(
     })
 }
 
-/// The answer of a controller: the voters, and which of them leads.
+/// The response on a controller listener: the voters and their leader.
 pub(super) fn controllers(
     request: &DescribeClusterRequest,
     cluster_id: &str,
@@ -99,7 +98,7 @@ fn describe(
     })
 }
 
-/// The answer to who may not know a controller.
+/// The response on a controller listener to an unauthorized client.
 pub(super) fn refused() -> DescribeClusterResponse {
     let error = ErrorCode::ClusterAuthorizationFailed;
     refuse(error, error.message().to_owned())

@@ -1,7 +1,7 @@
-//! DescribeConfigs: the values of a resource's keys, where they come from and what they mean.
+//! DescribeConfigs: returns the values of a resource's keys with their sources and documentation.
 //!
-//! Follows Kafka's `ConfigHelper`, also where it is peculiar: a broker key that is only set through
-//! an alias (`log.retention.hours` for `log.retention.ms`) is shown without synonyms, as a default.
+//! Follows Kafka's `ConfigHelper`, including its quirks: a broker key that is set only through an
+//! alias (`log.retention.hours` for `log.retention.ms`) is shown as a default, without synonyms.
 
 mod resource;
 
@@ -23,17 +23,17 @@ use milena_wire::protocol::messages::{DescribeConfigsRequest, DescribeConfigsRes
 /// The first version with types and documentation (KIP-569).
 const FIRST_WITH_TYPES: i16 = 3;
 
-/// The most memory one answer may take, as far as its values go. A resource is a few hundred bytes
-/// in the request and some ten thousand here, and nothing keeps a request from naming the same one a
-/// hundred thousand times. Enough for all keys of 5,000 topics with synonyms.
+/// The approximate memory limit of one response. A resource takes a few hundred bytes in the
+/// request but tens of thousands in the response, and a request may repeat it without limit. The
+/// limit fits all keys of 5,000 topics with synonyms.
 const DESCRIBED_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// What is said of the resources beyond it.
+/// The error message for the resources beyond that limit.
 const TOO_MUCH: &str =
-    "The answer would be too large; ask for fewer resources, or only for some of their keys.";
-/// What an entry or a synonym takes beside its texts.
+    "The response would be too large; request fewer resources, or only some of their keys.";
+/// The estimated size of an entry or synonym, excluding its strings.
 const ENTRY_BYTES: usize = 256;
 
-/// What beside the values is wanted.
+/// The optional parts of the response.
 #[derive(Clone, Copy)]
 struct Options {
     synonyms: bool,
@@ -41,7 +41,6 @@ struct Options {
     documentation: bool,
 }
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DescribeConfigsRequest,
@@ -77,11 +76,13 @@ fn too_much(resource: DescribeConfigsResource) -> DescribeConfigsResult {
     })
 }
 
-/// The memory an entry takes, as good as it need be.
+/// Estimates the memory of an entry.
 fn weight(entry: &DescribeConfigsResourceResult) -> usize {
     let text = |value: &Option<StrBytes>| value.as_ref().map_or(0, |value| value.len());
-    let synonyms = entry.synonyms.iter();
-    let synonyms = synonyms.map(|synonym| ENTRY_BYTES + synonym.name.len() + text(&synonym.value));
+    let synonyms = entry
+        .synonyms
+        .iter()
+        .map(|synonym| ENTRY_BYTES + synonym.name.len() + text(&synonym.value));
     let own = entry.name.len() + text(&entry.value) + text(&entry.documentation);
     ENTRY_BYTES + own + synonyms.sum::<usize>()
 }
@@ -92,13 +93,15 @@ fn describe(
     options: Options,
     context: &RequestContext,
 ) -> DescribeConfigsResult {
-    let asked: Option<HashSet<StrBytes>> = resource
+    let requested: Option<HashSet<StrBytes>> = resource
         .configuration_keys
         .filter(|keys| !keys.is_empty())
         .map(|keys| keys.into_iter().collect());
-    let is_asked = |entry: &Described| {
+    let is_requested = |entry: &Described| {
         let name = || StrBytes::from(entry.name.as_str());
-        asked.as_ref().is_none_or(|asked| asked.contains(&name()))
+        requested
+            .as_ref()
+            .is_none_or(|requested| requested.contains(&name()))
     };
     let described = describe_resource(
         gateway,
@@ -115,7 +118,7 @@ fn describe(
         Ok(entries) => {
             result.configs = entries
                 .into_iter()
-                .filter(is_asked)
+                .filter(is_requested)
                 .map(|entry| show(entry, options))
                 .collect();
         }
@@ -127,7 +130,7 @@ fn describe(
     result
 }
 
-/// An unknown topic is answered with an empty sentence, as Kafka does.
+/// Returns the message for an error code. As in Kafka, it is empty for an unknown topic.
 fn default_message(code: ErrorCode) -> Option<StrBytes> {
     Some(match code {
         ErrorCode::UnknownTopicOrPartition => "".into(),

@@ -1,4 +1,5 @@
-//! DescribeConfigs and ListConfigResources, against answers of a live Kafka 4.3.1.
+//! Tests of DescribeConfigs and ListConfigResources. The expected responses were recorded from
+//! Kafka 4.3.1.
 
 use expect_test::{Expect, expect};
 
@@ -31,14 +32,14 @@ fn set(fixture: &Fixture, kind: ResourceKind, name: &str, key: &str, value: &str
     assert!(!format!("{reply:?}").contains("Err"), "{reply:?}");
 }
 
-fn ask(
+fn describe_one(
     fixture: &Fixture,
     version: i16,
     kind: i8,
     name: &str,
     keys: &[&str],
 ) -> DescribeConfigsResult {
-    let answer: DescribeConfigsResponse = fixture.ask(
+    let response: DescribeConfigsResponse = fixture.ask(
         version,
         message!(DescribeConfigsRequest {
             resources: vec![message!(DescribeConfigsResource {
@@ -49,14 +50,14 @@ fn ask(
             include_synonyms: true,
         }),
     );
-    answer.results.into_iter().next().unwrap()
+    response.results.into_iter().next().unwrap()
 }
 
 fn show(result: &DescribeConfigsResult) -> String {
     let mut lines = Vec::new();
     if result.error_code != 0 {
-        let sentence = result.error_message.as_deref().unwrap_or("(null)");
-        lines.push(format!("error {} {sentence}", result.error_code));
+        let message = result.error_message.as_deref().unwrap_or("(null)");
+        lines.push(format!("error {} {message}", result.error_code));
     }
     for config in &result.configs {
         let synonyms: Vec<String> = config
@@ -93,11 +94,11 @@ fn show(result: &DescribeConfigsResult) -> String {
 }
 
 fn check(fixture: &Fixture, kind: i8, name: &str, keys: &[&str], expected: Expect) {
-    expected.assert_eq(&show(&ask(fixture, 4, kind, name, keys)));
+    expected.assert_eq(&show(&describe_one(fixture, 4, kind, name, keys)));
 }
 
 #[test]
-fn a_topics_value_stands_above_the_brokers_and_those_above_the_default() {
+fn a_topic_value_overrides_the_broker_value_which_overrides_the_default() {
     let fixture = Fixture::with_file(&[("log.retention.hours", "168")]);
     fixture.create("conf", 1, &[("retention.ms", "1000")]);
     let keys = ["retention.ms", "cleanup.policy", "no.such"];
@@ -169,7 +170,7 @@ fn a_topics_value_stands_above_the_brokers_and_those_above_the_default() {
 fn every_key_is_described_when_none_is_named() {
     let fixture = Fixture::new();
     fixture.create("conf", 1, &[]);
-    assert_eq!(ask(&fixture, 4, 2, "conf", &[]).configs.len(), 37);
+    assert_eq!(describe_one(&fixture, 4, 2, "conf", &[]).configs.len(), 37);
     let all: DescribeConfigsResponse = fixture.ask(
         1,
         message!(DescribeConfigsRequest {
@@ -182,27 +183,27 @@ fn every_key_is_described_when_none_is_named() {
     );
     assert_eq!(all.results[0].configs.len(), 37);
     assert!(all.results[0].configs.iter().all(|c| c.synonyms.is_empty()));
-    assert!(ask(&fixture, 4, 4, "1", &[]).configs.len() > 300);
+    assert!(describe_one(&fixture, 4, 4, "1", &[]).configs.len() > 300);
 }
 
 #[test]
-fn every_version_is_answered_and_types_come_with_the_third() {
+fn config_types_are_returned_from_version_3() {
     let fixture = Fixture::new();
     fixture.create("conf", 1, &[]);
     for version in 1..=4 {
-        let told = ask(&fixture, version, 2, "conf", &["segment.ms"]);
+        let outcome = describe_one(&fixture, version, 2, "conf", &["segment.ms"]);
         let config_type = if version < 3 { 0 } else { 5 };
-        assert_eq!(told.configs[0].config_type, config_type, "{version}");
-        assert_eq!(told.configs[0].value.as_deref(), Some("604800000"));
+        assert_eq!(outcome.configs[0].config_type, config_type, "{version}");
+        assert_eq!(outcome.configs[0].value.as_deref(), Some("604800000"));
     }
 }
 
 #[test]
-fn documentation_is_told_when_it_is_wanted() {
+fn documentation_is_returned_on_request() {
     let fixture = Fixture::new();
     fixture.create("conf", 1, &[]);
     for wanted in [false, true] {
-        let answer: DescribeConfigsResponse = fixture.ask(
+        let response: DescribeConfigsResponse = fixture.ask(
             4,
             message!(DescribeConfigsRequest {
                 resources: vec![message!(DescribeConfigsResource {
@@ -213,18 +214,18 @@ fn documentation_is_told_when_it_is_wanted() {
                 include_documentation: wanted,
             }),
         );
-        for config in &answer.results[0].configs {
-            let told = config
+        for config in &response.results[0].configs {
+            let outcome = config
                 .documentation
                 .as_deref()
                 .is_some_and(|d| d.len() > 10);
-            assert_eq!(told, wanted, "{}", config.name);
+            assert_eq!(outcome, wanted, "{}", config.name);
         }
     }
 }
 
 #[test]
-fn secrets_are_never_shown_and_fixed_keys_say_so() {
+fn secrets_are_hidden_and_static_keys_are_read_only() {
     let fixture = Fixture::with_file(&[("ssl.key.password", "hush"), ("node.id", "1")]);
     check(
         &fixture,
@@ -246,7 +247,7 @@ fn secrets_are_never_shown_and_fixed_keys_say_so() {
 }
 
 #[test]
-fn a_rate_that_no_file_holds_is_described_once_it_is_set() {
+fn a_dynamic_only_key_is_described_once_it_is_set() {
     let fixture = Fixture::new();
     let rate = "leader.replication.throttled.rate";
     check(&fixture, 4, "1", &[rate], expect![[""]]);
@@ -263,9 +264,9 @@ fn a_rate_that_no_file_holds_is_described_once_it_is_set() {
 }
 
 #[test]
-fn resources_that_are_none_are_refused_in_kafkas_words() {
+fn invalid_resources_are_rejected_with_kafkas_messages() {
     let fixture = Fixture::new();
-    for (kind, name, told) in [
+    for (kind, name, outcome) in [
         (2, "nosuch", "error 3 \n"),
         (
             2,
@@ -294,11 +295,14 @@ fn resources_that_are_none_are_refused_in_kafkas_words() {
             "error 42 Unexpected broker id, expected 1 but received 7\n",
         ),
     ] {
-        let told = told.replace(" \n", "\n");
-        assert_eq!(show(&ask(&fixture, 4, kind, name, &["retention.ms"])), told);
+        let outcome = outcome.replace(" \n", "\n");
+        assert_eq!(
+            show(&describe_one(&fixture, 4, kind, name, &["retention.ms"])),
+            outcome
+        );
     }
     for kind in [0, 1, 3, -1, 127] {
-        assert_eq!(ask(&fixture, 4, kind, "x", &[]).error_code, 42);
+        assert_eq!(describe_one(&fixture, 4, kind, "x", &[]).error_code, 42);
     }
 }
 
@@ -364,18 +368,18 @@ fn loggers_groups_and_subscriptions_are_described_too() {
 }
 
 fn list(fixture: &Fixture, version: i16, types: &[i8]) -> String {
-    let answer: ListConfigResourcesResponse = fixture.ask(
+    let response: ListConfigResourcesResponse = fixture.ask(
         version,
         message!(ListConfigResourcesRequest {
             resource_types: types.to_vec()
         }),
     );
-    let names: Vec<String> = answer
+    let names: Vec<String> = response
         .config_resources
         .iter()
         .map(|resource| format!("{}:{}", resource.resource_type, resource.resource_name))
         .collect();
-    format!("error {} {}", answer.error_code, names.join(" "))
+    format!("error {} {}", response.error_code, names.join(" "))
 }
 
 #[test]
@@ -404,7 +408,7 @@ fn resources_are_listed_by_kind() {
 }
 
 #[test]
-fn a_resource_named_ever_so_often_fills_one_answer_and_no_more() {
+fn the_response_size_is_limited_when_a_resource_is_repeated() {
     let fixture = Fixture::new();
     let resource = message!(DescribeConfigsResource {
         resource_type: 4,
@@ -418,7 +422,7 @@ fn a_resource_named_ever_so_often_fills_one_answer_and_no_more() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap();
-    // Asked without a frame: an answer of this size is more than our own decoder takes.
+    // Call the handler directly, because the response exceeds the limit of our own decoder.
     let context = RequestContext {
         connection: Rc::new(Connection::anonymous("PLAINTEXT", "127.0.0.1")),
         client_id: None,
@@ -426,12 +430,12 @@ fn a_resource_named_ever_so_often_fills_one_answer_and_no_more() {
         authorization: None,
         quotas: None,
     };
-    let answer = runtime.block_on(handle(&fixture.gateway, request, 4, &context));
-    let codes: Vec<i16> = answer.results.iter().map(|one| one.error_code).collect();
-    let told = codes.iter().take_while(|code| **code == 0).count();
-    assert!(0 < told && told < 3000, "{told}");
+    let response = runtime.block_on(handle(&fixture.gateway, request, 4, &context));
+    let codes: Vec<i16> = response.results.iter().map(|one| one.error_code).collect();
+    let outcome = codes.iter().take_while(|code| **code == 0).count();
+    assert!(0 < outcome && outcome < 3000, "{outcome}");
     let refused = ErrorCode::PolicyViolation.code();
-    assert!(codes[told..].iter().all(|code| *code == refused));
+    assert!(codes[outcome..].iter().all(|code| *code == refused));
     assert_eq!(codes.len(), 3000);
 }
 
@@ -450,14 +454,17 @@ fn listener_keys_are_described_with_their_values_unless_they_are_secrets() {
     set(&fixture, ResourceKind::Broker, "1", password, "hunter2");
     set(&fixture, ResourceKind::Broker, "1", unknown, "hunter2");
 
-    let described = ask(&fixture, 4, 4, "1", &[location]).configs.remove(0);
+    let described = describe_one(&fixture, 4, 4, "1", &[location])
+        .configs
+        .remove(0);
     assert_eq!(described.value.as_deref(), Some("new.pem"));
     assert_eq!(
         (described.is_sensitive, described.config_source),
         (false, 2)
     );
-    let synonyms = described.synonyms.iter();
-    let synonyms: Vec<_> = synonyms
+    let synonyms: Vec<_> = described
+        .synonyms
+        .iter()
         .map(|one| (&*one.name, one.value.as_deref().unwrap(), one.source))
         .collect();
     let expected = [
@@ -467,7 +474,7 @@ fn listener_keys_are_described_with_their_values_unless_they_are_secrets() {
     ];
     assert_eq!(synonyms, expected);
 
-    let secrets = ask(&fixture, 4, 4, "1", &[password, jaas, unknown]);
+    let secrets = describe_one(&fixture, 4, 4, "1", &[password, jaas, unknown]);
     assert_eq!(secrets.configs.len(), 3);
     assert!(secrets.configs.iter().all(|config| config.is_sensitive));
     assert!(!show(&secrets).contains("hunter2"));
@@ -479,7 +486,7 @@ fn urls_are_described_without_their_credentials() {
     let own = "listener.name.ssl.oauthbearer.sasl.oauthbearer.jwks.endpoint.url";
     let url = "https://broker:hunter2@issuer/keys";
     let fixture = Fixture::with_file(&[(general, url), (own, url)]);
-    let described = ask(&fixture, 4, 4, "1", &[general, own]);
+    let described = describe_one(&fixture, 4, 4, "1", &[general, own]);
     let values: Vec<_> = described
         .configs
         .iter()
@@ -495,8 +502,14 @@ fn internal_segment_bytes_overrides_segment_bytes_and_is_described_only_when_set
     let fixture = Fixture::new();
     fixture.create("plain", 1, &[]);
     fixture.create("small", 1, &[(key, "1024")]);
-    assert!(ask(&fixture, 4, 2, "plain", &[key]).configs.is_empty());
-    let described = ask(&fixture, 4, 2, "small", &[key]).configs.remove(0);
+    assert!(
+        describe_one(&fixture, 4, 2, "plain", &[key])
+            .configs
+            .is_empty()
+    );
+    let described = describe_one(&fixture, 4, 2, "small", &[key])
+        .configs
+        .remove(0);
     assert_eq!(described.value.as_deref(), Some("1024"));
     let image = fixture.gateway.image.load();
     let facts = &fixture.gateway.facts;

@@ -1,7 +1,7 @@
 //! DescribeGroups: classic groups with their members (`GroupMetadataManager.describeGroups`).
 //!
-//! Versions: 3 can tell what the asker may do, 4 names static members, 6 says of a group that is not
-//! there that it is not (KIP-1043), where earlier ones call it dead.
+//! Version 3 adds authorized operations and version 4 static members. Version 6 returns
+//! GROUP_ID_NOT_FOUND for a missing group (KIP-1043), which earlier versions report as dead.
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
@@ -19,14 +19,13 @@ use milena_wire::protocol::messages::describe_groups_response::{
 };
 use milena_wire::protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, StrBytes};
 
-/// The first version that tells what the asker may do.
+/// The first version with authorized operations.
 const FIRST_WITH_OPERATIONS: i16 = 3;
-/// The first version that knows a group which is not there.
+/// The first version that returns GROUP_ID_NOT_FOUND.
 const FIRST_WITH_NOT_FOUND: i16 = 6;
-/// What Kafka calls the state of a group that is not there.
+/// The state that Kafka reports for a missing group.
 const DEAD: &str = "Dead";
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DescribeGroupsRequest,
@@ -34,19 +33,23 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> DescribeGroupsResponse {
     let named = bounded_once(gateway, request.groups, |group| group);
-    // Judged once: ACLs may change until the answers are there.
+    // Authorize only once, because ACLs may change before the replies arrive.
     let may = |group: &StrBytes| authorize(context, Operation::Describe, Resource::Group(group));
-    let judged = named.into_iter().map(|group| (may(&group), group));
-    let judged: Vec<(bool, StrBytes)> = judged.collect();
-    let asked = judged.iter().filter(|(may, _)| *may);
-    let questions = asked.map(|(_, group)| (owned(group), Request::DescribeClassic));
+    let checked: Vec<(bool, StrBytes)> = named
+        .into_iter()
+        .map(|group| (may(&group), group))
+        .collect();
+    let requests = checked
+        .iter()
+        .filter(|(may, _)| *may)
+        .map(|(_, group)| (owned(group), Request::DescribeClassic));
     let mut replies = gateway
         .groups
-        .ask_many(questions.collect())
+        .ask_many(requests.collect())
         .await
         .into_iter();
     let operations = version >= FIRST_WITH_OPERATIONS && request.include_authorized_operations;
-    let groups = judged.into_iter().map(|(may, group)| {
+    let groups = checked.into_iter().map(|(may, group)| {
         if !may {
             return refused(
                 group,

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: this broker's log directories, their space and what lies in them (KIP-113,
+//! DescribeLogDirs: returns this broker's log directories with their space and replicas (KIP-113,
 //! KIP-827).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -13,10 +13,9 @@ use milena_wire::protocol::messages::describe_log_dirs_response::{
 };
 use milena_wire::protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, StrBytes};
 
-/// The partitions that are asked for; `None` is all of them.
-type Asked = Option<HashMap<StrBytes, HashSet<i32>>>;
+/// The requested partitions; `None` means all.
+type Requested = Option<HashMap<StrBytes, HashSet<i32>>>;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DescribeLogDirsRequest,
@@ -28,39 +27,43 @@ pub(super) async fn handle(
             error_code: ErrorCode::ClusterAuthorizationFailed.code()
         });
     }
-    let asked = request.topics.map(by_topic);
+    let requested = request.topics.map(by_topic);
     let reports = gateway.log_dirs.log_dirs().await;
     message!(DescribeLogDirsResponse {
         results: reports
             .into_iter()
-            .map(|report| describe(report, &asked))
+            .map(|report| describe(report, &requested))
             .collect(),
     })
 }
 
 fn by_topic(topics: Vec<DescribableLogDirTopic>) -> HashMap<StrBytes, HashSet<i32>> {
-    let mut asked: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
+    let mut requested: HashMap<StrBytes, HashSet<i32>> = HashMap::new();
     for topic in topics {
-        asked
+        requested
             .entry(topic.topic)
             .or_default()
             .extend(topic.partitions);
     }
-    asked
+    requested
 }
 
-fn is_asked(asked: &Asked, replica: &LogDirReplica) -> bool {
-    let Some(asked) = asked else {
+fn is_requested(requested: &Requested, replica: &LogDirReplica) -> bool {
+    let Some(requested) = requested else {
         return true;
     };
-    asked
+    requested
         .get(&StrBytes::from(&*replica.topic))
         .is_some_and(|partitions| partitions.contains(&replica.partition))
 }
 
-fn describe(report: LogDirReport, asked: &Asked) -> DescribeLogDirsResult {
+fn describe(report: LogDirReport, requested: &Requested) -> DescribeLogDirsResult {
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for replica in report.replicas.iter().filter(|r| is_asked(asked, r)) {
+    for replica in report
+        .replicas
+        .iter()
+        .filter(|r| is_requested(requested, r))
+    {
         let partition = message!(DescribeLogDirsPartition {
             partition_index: replica.partition,
             partition_size: replica.size_bytes,
@@ -69,9 +72,10 @@ fn describe(report: LogDirReport, asked: &Asked) -> DescribeLogDirsResult {
         });
         topics.entry(&replica.topic).or_default().push(partition);
     }
-    let error = match report.is_offline {
-        true => ErrorCode::KafkaStorageError,
-        false => ErrorCode::None,
+    let error = if report.is_offline {
+        ErrorCode::KafkaStorageError
+    } else {
+        ErrorCode::None
     };
     message!(DescribeLogDirsResult {
         error_code: error.code(),

@@ -1,4 +1,4 @@
-//! DescribeProducers: the producers a partition remembers (KIP-664).
+//! DescribeProducers: returns the producer state of partitions (KIP-664).
 
 use super::errors;
 use super::gateway::Gateway;
@@ -12,7 +12,6 @@ use milena_wire::protocol::messages::describe_producers_response::{
 };
 use milena_wire::protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DescribeProducersRequest,
@@ -20,7 +19,7 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> DescribeProducersResponse {
     let image = gateway.image.load_full();
-    let mut asked = Vec::new();
+    let mut queries = Vec::new();
     for topic in &request.topics {
         let found = match find_named(&image, context, Operation::Read, &topic.name) {
             Err(ErrorCode::UnknownTopicOrPartition)
@@ -31,14 +30,17 @@ pub(super) async fn handle(
             found => found,
         };
         let indexes = topic.partition_indexes.iter();
-        asked.extend(indexes.map(|index| (target(found, *index), ())));
+        queries.extend(indexes.map(|index| (target(found, *index), ())));
     }
-    let question = |(), slot| ListProducers { slot };
-    let listed = ask(gateway, &asked, question, errors::fetch_refusal_code).await;
+    let query = |(), slot| ListProducers { slot };
+    let listed = ask(gateway, &queries, query, errors::fetch_refusal_code).await;
     let mut listed = listed.into_iter();
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partition_indexes.iter().zip(listed.by_ref());
-        let partitions = partitions.map(|(index, listed)| answer(*index, listed));
+        let partitions = topic
+            .partition_indexes
+            .iter()
+            .zip(listed.by_ref())
+            .map(|(index, listed)| partition_response(*index, listed));
         message!(TopicResponse {
             name: topic.name.clone(),
             partitions: partitions.collect(),
@@ -49,7 +51,10 @@ pub(super) async fn handle(
     })
 }
 
-fn answer(index: i32, listed: Result<Vec<DescribedProducer>, ErrorCode>) -> PartitionResponse {
+fn partition_response(
+    index: i32,
+    listed: Result<Vec<DescribedProducer>, ErrorCode>,
+) -> PartitionResponse {
     let error = listed.as_ref().err().copied().unwrap_or(ErrorCode::None);
     let mut producers = listed.unwrap_or_default();
     producers.sort_unstable_by_key(|producer| producer.producer_id);

@@ -1,7 +1,7 @@
-//! DescribeQuorum: the state of the metadata quorum, under the name Kafka gives its log (KIP-595).
+//! DescribeQuorum: returns the state of the metadata quorum (KIP-595).
 //!
-//! The quorum here is not Kafka's log of that name, but leader, voters and progress mean the same
-//! to an operator.
+//! Milena's quorum does not use Kafka's `__cluster_metadata` log, but it is described under that
+//! name. Leader, voters and progress mean the same to an operator.
 
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
@@ -14,13 +14,12 @@ use milena_wire::protocol::messages::describe_quorum_response::{
 };
 use milena_wire::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 
-/// The name under which Kafka's tools ask.
+/// The topic name that Kafka's tools request.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const METADATA_PARTITION: i32 = 0;
-/// The first version with messages (KIP-853). Its directory ids and its nodes stay empty.
+/// The first version with error messages and node endpoints (KIP-853). Directory ids stay empty.
 const FIRST_WITH_MESSAGES: i16 = 2;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DescribeQuorumRequest,
@@ -34,14 +33,14 @@ pub(super) async fn handle(
     describe(&status, gateway.data.clock.wall(), request, version)
 }
 
-/// The answer to who may not know.
+/// The response to an unauthorized client.
 pub(super) fn refused() -> DescribeQuorumResponse {
     message!(DescribeQuorumResponse {
         error_code: ErrorCode::ClusterAuthorizationFailed.code()
     })
 }
 
-/// The answer, from what the quorum says of itself.
+/// Builds the response from the quorum's status.
 pub(super) fn describe(
     status: &QuorumDescription,
     now: Timestamp,
@@ -55,8 +54,10 @@ pub(super) fn describe(
         Some(leader) => describe_status(status, leader, now, version),
         None => failed(ErrorCode::LeaderNotAvailable, partition, version),
     };
-    let topics = request.topics.into_iter();
-    let topics = topics.map(|topic| describe_topic(topic, &describe));
+    let topics = request
+        .topics
+        .into_iter()
+        .map(|topic| describe_topic(topic, &describe));
     let mut response = message!(DescribeQuorumResponse {
         topics: topics.collect()
     });
@@ -67,7 +68,7 @@ pub(super) fn describe(
     response
 }
 
-/// Where the members are reached.
+/// Returns the controller endpoints of the members.
 fn describe_nodes(status: &QuorumDescription) -> Vec<Node> {
     let node = |id: &BrokerId| {
         let (host, port) = status.address(*id)?;
@@ -100,18 +101,18 @@ fn describe_topic(
 }
 
 fn failed(code: ErrorCode, partition: i32, version: i16) -> PartitionData {
-    let mut answer = message!(PartitionData {
+    let mut data = message!(PartitionData {
         partition_index: partition,
         error_code: code.code(),
     });
     if version >= FIRST_WITH_MESSAGES {
         let message = match code {
-            ErrorCode::LeaderNotAvailable => "This node reaches no active controller.",
+            ErrorCode::LeaderNotAvailable => "This node cannot reach an active controller.",
             _ => code.message(),
         };
-        answer.error_message = Some(message.into());
+        data.error_message = Some(message.into());
     }
-    answer
+    data
 }
 
 fn describe_status(
@@ -122,7 +123,7 @@ fn describe_status(
 ) -> PartitionData {
     let offset = |offset: u64| i64::try_from(offset).unwrap_or(i64::MAX);
     let replica = |replica: &QuorumReplica| {
-        // The leader asks nobody and has everything.
+        // The leader never fetches and is always caught up.
         let silent = status.silent_ms.get(&replica.id);
         let seen = match silent.and_then(|silent| i64::try_from(*silent).ok()) {
             _ if replica.id == leader => now,
@@ -138,7 +139,7 @@ fn describe_status(
             last_caught_up_timestamp: caught_up.0,
         })
     };
-    let mut answer = message!(PartitionData {
+    let mut data = message!(PartitionData {
         partition_index: METADATA_PARTITION,
         leader_id: leader.0,
         leader_epoch: i32::try_from(status.leader_epoch).unwrap_or(i32::MAX),
@@ -147,7 +148,7 @@ fn describe_status(
         observers: status.observers.iter().map(replica).collect(),
     });
     if version >= FIRST_WITH_MESSAGES {
-        answer.error_message = Some("".into());
+        data.error_message = Some("".into());
     }
-    answer
+    data
 }

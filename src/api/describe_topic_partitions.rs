@@ -1,6 +1,6 @@
-//! DescribeTopicPartitions: topics and their partitions, a page at a time (KIP-966).
+//! DescribeTopicPartitions: returns topics and their partitions in pages (KIP-966).
 //!
-//! Lists are empty, never null: null ends the Java Admin client.
+//! Lists are empty and never null, because null makes the Java admin client fail.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -23,7 +23,7 @@ use milena_wire::protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, wire_uuid,
 };
 
-/// Answers one page.
+/// Returns one page.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DescribeTopicPartitionsRequest,
@@ -34,7 +34,7 @@ pub(super) async fn handle(
     let start = request.cursor;
     let all = request.topics.is_empty();
     let first = start.as_ref().map_or("", |cursor| &*cursor.topic_name);
-    // In order of name, each once: the cursor is a name.
+    // Sorted and deduplicated, because the cursor is a topic name.
     let named: BTreeSet<Arc<str>> = request
         .topics
         .iter()
@@ -88,20 +88,20 @@ struct Page<'a> {
     view: ClusterView<'a>,
     context: &'a RequestContext,
     start: Option<&'a Start>,
-    /// How many more partitions it takes.
+    /// The number of partitions that still fit.
     remaining: i32,
     response: DescribeTopicPartitionsResponse,
 }
 
 impl Page<'_> {
-    /// Adds a topic, or what fits of it; tells whether there is room for another.
+    /// Adds as much of a topic as fits. Returns `false` once the page is complete.
     fn add(&mut self, name: &str, only_existing: bool) -> bool {
         let topic = Resource::Topic(name);
         if only_existing && !may_see(self.context, Operation::Describe, topic) {
             return true;
         }
         if self.remaining == 0 {
-            self.turn(name, 0);
+            self.set_next_cursor(name, 0);
             return false;
         }
         if !only_existing && !authorize(self.context, Operation::Describe, topic) {
@@ -147,7 +147,7 @@ impl Page<'_> {
                 ),
             }));
         if end < count {
-            self.turn(&topic.name, end);
+            self.set_next_cursor(&topic.name, end);
             return false;
         }
         true
@@ -159,7 +159,8 @@ impl Page<'_> {
         index: i32,
     ) -> Option<DescribeTopicPartitionsResponsePartition> {
         let partition = topic.partition(index)?;
-        let (view, special) = (self.view.partition(partition), partition.special());
+        let view = self.view.partition(partition);
+        let special = partition.special();
         Some(message!(DescribeTopicPartitionsResponsePartition {
             error_code: view.error.code(),
             partition_index: index,
@@ -173,8 +174,8 @@ impl Page<'_> {
         }))
     }
 
-    /// Says where the next page begins.
-    fn turn(&mut self, topic: &str, partition: i32) {
+    /// Sets the cursor of the next page.
+    fn set_next_cursor(&mut self, topic: &str, partition: i32) {
         self.response.next_cursor = Some(message!(Cursor {
             topic_name: topic.into(),
             partition_index: partition,

@@ -1,16 +1,16 @@
-//! Pages of DescribeTopicPartitions, against answers of a live Kafka 4.3.1.
+//! Tests of DescribeTopicPartitions paging. The expected responses were recorded from Kafka 4.3.1.
 
 use super::*;
 use crate::testing_tests::Fixture;
 use milena_wire::protocol::messages::describe_topic_partitions_request::TopicRequest;
 
-fn ask(fixture: &Fixture, names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> String {
+fn page(fixture: &Fixture, names: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> String {
     let topic = |name: &&str| {
         message!(TopicRequest {
             name: (*name).into()
         })
     };
-    let answer: DescribeTopicPartitionsResponse = fixture.ask(
+    let response: DescribeTopicPartitionsResponse = fixture.ask(
         0,
         message!(DescribeTopicPartitionsRequest {
             topics: names.iter().map(topic).collect(),
@@ -21,7 +21,7 @@ fn ask(fixture: &Fixture, names: &[&str], limit: i32, cursor: Option<(&str, i32)
             })),
         }),
     );
-    let mut shown: Vec<String> = answer
+    let mut shown: Vec<String> = response
         .topics
         .iter()
         .map(|topic| {
@@ -37,7 +37,7 @@ fn ask(fixture: &Fixture, names: &[&str], limit: i32, cursor: Option<(&str, i32)
             }
         })
         .collect();
-    if let Some(next) = &answer.next_cursor {
+    if let Some(next) = &response.next_cursor {
         shown.push(format!("next {}-{}", next.topic_name, next.partition_index));
     }
     shown.join(" ")
@@ -51,9 +51,9 @@ fn fixture() -> Fixture {
 }
 
 #[test]
-fn a_page_ends_at_its_limit_and_tells_where_to_go_on() {
+fn a_page_ends_at_its_limit_and_has_a_cursor() {
     let fixture = fixture();
-    for (names, limit, told) in [
+    for (names, limit, expected) in [
         (&["meta"][..], 2000, "meta[0, 1]"),
         (&["meta"], 1, "meta[0] next meta-1"),
         (&["meta"], 0, "meta[0] next meta-1"),
@@ -63,14 +63,18 @@ fn a_page_ends_at_its_limit_and_tells_where_to_go_on() {
         (&["meta", "meta"], 5, "meta[0, 1]"),
         (&[], 2000, "auto1[0] meta[0, 1]"),
     ] {
-        assert_eq!(ask(&fixture, names, limit, None), told, "{names:?} {limit}");
+        assert_eq!(
+            page(&fixture, names, limit, None),
+            expected,
+            "{names:?} {limit}"
+        );
     }
 }
 
 #[test]
 fn the_next_page_begins_at_the_cursor() {
     let fixture = fixture();
-    for (names, cursor, told) in [
+    for (names, cursor, expected) in [
         (&["meta"][..], ("meta", 1), "meta[1]"),
         (&["meta"], ("meta", 5), "meta[]"),
         (&["meta"], ("meta", -1), "meta!42"),
@@ -80,24 +84,24 @@ fn the_next_page_begins_at_the_cursor() {
         (&[], ("auto2", 0), "meta[0, 1]"),
     ] {
         assert_eq!(
-            ask(&fixture, names, 9, Some(cursor)),
-            told,
+            page(&fixture, names, 9, Some(cursor)),
+            expected,
             "{names:?} {cursor:?}"
         );
     }
 }
 
 #[test]
-fn names_without_a_topic_are_told_each_by_itself() {
+fn missing_and_invalid_topics_get_individual_errors() {
     assert_eq!(
-        ask(&fixture(), &["meta", "nosuch", "bad/name", ""], 2000, None),
+        page(&fixture(), &["meta", "nosuch", "bad/name", ""], 2000, None),
         "!17 bad/name!17 meta[0, 1] nosuch!3"
     );
 }
 
 #[test]
-fn the_brokers_limit_holds_whatever_is_asked() {
+fn the_brokers_limit_caps_the_requested_limit() {
     let fixture = Fixture::with_file(&[("max.request.partition.size.limit", "1")]);
     fixture.create("meta", 2, &[]);
-    assert_eq!(ask(&fixture, &[], 2000, None), "meta[0] next meta-1");
+    assert_eq!(page(&fixture, &[], 2000, None), "meta[0] next meta-1");
 }

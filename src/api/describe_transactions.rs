@@ -1,4 +1,4 @@
-//! DescribeTransactions (KIP-664): where the transactions of some ids stand.
+//! DescribeTransactions: returns the state of transactional ids (KIP-664).
 
 use super::errors::transaction_code;
 use super::gateway::{Gateway, TransactionQuestion};
@@ -15,7 +15,6 @@ use milena_wire::protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, StrBytes,
 };
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: DescribeTransactionsRequest,
@@ -43,12 +42,12 @@ async fn describe(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let question = TransactionQuestion {
+    let call = TransactionQuestion {
         request: Request::Describe,
         wait: CLIENT_WAIT,
         fresh: None,
     };
-    match gateway.transactions.ask(id, question).await {
+    match gateway.transactions.ask(id, call).await {
         Reply::Describe(description) => Ok(description),
         reply => Err(transaction_code(failure(reply))),
     }
@@ -68,15 +67,16 @@ fn state(
             });
         }
     };
-    let topics = found.partitions.iter();
-    let seen =
-        topics.filter(|(name, _)| may_see(context, Operation::Describe, Resource::Topic(name)));
-    let topics = seen.map(|(name, indexes)| {
-        message!(TopicData {
-            topic: (&**name).into(),
-            partitions: indexes.iter().copied().collect(),
-        })
-    });
+    let topics = found
+        .partitions
+        .iter()
+        .filter(|(name, _)| may_see(context, Operation::Describe, Resource::Topic(name)))
+        .map(|(name, indexes)| {
+            message!(TopicData {
+                topic: (&**name).into(),
+                partitions: indexes.iter().copied().collect(),
+            })
+        });
     message!(TransactionState {
         transactional_id: id,
         transaction_state: found.state.name().into(),

@@ -1,8 +1,9 @@
-//! From a frame to its outcome: head, row of the table, handler, answer.
+//! Routes a request frame to its handler: parses the header, finds the row in the API table, checks
+//! the version and applies quotas.
 //!
-//! A connection has a [`Dispatcher`], which `net` hands every frame. Invariant: a frame that is not
-//! understood changes nothing and closes the connection, with the one exception that an unknown
-//! version of ApiVersions is answered (KIP-511).
+//! Each connection has a [`Dispatcher`], which receives every frame from `net`. Invariant: a
+//! malformed or unsupported request has no effect and closes the connection. The exception is an
+//! unsupported version of ApiVersions, which gets a response (KIP-511).
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -32,7 +33,6 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// A dispatcher for one connection.
     pub fn new(gateway: Rc<Gateway>, connection: impl Into<Rc<Connection>>) -> Dispatcher {
         Dispatcher {
             gateway,
@@ -41,7 +41,7 @@ impl Dispatcher {
         }
     }
 
-    /// What it knows of its connection.
+    /// The state of the connection, ignoring impersonation.
     pub fn connection(&self) -> &Rc<Connection> {
         &self.connection
     }
@@ -70,37 +70,38 @@ impl Dispatcher {
         controller_listener::respond(head.correlation_id, result)
     }
 
-    fn is_silent(&self) -> bool {
+    fn is_throttled(&self) -> bool {
         let clock = self.gateway.data.clock;
-        self.current().throttle.is_silent(|| clock.now())
+        self.current().throttle.is_throttled(|| clock.now())
     }
 }
 
 impl Service for Dispatcher {
-    /// Produce alone may be taken while those before it are still being served: it is answered late
-    /// and takes effect early. Not so while the connection is silent for a quota.
+    /// Only Produce is pipelined: its batches are sent to the partitions immediately, although the
+    /// response comes later. Nothing is pipelined while the connection is throttled.
     fn may_pipeline(&self, frame: &[u8]) -> bool {
-        key_of(frame) == Some(api_key::PRODUCE) && !self.is_silent()
+        key_of(frame) == Some(api_key::PRODUCE) && !self.is_throttled()
     }
 
-    /// A fetch, a join and a sync may wait for minutes; who is cut off asks another broker, or this
-    /// one again. The group keeps the member until its session ends, as after any lost connection.
-    /// What came while the connection is silent for a quota was not begun.
+    /// Fetch, JoinGroup and SyncGroup may wait for minutes, and a disconnected client retries them.
+    /// The group keeps the member until its session times out, as after any lost connection. A
+    /// request on a throttled connection has not started yet.
     fn may_abandon(&self, frame: &[u8]) -> bool {
         let waits = matches!(
             key_of(frame),
             Some(api_key::FETCH | api_key::JOIN_GROUP | api_key::SYNC_GROUP)
         );
-        waits || self.is_silent()
+        waits || self.is_throttled()
     }
 
     fn note_another(&self) {
         self.current().note_another();
     }
 
-    /// The time in which a connection is silent for a quota is no request's.
+    /// Requests on a throttled connection are not timed, because the delay would distort the
+    /// latency.
     fn times(&self, frame: &[u8]) -> Option<RequestTimes> {
-        if self.is_silent() {
+        if self.is_throttled() {
             return None;
         }
         let follows = self.current().follows();
@@ -125,10 +126,10 @@ fn key_of(frame: &[u8]) -> Option<i16> {
     frame.first_chunk().map(|key| i16::from_be_bytes(*key))
 }
 
-/// Serves one frame, without its size in front.
+/// Handles one frame, given without its size prefix.
 ///
-/// A Produce has its batches on their way when this returns, before the future is polled: that is
-/// what lets several of one connection be under way and still take effect in their order.
+/// A Produce request has sent its batches to the partitions when this returns, before the future is
+/// polled. Pipelined requests of a connection therefore take effect in order.
 pub fn dispatch(
     gateway: Rc<Gateway>,
     connection: Rc<Connection>,
@@ -138,9 +139,11 @@ pub fn dispatch(
         Ok((row, head)) => {
             let client_id = head.client_id.as_deref().unwrap_or_default();
             connection.note_client(client_id);
-            let (image, clock) = (gateway.image.load(), gateway.data.clock);
+            let image = gateway.image.load();
+            let clock = gateway.data.clock;
             let quotas = match row.key {
-                // Coordinators send them, and whoever reads waits for them.
+                // Never throttled: coordinators send it, and `read_committed` consumers wait for
+                // it.
                 api_key::WRITE_TXN_MARKERS => None,
                 _ => gateway.quotas.of(&image, &connection, client_id, clock),
             };
@@ -170,38 +173,38 @@ fn find_row(
         return Err(controller_listener::unsupported(head.correlation_id));
     }
     let Some(row) = table::find(head.api_key) else {
-        let why = format!("request {} is not served", head.api_key);
+        let why = format!("API key {} is not supported", head.api_key);
         return Err(Reply::Close(why));
     };
     judge_version(row, row.max_with(has_two_phase_commit), &head)?;
     Ok((row, head))
 }
 
-/// Refuses a version that is not served.
+/// Rejects a request version outside `row.min..=max`.
 pub(super) fn judge_version(row: &table::Row, max: i16, head: &RequestHead) -> Result<(), Reply> {
     let version = head.api_version;
     if (row.min..=max).contains(&version) {
         return Ok(());
     }
     if head.api_key == api_key::API_VERSIONS {
-        let answer = api_versions::unsupported_version();
-        return Err(respond(head.correlation_id, 0, &answer));
+        let response = api_versions::unsupported_version();
+        return Err(respond(head.correlation_id, 0, &response));
     }
     Err(Reply::Close(format!(
-        "version {version} of {} is not served, only {} to {}",
+        "version {version} of {} is not supported; the supported versions are {} to {}",
         row.name, row.min, max
     )))
 }
 
-/// The body of a request, or the outcome of one that cannot be read.
+/// Decodes the request body. The error closes the connection.
 pub fn decode<R: Message>(head: RequestHead) -> Result<R, Reply> {
     decode_body(head.body, head.api_version).map_err(|error| refused(&error))
 }
 
-/// The outcome of an answer. One that its version cannot express is a fault of ours, and the
-/// client must not wait for it.
-pub fn respond<A: Answer>(correlation_id: i32, version: i16, answer: &A) -> Reply {
-    match encode_response(correlation_id, version, answer) {
+/// Encodes a response. If the version cannot represent it, which is a broker bug, the connection is
+/// closed so that the client does not wait.
+pub fn respond<A: Answer>(correlation_id: i32, version: i16, response: &A) -> Reply {
+    match encode_response(correlation_id, version, response) {
         Ok(response) => Reply::Respond(response),
         Err(error) => refused(&error),
     }

@@ -1,4 +1,4 @@
-//! ElectLeaders: elections on request (KIP-183, KIP-460).
+//! ElectLeaders: triggers preferred or unclean leader elections (KIP-183, KIP-460).
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
@@ -15,7 +15,6 @@ use milena_wire::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse,
 /// The first version that carries an error for the whole request.
 const FIRST_WITH_ERROR: i16 = 1;
 
-/// Elects, and answers each partition.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ElectLeadersRequest,
@@ -47,19 +46,20 @@ async fn elect(
         0 => Election::Preferred,
         1 => Election::Unclean,
         other => {
-            let sentence = format!("Unknown election type {other}");
-            return Err(ApiError::invalid_request(sentence));
+            let message = format!("Unknown election type {other}");
+            return Err(ApiError::invalid_request(message));
         }
     };
     let topics = request.topic_partitions.as_ref().map(|topics| {
-        let topics = topics.iter();
-        let topics = topics.map(|asked| (asked.topic.to_string(), asked.partitions.clone()));
-        topics.collect()
+        topics
+            .iter()
+            .map(|topic| (topic.topic.to_string(), topic.partitions.clone()))
+            .collect()
     });
-    let question = Request::ElectLeaders { election, topics };
+    let elect = Request::ElectLeaders { election, topics };
     match gateway
         .controller
-        .ask(question, timeout(request.timeout_ms))
+        .ask(elect, timeout(request.timeout_ms))
         .await
     {
         Ok(Reply::ElectLeaders(elections)) => Ok(elections),
@@ -69,24 +69,29 @@ async fn elect(
 }
 
 fn elected(elections: Elections) -> Vec<ReplicaElectionResult> {
-    let topics = elections.into_iter().map(|(topic, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition, result)| {
-            let error = ApiError::from(result);
-            (partition, error)
-        });
-        topic_result(topic.into(), partitions)
-    });
-    topics.collect()
+    elections
+        .into_iter()
+        .map(|(topic, partitions)| {
+            let partitions = partitions.into_iter().map(|(partition, result)| {
+                let error = ApiError::from(result);
+                (partition, error)
+            });
+            topic_result(topic.into(), partitions)
+        })
+        .collect()
 }
 
-/// The error of a whole request, told for each partition: the first version has no other place.
+/// Repeats a request-level error for each partition, because version 0 has no top-level error.
 fn refused(request: ElectLeadersRequest, error: &ApiError) -> Vec<ReplicaElectionResult> {
-    let topics = request.topic_partitions.unwrap_or_default().into_iter();
-    let topics = topics.map(|asked| {
-        let partitions = asked.partitions.into_iter();
-        topic_result(asked.topic, partitions.map(|index| (index, error.clone())))
-    });
-    topics.collect()
+    request
+        .topic_partitions
+        .unwrap_or_default()
+        .into_iter()
+        .map(|topic| {
+            let partitions = topic.partitions.into_iter();
+            topic_result(topic.topic, partitions.map(|index| (index, error.clone())))
+        })
+        .collect()
 }
 
 fn topic_result(

@@ -1,4 +1,5 @@
-//! ElectLeaders and AlterPartitionReassignments from request to answer, against a live Kafka 4.4.0.
+//! Tests of ElectLeaders and AlterPartitionReassignments. The expected responses were recorded from
+//! Kafka 4.4.0.
 
 use crate::testing_tests::Fixture;
 use milena_wire::message;
@@ -12,24 +13,27 @@ use milena_wire::protocol::messages::{
 };
 
 fn elect(fixture: &Fixture, version: i16, election_type: i8, all: bool) -> (i16, Vec<Vec<i16>>) {
-    let asked = |topic: &str, partitions: &[i32]| {
+    let topic = |topic: &str, partitions: &[i32]| {
         message!(TopicPartitions {
             topic: topic.into(),
             partitions: partitions.to_vec(),
         })
     };
-    let topics = vec![asked("t", &[0, 9]), asked("nosuch", &[0])];
+    let topics = vec![topic("t", &[0, 9]), topic("nosuch", &[0])];
     let request = message!(ElectLeadersRequest {
         election_type: election_type,
         topic_partitions: (!all).then_some(topics),
         timeout_ms: 5_000,
     });
-    let answer: ElectLeadersResponse = fixture.ask(version, request);
-    let topics = answer.replica_election_results.into_iter().map(|topic| {
-        let partitions = topic.partition_result.into_iter();
-        partitions.map(|partition| partition.error_code).collect()
+    let response: ElectLeadersResponse = fixture.ask(version, request);
+    let topics = response.replica_election_results.into_iter().map(|topic| {
+        topic
+            .partition_result
+            .into_iter()
+            .map(|partition| partition.error_code)
+            .collect()
     });
-    (answer.error_code, topics.collect())
+    (response.error_code, topics.collect())
 }
 
 #[test]
@@ -37,16 +41,20 @@ fn a_broker_that_leads_everything_needs_no_election() {
     let fixture = Fixture::new();
     fixture.create("t", 1, &[]);
     for version in 0..=2 {
-        let told = (0, vec![vec![84, 3], vec![3]]);
-        assert_eq!(elect(&fixture, version, 0, false), told);
+        let expected = (0, vec![vec![84, 3], vec![3]]);
+        assert_eq!(elect(&fixture, version, 0, false), expected);
         assert_eq!(elect(&fixture, version, 0, true), (0, vec![vec![]]));
     }
-    let told = (42, vec![vec![42, 42], vec![42]]);
-    assert_eq!(elect(&fixture, 2, 2, false), told, "an unknown election");
+    let expected = (42, vec![vec![42, 42], vec![42]]);
+    assert_eq!(
+        elect(&fixture, 2, 2, false),
+        expected,
+        "an unknown election"
+    );
 }
 
 #[test]
-fn a_reassignment_to_the_replicas_there_are_is_done_at_once() {
+fn a_reassignment_to_the_current_replicas_completes_immediately() {
     let fixture = Fixture::new();
     fixture.create("t", 1, &[]);
     let partition = |index: i32, replicas: Option<Vec<i32>>| {
@@ -69,10 +77,13 @@ fn a_reassignment_to_the_replicas_there_are_is_done_at_once() {
                 partitions: partitions,
             })],
         });
-        let answer: AlterPartitionReassignmentsResponse = fixture.ask(version, request);
-        let partitions = answer.responses[0].partitions.iter();
-        let codes: Vec<i16> = partitions.map(|partition| partition.error_code).collect();
-        assert_eq!((answer.error_code, codes), (0, vec![0, 85, 39, 3]));
+        let response: AlterPartitionReassignmentsResponse = fixture.ask(version, request);
+        let codes: Vec<i16> = response.responses[0]
+            .partitions
+            .iter()
+            .map(|partition| partition.error_code)
+            .collect();
+        assert_eq!((response.error_code, codes), (0, vec![0, 85, 39, 3]));
     }
     let listed: ListPartitionReassignmentsResponse =
         fixture.ask(0, ListPartitionReassignmentsRequest::default());

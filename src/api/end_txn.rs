@@ -1,8 +1,8 @@
 //! EndTxn: commits or aborts a transaction.
 //!
-//! Answered when the end is decided for good; markers are written after that. By which rules it goes
-//! follows the version of the request: from the fifth on, the answer has the producer's next epoch
-//! (KIP-890).
+//! The response is sent once the decision is committed to the transaction log; markers are written
+//! afterwards. From version 5 on, transaction version 2 applies and the response carries the
+//! producer's bumped epoch (KIP-890).
 
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
@@ -15,7 +15,6 @@ use milena_wire::protocol::messages::{EndTxnRequest, EndTxnResponse};
 const FIRST_FENCED: i16 = 2;
 const FIRST_WITH_EPOCHS: i16 = 5;
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: EndTxnRequest,
@@ -30,9 +29,10 @@ pub(super) async fn handle(
         producer_id: ProducerId(request.producer_id),
         producer_epoch: ProducerEpoch(request.producer_epoch),
         committed: request.committed,
-        version: match version >= FIRST_WITH_EPOCHS {
-            true => ClientVersion::V2,
-            false => ClientVersion::V1,
+        version: if version >= FIRST_WITH_EPOCHS {
+            ClientVersion::V2
+        } else {
+            ClientVersion::V1
         },
     });
     match ask(gateway, id, end, CLIENT_WAIT).await {

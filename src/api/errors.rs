@@ -1,6 +1,6 @@
-//! From the modules' errors to Kafka's codes: one exhaustive match per module.
+//! Maps the errors of the other crates to Kafka's error codes.
 //!
-//! A variant added to one of them does not compile until it has a code here.
+//! The matches are exhaustive, so a new error variant does not compile until it has a code here.
 
 use super::fetch_session::SessionError;
 use milena_actors::moving::NotMoved;
@@ -17,15 +17,14 @@ use milena_wire::protocol::TopicKey;
 use milena_wire::protocol::messages::StrBytes;
 use milena_wire::record::InvalidBatch;
 
-/// Letters of a sentence in an answer; some list all that is allowed.
+/// The maximum length of an error message, in characters. Some messages list all valid values.
 const MESSAGE_LETTERS_MAX: usize = 10_000;
 
-/// An error as an answer carries it.
+/// An error code and message for a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiError {
-    /// The code.
     pub code: ErrorCode,
-    /// The sentence; `None` is Kafka's null, for which clients show one of their own.
+    /// `None` is sent as null, for which clients show their default message.
     pub message: Option<StrBytes>,
 }
 
@@ -36,7 +35,8 @@ impl ApiError {
         message: None,
     };
 
-    /// An error with a sentence. Tools print it, and it may have a name in it that anybody chose.
+    /// Creates an error with a message. The message is sanitized and truncated, because it may
+    /// contain client-chosen names and tools print it.
     pub fn new(code: ErrorCode, message: impl Into<StrBytes>) -> ApiError {
         let message = shown(message.into()).up_to(MESSAGE_LETTERS_MAX);
         ApiError {
@@ -45,14 +45,13 @@ impl ApiError {
         }
     }
 
-    /// INVALID_REQUEST with a sentence.
+    /// Creates an INVALID_REQUEST error with a message.
     pub fn invalid_request(message: impl Into<StrBytes>) -> ApiError {
         ApiError::new(ErrorCode::InvalidRequest, message)
     }
 }
 
 impl From<ErrorCode> for ApiError {
-    /// An error whose code says all.
     fn from(code: ErrorCode) -> ApiError {
         ApiError {
             code,
@@ -71,7 +70,7 @@ impl From<&Refusal> for ApiError {
 }
 
 impl From<Result<(), Refusal>> for ApiError {
-    /// What came of one item the controller was asked.
+    /// Converts the controller's result for one item.
     fn from(result: Result<(), Refusal>) -> ApiError {
         match result {
             Ok(()) => ApiError::NONE,
@@ -87,13 +86,13 @@ impl From<&GroupError> for ApiError {
 }
 
 impl From<ControllerUnavailable> for ApiError {
-    /// The client is told to try again: what it asked for may have happened.
+    /// Maps to a retriable error. The request may have taken effect.
     fn from(unavailable: ControllerUnavailable) -> ApiError {
         match unavailable {
             ControllerUnavailable::Undecided => ErrorCode::RequestTimedOut.into(),
             ControllerUnavailable::Full => ApiError::new(
                 ErrorCode::KafkaStorageError,
-                "The disk of the metadata log is full; delete topics or make space, and try again.",
+                "The disk of the metadata log is full; delete topics or free space, then retry.",
             ),
             ControllerUnavailable::NotController { .. } | ControllerUnavailable::Busy => {
                 ApiError::new(
@@ -105,7 +104,7 @@ impl From<ControllerUnavailable> for ApiError {
     }
 }
 
-/// The code of a refusal of the controller.
+/// Maps a rejection by the controller.
 pub fn refusal_code(refusal: &Refusal) -> ErrorCode {
     match refusal {
         Refusal::InvalidTopic(_) => ErrorCode::InvalidTopicException,
@@ -136,7 +135,7 @@ pub fn refusal_code(refusal: &Refusal) -> ErrorCode {
     }
 }
 
-/// The code of what a group refuses.
+/// Maps a group coordinator error.
 pub fn group_code(error: &GroupError) -> ErrorCode {
     match error {
         GroupError::UnknownMemberId => ErrorCode::UnknownMemberId,
@@ -171,7 +170,7 @@ pub fn group_code(error: &GroupError) -> ErrorCode {
     }
 }
 
-/// The code of what a transactional id refuses.
+/// Maps a transaction coordinator error.
 pub fn transaction_code(error: TransactionError) -> ErrorCode {
     match error {
         TransactionError::InvalidProducerIdMapping => ErrorCode::InvalidProducerIdMapping,
@@ -189,14 +188,14 @@ pub fn transaction_code(error: TransactionError) -> ErrorCode {
     }
 }
 
-/// The code of what came of one item of a group's answer.
+/// Maps the group coordinator's result for one item.
 pub fn group_result_code(result: &Result<(), GroupError>) -> ErrorCode {
     result
         .as_ref()
         .map_or_else(group_code, |()| ErrorCode::None)
 }
 
-/// The code of a fetch session that cannot be continued.
+/// Maps a fetch session error.
 pub fn session_code(error: SessionError) -> ErrorCode {
     match error {
         SessionError::UnknownSession => ErrorCode::FetchSessionIdNotFound,
@@ -205,7 +204,7 @@ pub fn session_code(error: SessionError) -> ErrorCode {
     }
 }
 
-/// The code of a produced batch that breaks the rules.
+/// Maps a batch validation error.
 pub fn batch_code(invalid: &InvalidBatch) -> ErrorCode {
     match invalid {
         InvalidBatch::Corrupt { .. } => ErrorCode::CorruptMessage,
@@ -216,8 +215,7 @@ pub fn batch_code(invalid: &InvalidBatch) -> ErrorCode {
     }
 }
 
-/// The code of a file that could not be written or read. Whatever it is, clients try again, here or
-/// at another replica.
+/// Maps a storage error. All of them are retriable, on this broker or on another replica.
 pub fn storage_code(error: &StorageError) -> ErrorCode {
     match error {
         StorageError::OutOfSpace { .. }
@@ -230,7 +228,7 @@ pub fn storage_code(error: &StorageError) -> ErrorCode {
     }
 }
 
-/// The code of records that could not be read: what is damaged is told from what cannot be reached.
+/// Maps a storage error on the read path, where corruption has its own code.
 pub fn read_storage_code(error: &StorageError) -> ErrorCode {
     match error {
         StorageError::Corrupt { .. } => ErrorCode::CorruptMessage,
@@ -238,7 +236,7 @@ pub fn read_storage_code(error: &StorageError) -> ErrorCode {
     }
 }
 
-/// The code of a producer's sequence or epoch that does not fit.
+/// Maps a producer sequence or epoch error.
 pub fn sequence_code(error: &SequenceError) -> ErrorCode {
     match error {
         SequenceError::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
@@ -250,7 +248,7 @@ pub fn sequence_code(error: &SequenceError) -> ErrorCode {
     }
 }
 
-/// The code of a write that was refused before anything was stored.
+/// Maps an append that was rejected before anything was written.
 pub fn append_refusal_code(refusal: AppendRefusal) -> ErrorCode {
     match refusal {
         AppendRefusal::NotLeader => ErrorCode::NotLeaderOrFollower,
@@ -258,7 +256,7 @@ pub fn append_refusal_code(refusal: AppendRefusal) -> ErrorCode {
     }
 }
 
-/// The code of a read that was refused.
+/// Maps a rejected read.
 pub fn fetch_refusal_code(refusal: FetchRefusal) -> ErrorCode {
     match refusal {
         FetchRefusal::NotLeader => ErrorCode::NotLeaderOrFollower,
@@ -267,12 +265,12 @@ pub fn fetch_refusal_code(refusal: FetchRefusal) -> ErrorCode {
     }
 }
 
-/// The code of a write that was stored and then waited for others.
+/// Maps the outcome of an append that was written and then waited for replication.
 pub fn write_outcome_code(outcome: WriteOutcome) -> ErrorCode {
     match outcome {
         WriteOutcome::Done => ErrorCode::None,
-        // The next leader may have the records or not, and clients take NOT_LEADER_OR_FOLLOWER and
-        // KAFKA_STORAGE_ERROR for "not".
+        // The next leader may or may not have the records. Clients interpret NOT_LEADER_OR_FOLLOWER
+        // and KAFKA_STORAGE_ERROR as "not written", so those cannot be used.
         WriteOutcome::TimedOut | WriteOutcome::LeaderChanged | WriteOutcome::LogFailed => {
             ErrorCode::RequestTimedOut
         }
@@ -280,7 +278,7 @@ pub fn write_outcome_code(outcome: WriteOutcome) -> ErrorCode {
     }
 }
 
-/// The code of a batch the log did not take.
+/// Maps the log's rejection of a batch.
 pub fn append_code(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::Storage(error) => storage_code(error),
@@ -291,7 +289,7 @@ pub fn append_code(error: &AppendError) -> ErrorCode {
     }
 }
 
-/// The code of a write that was refused, or whose end is not known.
+/// Maps a write that failed or whose outcome is unknown.
 pub fn write_code(error: &WriteError) -> ErrorCode {
     match error {
         WriteError::Refused(refusal) => append_refusal_code(*refusal),
@@ -301,7 +299,7 @@ pub fn write_code(error: &WriteError) -> ErrorCode {
     }
 }
 
-/// The code of a read that failed.
+/// Maps a failed read.
 pub fn read_code(failure: &ReadFailure) -> ErrorCode {
     match failure {
         ReadFailure::Refused(refusal) => fetch_refusal_code(*refusal),
@@ -311,7 +309,7 @@ pub fn read_code(failure: &ReadFailure) -> ErrorCode {
     }
 }
 
-/// The code of records that were not deleted.
+/// Maps a DeleteRecords failure.
 pub fn delete_records_code(error: &DeleteRecordsError) -> ErrorCode {
     match error {
         DeleteRecordsError::Refused(refusal) => fetch_refusal_code(*refusal),
@@ -321,7 +319,7 @@ pub fn delete_records_code(error: &DeleteRecordsError) -> ErrorCode {
     }
 }
 
-/// The code of a replica that does not go to another log directory.
+/// Maps a rejected move to another log directory.
 pub fn not_moved_code(not_moved: NotMoved) -> ErrorCode {
     match not_moved {
         NotMoved::UnknownDirectory => ErrorCode::LogDirNotFound,
@@ -331,8 +329,8 @@ pub fn not_moved_code(not_moved: NotMoved) -> ErrorCode {
     }
 }
 
-/// The code of a partition that was there when it was asked and did not answer: it is offline if the
-/// newest metadata (`PartitionRouter::newest`) has it, else deleted.
+/// Returns the code for a partition that dropped a message without replying. It is offline if the
+/// newest metadata image (`PartitionRouter::newest`) contains it, and deleted otherwise.
 pub fn absent_partition_code(image: &Image, topic: &TopicKey, partition: i32) -> ErrorCode {
     match super::data_path::find_topic(image, topic) {
         Ok(topic) if topic.partition(partition).is_some() => ErrorCode::KafkaStorageError,

@@ -1,8 +1,9 @@
-//! Why something is as it is: the request of our own behind `milena why`.
+//! Explain: Milena's own request behind `milena why`.
 //!
-//! Served on the ordinary listeners, and not listed in ApiVersions, so that Kafka's clients see what Kafka
-//! would say (`net::connector::versions` knows who has it). Groups and transactional ids are explained by their
-//! coordinator, partitions by any broker. Invariant: who may describe something is told why it is so, and nobody else.
+//! It is served on the broker listeners but omitted from ApiVersions, so that clients see the same
+//! list as with Kafka. The connector infers support from a feature level. Groups and transactional
+//! ids are explained by their coordinator, partitions by any broker. Invariant: explaining a
+//! resource requires Describe permission on it.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,10 +28,11 @@ use milena_wire::model::{ErrorCode, Explained, Explanation};
 use milena_wire::protocol::explanation::{VERSIONS, read_question, write_answer};
 use milena_wire::protocol::{ProtocolError, RequestHead, Response, Segment, api_key};
 
-/// How long the broker may take to remember; how the partition is now is told all the same.
+/// The timeout for the partition's history. Without the history, the current state is still
+/// returned.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The request, as the table of Kafka's has others.
+/// The table row of this request. It is not part of the table of Kafka's requests.
 pub(super) static ROW: Row = Row {
     key: api_key::EXPLAIN,
     name: "ExplainRequest",
@@ -50,17 +52,17 @@ fn serve(
             Ok(explained) => explained,
             Err(error) => return Reply::Close(error.to_string()),
         };
-        let answer = explain(&gateway, &context, &explained).await;
-        respond(id, answer).unwrap_or_else(|error| Reply::Close(error.to_string()))
+        let result = explain(&gateway, &context, &explained).await;
+        respond(id, result).unwrap_or_else(|error| Reply::Close(error.to_string()))
     })
 }
 
-fn respond(id: i32, answer: Result<Explanation, ApiError>) -> Result<Reply, ProtocolError> {
-    let answer = answer.map_err(|error| {
-        let sentence = error.message.map(|message| message.to_string());
-        (error.code, sentence.unwrap_or_default())
+fn respond(id: i32, result: Result<Explanation, ApiError>) -> Result<Reply, ProtocolError> {
+    let result = result.map_err(|error| {
+        let message = error.message.map(|message| message.to_string());
+        (error.code, message.unwrap_or_default())
     });
-    let body = write_answer(&answer)?;
+    let body = write_answer(&result)?;
     let mut head = BytesMut::with_capacity(8);
     let size = i32::try_from(body.len() + 4);
     let size = size.map_err(|error| ProtocolError::Unencodable(error.to_string()))?;
@@ -98,27 +100,27 @@ async fn explain(
     }
 }
 
-/// Names partitions only to who may describe all of them, as DescribeTransactions does.
+/// Names the transaction's partitions only if the client may describe all of their topics.
 async fn explain_transaction(
     gateway: &Gateway,
     context: &RequestContext,
     id: &str,
 ) -> Result<Explanation, ApiError> {
-    let ask = |named| {
+    let send = |named| {
         let request = TransactionRequest::Explain { named };
-        let question = TransactionQuestion {
+        let call = TransactionQuestion {
             request,
             wait: Duration::ZERO,
             fresh: None,
         };
-        gateway.transactions.ask(id, question)
+        gateway.transactions.ask(id, call)
     };
-    let mut reply = ask(true).await;
+    let mut reply = send(true).await;
     let sees = |topic: &Arc<str>| may_see(context, Operation::Describe, Resource::Topic(topic));
     if let TransactionReply::Explain { topics, .. } = &reply
         && !topics.iter().all(sees)
     {
-        reply = ask(false).await;
+        reply = send(false).await;
     }
     match reply {
         TransactionReply::Explain { explanation, .. } => Ok(*explanation),
@@ -129,16 +131,18 @@ async fn explain_transaction(
     }
 }
 
-/// How the partition is stands in the metadata, what became of it this broker remembers.
+/// Combines the partition's state in the metadata image with the history that this broker has
+/// observed.
 async fn explain_partition(
     gateway: &Gateway,
     name: &str,
     index: i32,
 ) -> Result<Explanation, ApiError> {
     let image = gateway.image.load_full();
-    let unknown = |sentence: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, sentence);
-    let topic = image.topic(name);
-    let topic = topic.ok_or_else(|| unknown(format!("there is no topic {name}")))?;
+    let unknown = |message: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, message);
+    let topic = image
+        .topic(name)
+        .ok_or_else(|| unknown(format!("there is no topic {name}")))?;
     let facts = &gateway.facts;
     let layers = ConfigLayers::of_topic(&image, &facts.tables, facts.broker_id, name);
     let settings = TopicSettings::from_layers(&layers, &facts.tables);
@@ -152,19 +156,19 @@ async fn explain_partition(
     })?;
     if gateway.quorum.status().await.leader.is_none() {
         present = format!(
-            "not known, as this broker reaches no active controller; last it was {present}"
+            "unknown, because this broker cannot reach an active controller; last known state: {present}"
         );
         advice =
-            Some("start a majority of the voters, or mend the network between them".to_owned());
+            Some("start a majority of the voters, or repair the network between them".to_owned());
     }
-    let tell = TellChanges {
+    let query = TellChanges {
         topic: topic.id,
         partition: index,
         broker: facts.broker_id,
     };
-    let told = async {
-        let asked = gateway.changes.as_ref()?.send(tell);
-        tokio::time::timeout(HISTORY_TIMEOUT, asked)
+    let history = async {
+        let reply = gateway.changes.as_ref()?.send(query);
+        tokio::time::timeout(HISTORY_TIMEOUT, reply)
             .await
             .ok()?
             .ok()
@@ -172,7 +176,7 @@ async fn explain_partition(
     let PartitionChanges {
         known_since,
         changes,
-    } = told.await.unwrap_or_default();
+    } = history.await.unwrap_or_default();
     Ok(Explanation {
         known_since,
         decisions: changes,

@@ -1,9 +1,9 @@
-//! Fetch: which partitions to read, how long to wait for enough, and the answer.
+//! Fetch: selects the partitions to read, waits for enough data, and responds.
 //!
-//! Source: Kafka's `KafkaApis.handleFetchRequest`, `DelayedFetch`, KIP-74, KIP-227. The session says
-//! what to read (`fetch_session`), the partitions plan it (`fetch_reading`) until there is enough
-//! (`fetch_limits`), and the answer is written with the records read into it or left to sendfile
-//! (`fetch_answer`).
+//! Follows Kafka's `KafkaApis.handleFetchRequest` and `DelayedFetch`, KIP-74 and KIP-227. The
+//! session selects the partitions (`fetch_session`). Each partition returns a read plan
+//! (`fetch_reading`), repeatedly until the fetch is complete (`fetch_limits`). The records are then
+//! copied into the response or sent with sendfile (`fetch_answer`).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,27 +26,27 @@ use milena_wire::protocol::fetch::FetchRequest;
 
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
-/// The first version in which a consumer says where it is, and knows that followers may answer.
+/// The first version with `rack_id`, whose consumers can fetch from followers.
 const RACKS_FROM: i16 = 11;
 /// `replica_id` of a consumer.
 const CONSUMER: BrokerId = BrokerId(-1);
-/// 0 reads everything, 1 only what is committed.
+/// 0 is `read_uncommitted` and 1 is `read_committed`.
 const ISOLATION_LEVELS: std::ops::RangeInclusive<i8> = 0..=1;
-/// No fetch waits longer, whatever its client asks: a wait without bound would outlive the client.
+/// The cap on `max_wait_ms`. An unbounded wait could outlive the client.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// Handles one request.
 pub(super) fn handle(
     gateway: Rc<Gateway>,
     context: RequestContext,
     head: RequestHead,
 ) -> LocalBoxFuture<'static, Reply> {
-    let (correlation_id, api_version) = (head.correlation_id, head.api_version);
+    let correlation_id = head.correlation_id;
+    let api_version = head.api_version;
     let request = FetchRequest::decode(head.body, api_version);
     Box::pin(async move {
         let request = match request {
             Ok(request) => request,
-            Err(error) => return Reply::Close(format!("a malformed Fetch request: {error}")),
+            Err(error) => return Reply::Close(format!("malformed Fetch request: {error}")),
         };
         let identity = fetch_answer::Identity {
             correlation_id,
@@ -64,16 +64,18 @@ pub(super) fn handle(
             return refused.unwrap_or_else(|error| Reply::Close(error.to_string()));
         }
         let now = gateway.data.clock.now();
-        let asked = SessionRequest {
+        let for_session = SessionRequest {
             serves_consumers: gateway.facts.selects_by_rack,
             ..session_request(&request, api_version)
         };
-        let begun = gateway.data.sessions.borrow_mut().begin(asked, now);
-        let answer = match begun {
+        let begun = gateway.data.sessions.borrow_mut().begin(for_session, now);
+        let reply = match begun {
             Ok(session) => fetch(&gateway, &context, &request, session, identity).await,
             Err(error) => fetch_answer::refuse(&gateway, identity, session_code(error)),
         };
-        answer.unwrap_or_else(|error| Reply::Close(format!("a Fetch answer failed: {error}")))
+        reply.unwrap_or_else(|error| {
+            Reply::Close(format!("cannot encode the Fetch response: {error}"))
+        })
     })
 }
 
@@ -84,14 +86,14 @@ fn session_request(request: &FetchRequest, api_version: i16) -> SessionRequest {
                 topic: topic.clone(),
                 partition: partition.index,
             };
-            let ask = PartitionAsk {
+            let params = PartitionAsk {
                 current_leader_epoch: partition.current_leader_epoch,
                 fetch_offset: partition.fetch_offset,
                 last_fetched_epoch: partition.last_fetched_epoch,
                 log_start_offset: partition.log_start_offset,
                 max_bytes: partition.max_bytes,
             };
-            (key, ask)
+            (key, params)
         })
     });
     let forgotten = request.forgotten().iter().flat_map(|forgotten| {
@@ -149,9 +151,12 @@ async fn fetch(
     } else if gateway.data.clock.now() < deadline {
         let targets = reading.targets(&session);
         let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
-        let asked = session.partitions.iter().zip(&targets);
-        let asked = asked.filter(|(_, target)| target.is_ok());
-        let limits = asked.map(|((_, ask), _)| reading.bytes_max_of(ask));
+        let limits = session
+            .partitions
+            .iter()
+            .zip(&targets)
+            .filter(|(_, target)| target.is_ok())
+            .map(|((_, params), _)| reading.bytes_max_of(params));
         let bytes = bytes_awaited(bytes_min, reading.bytes_max, limits);
         read_when_due(&reading, &session, &targets, bytes, deadline).await
     } else {
@@ -159,7 +164,7 @@ async fn fetch(
         reading.read(&session, &targets, None).await
     };
     reading.be_honest(&mut found);
-    // In the order of the session, which rotates so that none is starved.
+    // Applied in session order, which rotates so that no partition is starved.
     keep_to_limit(&mut found, reading.bytes_max);
     fetch_answer::answer(&reading, &session, found, identity).await
 }
@@ -168,8 +173,8 @@ fn wait(max_wait_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX)
 }
 
-/// Asks those partitions that have news, and when there is none waits until one has, or the follower has
-/// something else to ask.
+/// Reads the partitions that have changed. If there is nothing to return, waits for a change, for
+/// the follower's next request, or for the deadline.
 async fn read_for_follower(
     reading: &Reading<'_>,
     context: &mut FetchContext,
@@ -194,8 +199,8 @@ async fn read_for_follower(
     reading.read(context, &reading.targets(context), None).await
 }
 
-/// Asks every partition and leaves a waiter with it; asks again when that is woken or the time is
-/// over. A waiter that is not needed costs less than another round of questions.
+/// Reads every partition and registers a waiter with it, then reads again when the waiter is woken
+/// or the deadline passes. An unneeded waiter is cheaper than a second round of messages.
 async fn read_when_due(
     reading: &Reading<'_>,
     context: &FetchContext,
@@ -203,15 +208,16 @@ async fn read_when_due(
     bytes_awaited: usize,
     deadline: Moment,
 ) -> Vec<Found> {
-    let (clock, alarm) = (reading.gateway.data.clock, &reading.gateway.data.alarm);
+    let clock = reading.gateway.data.clock;
+    let alarm = &reading.gateway.data.alarm;
     loop {
         let waiter = DelayedFetch::new(bytes_awaited.max(1));
-        // A partition answers and takes the waker in one turn, so nothing falls between the two.
+        // A partition replies and registers the waker in one message, so no append is missed.
         let found = reading.read(context, targets, Some(&waiter)).await;
         if is_due(&found, bytes_awaited) || clock.now() >= deadline {
             return found;
         }
-        // It holds files open, which must not last as long as somebody waits.
+        // The read plans keep files open, so release them before waiting.
         drop(found);
         tokio::select! {
             biased;

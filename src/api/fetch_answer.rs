@@ -1,8 +1,8 @@
-//! Writing a Fetch answer: records read straight into it, or left to sendfile.
+//! Encodes the Fetch response.
 //!
-//! Large ranges stay in their files; small ones are read into the answer's buffer, so that it leaves
-//! in one write. Ranges that may not be in the page cache are brought there on a disk thread first:
-//! a cold read must not stop the arbiter.
+//! Large ranges are left to sendfile. Small ones are read into the response buffer, so that it
+//! needs only one write. Ranges that may not be in the page cache are first loaded on a disk
+//! thread, because a cold read must not block the arbiter.
 
 use std::io;
 
@@ -24,7 +24,7 @@ use milena_wire::record::batches;
 /// The first version whose clients know KAFKA_STORAGE_ERROR (KIP-112).
 const STORAGE_ERROR_FROM: i16 = 6;
 
-/// Which request is answered.
+/// The header fields of the request that the response depends on.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Identity {
     pub(super) correlation_id: i32,
@@ -32,9 +32,9 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// An error as the client knows it. Older ones would give up at an error of the disk, and try
-    /// again when another broker may lead.
-    fn told(self, error: ErrorCode) -> ErrorCode {
+    /// Adapts an error to the client's version. Old clients treat KAFKA_STORAGE_ERROR as fatal, but
+    /// retry on NOT_LEADER_OR_FOLLOWER.
+    fn client_error(self, error: ErrorCode) -> ErrorCode {
         match error {
             ErrorCode::KafkaStorageError if self.api_version < STORAGE_ERROR_FROM => {
                 ErrorCode::NotLeaderOrFollower
@@ -44,7 +44,7 @@ impl Identity {
     }
 }
 
-/// An answer that tells of an error of the session and nothing else.
+/// Encodes a response with only a top-level error.
 pub(super) fn refuse(
     gateway: &Gateway,
     identity: Identity,
@@ -59,7 +59,7 @@ pub(super) fn refuse(
     Ok(Reply::Respond(encoder.finish(&[])?))
 }
 
-/// The answer to a fetch that read `found`.
+/// Updates the session, metrics and quotas, and encodes the response for the partitions in `found`.
 pub(super) async fn answer(
     reading: &Reading<'_>,
     context: &FetchContext,
@@ -78,7 +78,7 @@ pub(super) async fn answer(
     if finished.error != ErrorCode::None {
         return refuse(reading.gateway, identity, finished.error);
     }
-    let told: Vec<(&TopicKey, i32, &Found)> = context
+    let included: Vec<(&TopicKey, i32, &Found)> = context
         .partitions
         .iter()
         .zip(&found)
@@ -86,35 +86,40 @@ pub(super) async fn answer(
         .filter(|(_, include)| **include)
         .map(|(((key, _), found), _)| (&key.topic, key.partition, found))
         .collect();
-    let plans = told.iter().filter_map(|(_, _, found)| found.plan.as_ref());
-    let bytes: usize = plans.map(ReadPlan::length).sum();
+    let bytes: usize = included
+        .iter()
+        .filter_map(|(_, _, found)| found.plan.as_ref())
+        .map(ReadPlan::length)
+        .sum();
     reading.gateway.records.fetched_bytes.inc_by(bytes as u64);
     let given = match reading.replica {
         Some(_) => TopicCount::ReplicationBytesOut,
         None => TopicCount::BytesOut,
     };
-    for (_, _, found) in &told {
+    for (_, _, found) in &included {
         found.count(given);
     }
-    let leaders = told.iter().filter_map(|(_, _, found)| found.current_leader);
+    let leaders = included
+        .iter()
+        .filter_map(|(_, _, found)| found.current_leader);
     let endpoints = super::leaders::endpoints(
         reading.gateway,
         &reading.context.connection.listener,
         leaders,
     );
     let throttle_time_ms = match reading.replica {
-        // Replication has throttles of its own.
+        // Client quotas do not apply to followers, which have replication throttles.
         Some(_) => {
             reading.context.forget_work();
             0
         }
         None => {
-            let bytes = told.iter().map(|(_, _, found)| found.bytes()).sum();
+            let bytes = included.iter().map(|(_, _, found)| found.bytes()).sum();
             reading.context.note_fetched(bytes, data.clock);
             reading.context.throttle_time_ms(data.clock)
         }
     };
-    let topics = runs(&told);
+    let topics = runs(&included);
     let mut scratch = data.scratch.borrow_mut();
     let mut encoder = FetchEncoder::new(
         &mut scratch,
@@ -134,7 +139,7 @@ pub(super) async fn answer(
     Ok(Reply::Respond(encoder.finish(&endpoints)?))
 }
 
-/// Brings ranges that may be cold into the page cache, on their directories' disk threads.
+/// Loads ranges that may be cold into the page cache, on the disk threads of their log directories.
 async fn warm_up(found: &mut [Found], cold_reads: &Counter) {
     for found in found {
         let Some(plan) = found.plan.take() else {
@@ -171,11 +176,11 @@ fn outcome(found: &Found) -> PartitionOutcome {
     }
 }
 
-/// Neighbours of the same topic, together.
+/// Groups adjacent partitions of the same topic.
 fn runs<'a, 'b>(
-    told: &'b [(&'a TopicKey, i32, &'a Found)],
+    included: &'b [(&'a TopicKey, i32, &'a Found)],
 ) -> Vec<&'b [(&'a TopicKey, i32, &'a Found)]> {
-    told.chunk_by(|a, b| a.0 == b.0).collect()
+    included.chunk_by(|a, b| a.0 == b.0).collect()
 }
 
 fn write(
@@ -187,7 +192,7 @@ fn write(
 ) -> Result<(), ProtocolError> {
     let head = PartitionHead {
         index,
-        error_code: identity.told(found.error),
+        error_code: identity.client_error(found.error),
         high_watermark: found.high_watermark,
         last_stable_offset: found.last_stable_offset,
         log_start_offset: found.log_start_offset,
@@ -214,12 +219,12 @@ fn write(
         |buffer| read(plan, length, cut, buffer).map_err(io::Error::other),
         |error| {
             log::error!("cannot read records: {error}");
-            PartitionHead::failed(index, identity.told(ErrorCode::KafkaStorageError))
+            PartitionHead::failed(index, identity.client_error(ErrorCode::KafkaStorageError))
         },
     )
 }
 
-/// Reads the first `length` bytes of a plan; when that cuts it, as many whole batches as they hold.
+/// Reads the first `length` bytes of a plan. If `cut` is set, a trailing partial batch is dropped.
 fn read(
     plan: &ReadPlan,
     length: usize,
@@ -230,10 +235,10 @@ fn read(
     buffer.resize(start + length, 0);
     plan.read_into(&mut buffer[start..])?;
     if cut {
-        let whole = batches(&buffer[start..])
+        let whole: usize = batches(&buffer[start..])
             .map_while(Result::ok)
-            .map(|(_, batch)| batch.len());
-        let whole: usize = whole.sum();
+            .map(|(_, batch)| batch.len())
+            .sum();
         buffer.truncate(start + whole);
     }
     Ok(())
@@ -244,18 +249,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_that_know_no_storage_error_are_sent_to_look_for_the_leader() {
-        let told = |api_version, error| {
+    fn old_clients_get_not_leader_in_place_of_a_storage_error() {
+        let code = |api_version, error| {
             let correlation_id = 1;
             let identity = Identity {
                 correlation_id,
                 api_version,
             };
-            identity.told(error)
+            identity.client_error(error)
         };
-        let (disk, moved) = (ErrorCode::KafkaStorageError, ErrorCode::NotLeaderOrFollower);
-        assert_eq!([5, 6].map(|version| told(version, disk)), [moved, disk]);
+        let disk = ErrorCode::KafkaStorageError;
+        let moved = ErrorCode::NotLeaderOrFollower;
+        assert_eq!([5, 6].map(|version| code(version, disk)), [moved, disk]);
         let other = ErrorCode::OffsetOutOfRange;
-        assert_eq!(told(5, other), other);
+        assert_eq!(code(5, other), other);
     }
 }

@@ -1,22 +1,26 @@
-//! What the limits of a fetch mean: how much of each partition its answer carries, and when it is
-//! answered: as soon as there is what it waits for, or no more can come.
+//! Applies the byte limits of a fetch, and decides when a fetch is complete: when it has its
+//! minimum bytes, or when no more can arrive.
 //!
-//! Source: KIP-74, Kafka's `ReplicaManager.fetchMessages` and `DelayedFetch`. Bytes count up to the
-//! limits, also within a batch that does not fit, because an answer that reached a limit gets no fuller
-//! by waiting. For the same reason nobody waits here for more than the limits of all partitions
-//! together, as in Kafka. `tests/clients/suites/fetch_waits.txt` has the cases side by side.
+//! Follows KIP-74 and Kafka's `ReplicaManager.fetchMessages` and `DelayedFetch`. Available bytes
+//! count up to the limits, including part of a batch that does not fit, because waiting cannot add
+//! to a response that has reached a limit. For the same reason, and unlike in Kafka, a fetch never
+//! waits for more than the sum of its partition limits. `tests/clients/suites/fetch_waits.txt`
+//! compares the cases on both brokers.
 
 use super::fetch_reading::Found;
 use milena_wire::model::ErrorCode;
 
-/// Cuts what the partitions offer, in their order, to `bytes_max`. The first batch of the first one that
-/// has anything comes whole, however large; of what comes after it as many whole batches as fit.
+/// Limits the partitions' data to `bytes_max` in total, in order. The first nonempty partition is
+/// exempt, so that an oversized first batch is returned whole. Later ones get the whole batches
+/// that fit.
 pub(super) fn keep_to_limit(found: &mut [Found], bytes_max: usize) {
-    let (mut left, mut first) = (bytes_max, true);
+    let mut left = bytes_max;
+    let mut first = true;
     for found in found {
         let room = if first { usize::MAX } else { left };
-        // What gets nothing is not read either, and keeps its place in the order of its session.
-        let (offered, plan) = (found.bytes(), found.plan.take());
+        // A partition that gets nothing is not read, and keeps its position in the session.
+        let offered = found.bytes();
+        let plan = found.plan.take();
         found.plan = plan.filter(|plan| plan.first_batch_length() <= room);
         found.bytes_max = room;
         if let Some(throttles) = &found.throttles {
@@ -29,31 +33,32 @@ pub(super) fn keep_to_limit(found: &mut [Found], bytes_max: usize) {
     }
 }
 
-/// How many bytes a fetch waits for that wants `bytes_min` of an answer of at most `bytes_max`, and of
-/// each partition at most so many.
+/// Returns the number of bytes that a fetch waits for: `bytes_min`, capped by the response limit
+/// and by the sum of the partition limits.
 pub(super) fn bytes_awaited(
     bytes_min: usize,
     bytes_max: usize,
     partitions: impl Iterator<Item = usize>,
 ) -> usize {
     let carried = partitions.fold(0, usize::saturating_add).min(bytes_max);
-    // The first batch comes whole, however little is wanted.
+    // The first batch is returned whole even if the limit is 0.
     bytes_min.min(carried.max(1))
 }
 
-/// Whether a fetch that waits for `bytes_awaited` is answered with what was found.
+/// Whether a fetch that waits for `bytes_awaited` can complete with `found`.
 pub(super) fn is_due(found: &[Found], bytes_awaited: usize) -> bool {
-    // What is not in the metadata hurries nobody: else a consumer of a deleted topic and a quiet one
-    // would ask without a pause.
-    let (mut nobody, mut available) = (true, 0_usize);
+    // Unknown partitions do not complete a fetch early. Otherwise a consumer of a deleted topic and
+    // an idle one would fetch in a busy loop.
+    let mut none_known = true;
+    let mut available = 0_usize;
     for found in found.iter().filter(|found| found.is_known) {
         if found.error != ErrorCode::None || found.redirects() || found.is_complete {
             return true;
         }
-        nobody = false;
+        none_known = false;
         available = available.saturating_add(found.available);
     }
-    nobody || available >= bytes_awaited
+    none_known || available >= bytes_awaited
 }
 
 #[cfg(test)]

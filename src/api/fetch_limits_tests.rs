@@ -7,7 +7,7 @@ use milena_storage::{Log, LogConfig, RecoveryInput};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{BatchBuilder, ValidBatch};
 
-/// The cases that both servers are seen with, too.
+/// The cases that the client suite also runs against Milena and Kafka.
 const CASES: &str = include_str!("../../tests/clients/suites/fetch_waits.txt");
 const NOW: Timestamp = Timestamp(1_000_000);
 
@@ -23,7 +23,8 @@ fn batch(size: usize) -> ValidBatch {
 
 /// A log with these segments: `10x1000/5x1000`.
 fn log(segments: &str) -> Log {
-    let (disk, directory) = (Arc::new(MemoryDisk::new()), PathBuf::from("/t-0"));
+    let disk = Arc::new(MemoryDisk::new());
+    let directory = PathBuf::from("/t-0");
     let unknown = RecoveryInput::unknown();
     let (mut log, _) =
         Log::open(disk, directory, Arc::<LogConfig>::default(), &unknown, NOW).unwrap();
@@ -40,7 +41,7 @@ fn log(segments: &str) -> Log {
     log
 }
 
-/// What a partition `LIMIT@OFFSET:SEGMENTS` gives, and its limit.
+/// Returns the read result and the limit of a partition given as `LIMIT@OFFSET:SEGMENTS`.
 fn find(partition: &str, bytes_max: usize) -> (Found, usize) {
     let Some((limit, place)) = partition.split_once('@') else {
         let unknown = Found {
@@ -51,11 +52,12 @@ fn find(partition: &str, bytes_max: usize) -> (Found, usize) {
     };
     let limit = bytes_max.min(limit.parse().unwrap());
     let (from, segments) = place.split_once(':').unwrap();
-    let (from, log) = (Offset(from.parse().unwrap()), log(segments));
+    let from = Offset(from.parse().unwrap());
+    let log = log(segments);
     (offered(&log, from, limit), limit)
 }
 
-/// What a log offers to who reads it from here on.
+/// Returns the result of reading a log from an offset.
 fn offered(log: &Log, from: Offset, limit: usize) -> Found {
     let plan = log.reader().plan(from, limit, Offset(i64::MAX), true);
     plan.map_or(Found::failed(ErrorCode::OffsetOutOfRange), |plan| Found {
@@ -69,7 +71,8 @@ fn offered(log: &Log, from: Offset, limit: usize) -> Found {
 fn decide(line: &str) -> &'static str {
     let mut words = line.split(' ');
     let mut number = || words.next().unwrap().parse().unwrap();
-    let (bytes_min, bytes_max) = (number(), number());
+    let bytes_min = number();
+    let bytes_max = number();
     let partitions = words.take_while(|word| *word == "-" || word.contains('@'));
     let (found, limits): (Vec<_>, Vec<_>) = partitions.map(|each| find(each, bytes_max)).unzip();
     let awaited = bytes_awaited(bytes_min, bytes_max, limits.into_iter());
@@ -81,11 +84,10 @@ fn decide(line: &str) -> &'static str {
 }
 
 #[test]
-fn a_fetch_is_answered_when_kafka_answers_it_or_when_no_more_can_come() {
-    let cases = CASES
+fn a_fetch_completes_when_it_does_in_kafka_or_when_no_more_can_arrive() {
+    let wrong: Vec<_> = CASES
         .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let wrong: Vec<_> = cases
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .filter(|case| {
             let is_class = |word: &&str| ["at-once", "waits"].contains(word);
             case.split(' ').rfind(is_class) != Some(decide(case))
@@ -95,14 +97,16 @@ fn a_fetch_is_answered_when_kafka_answers_it_or_when_no_more_can_come() {
 }
 
 #[test]
-fn only_the_first_batch_of_all_may_be_larger_than_what_is_left() {
+fn only_the_first_batch_of_a_response_may_exceed_the_limit() {
     let log = log("10x1000");
     let carried = |offsets: &[i64], bytes_max| {
         let offered = |from: &i64| offered(&log, Offset(*from), 2000);
         let mut found: Vec<_> = offsets.iter().map(offered).collect();
         keep_to_limit(&mut found, bytes_max);
-        let carried = found.iter().map(|found| found.plan.is_some());
-        carried.collect::<Vec<_>>()
+        found
+            .iter()
+            .map(|found| found.plan.is_some())
+            .collect::<Vec<_>>()
     };
     assert_eq!(carried(&[0, 0], 0), [true, false]);
     assert_eq!(carried(&[0, 0], 2999), [true, false], "no whole batch fits");

@@ -1,4 +1,4 @@
-//! Asking the partitions of a fetch for plans, and what each has found.
+//! Requests read plans from the partitions of a fetch, and collects their results.
 
 use std::sync::Arc;
 
@@ -23,22 +23,22 @@ use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId};
 use milena_wire::protocol::CurrentLeader;
 use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset};
 
-/// What one fetch asks of every partition.
+/// The parameters of one fetch that apply to all of its partitions.
 pub(super) struct Reading<'a> {
     pub(super) gateway: &'a Gateway,
     pub(super) context: &'a RequestContext,
-    /// The replica that fetches, when it is one.
+    /// The fetching replica; `None` for a consumer.
     pub(super) replica: Option<FetchingReplica>,
     pub(super) committed_only: bool,
-    /// Whether followers may answer.
+    /// Whether a follower may serve the fetch.
     pub(super) any_replica: bool,
-    /// The rack in which the consumer would rather read.
+    /// The consumer's rack, if rack-aware replica selection is enabled.
     pub(super) rack: Option<&'a str>,
-    /// The limit of the whole answer.
+    /// The size limit of the whole response.
     pub(super) bytes_max: usize,
 }
 
-/// What was found in one partition.
+/// The result of reading one partition.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) error: ErrorCode,
@@ -46,28 +46,28 @@ pub(super) struct Found {
     pub(super) last_stable_offset: Offset,
     pub(super) log_start_offset: Offset,
     pub(super) diverging: Option<EpochEndOffset>,
-    /// The replica to read from instead.
+    /// The preferred read replica.
     pub(super) nearest: Option<BrokerId>,
     pub(super) current_leader: Option<CurrentLeader>,
     pub(super) aborted: Option<Vec<AbortedTransaction>>,
     pub(super) plan: Option<ReadPlan>,
-    /// How many bytes there are up to the limit of the partition, whatever the answer has room for.
+    /// The bytes available up to the partition limit, regardless of the response limit.
     pub(super) available: usize,
-    /// Whether no append will ever add to them.
+    /// Whether later appends cannot increase `available`.
     pub(super) is_complete: bool,
-    /// How many bytes of the plan the limit of the whole answer leaves.
+    /// The part of the response limit that is left for this partition.
     pub(super) bytes_max: usize,
-    /// Where to read what may be cold.
+    /// The disk threads for cold reads.
     pub(super) threads: Option<DiskThreads>,
-    /// Where to count what is given.
+    /// The topic's metrics.
     pub(super) counters: Option<Arc<TopicCounters>>,
-    /// Whose leaders' throttle has counted the whole plan.
+    /// The replication throttles, if the whole plan was charged to the leader throttle.
     pub(super) throttles: Option<Arc<Throttles>>,
-    /// Whether the partition tells the follower's session of more.
+    /// Whether the partition notifies the follower's session of changes.
     pub(super) is_watched: bool,
-    /// Whether nobody knows yet where the committed records end.
+    /// Whether a new leader has not established its high watermark yet.
     pub(super) is_settling: bool,
-    /// Whether the metadata has the partition and its reader may read it.
+    /// Whether the partition is in the metadata image and the client may read it.
     pub(super) is_known: bool,
 }
 
@@ -81,7 +81,7 @@ impl Found {
             diverging: None,
             nearest: None,
             current_leader: None,
-            // Empty, not null: what Kafka tells of partitions it did not even ask.
+            // Empty and not null, as Kafka returns for partitions that it did not read.
             aborted: Some(Vec::new()),
             plan: None,
             available: 0,
@@ -96,17 +96,18 @@ impl Found {
         }
     }
 
-    /// Whether the reader must go on elsewhere.
+    /// Whether the client must truncate its log or switch to another replica.
     pub(super) fn redirects(&self) -> bool {
         self.diverging.is_some() || self.nearest.is_some()
     }
 
-    /// Whether a consumer would take it for the end, though there may be committed records behind it.
+    /// Whether a consumer would mistake the result for the end of the log, although committed
+    /// records may follow.
     fn only_looks_like_the_end(&self) -> bool {
         self.is_settling && self.available == 0 && !self.redirects()
     }
 
-    /// Counts its records as given.
+    /// Adds the returned bytes to a topic metric.
     pub(super) fn count(&self, given: TopicCount) {
         let bytes = self.bytes();
         if let (Some(counters), 1..) = (&self.counters, bytes) {
@@ -114,7 +115,7 @@ impl Found {
         }
     }
 
-    /// How many bytes of records, at the most.
+    /// The upper bound of the record bytes in the response.
     pub(super) fn bytes(&self) -> usize {
         self.plan
             .as_ref()
@@ -123,10 +124,11 @@ impl Found {
 }
 
 impl Reading<'_> {
-    /// A consumer that has to wait until a new leader knows what is committed is told so (KIP-207 has it for
-    /// ListOffsets): from an empty answer it would learn a high watermark that went back.
+    /// Replaces empty results with OFFSET_NOT_AVAILABLE while a new leader's high watermark is
+    /// stale, as KIP-207 does for ListOffsets. Otherwise the consumer would see the high watermark
+    /// decrease.
     pub(super) fn be_honest(&self, found: &mut [Found]) {
-        // Who does not know that followers may answer does not know the error, either.
+        // Clients that predate fetching from followers do not handle this error.
         if !self.any_replica {
             return;
         }
@@ -135,40 +137,43 @@ impl Reading<'_> {
         }
     }
 
-    /// The partitions to ask. They are looked up once, so that a fetch that waits while its topic is
-    /// deleted is told so by its partitions.
+    /// Resolves and authorizes the partitions. This is done once, so if a topic is deleted during
+    /// the wait, the error comes from its partitions.
     pub(super) fn targets(&self, context: &FetchContext) -> Vec<Target> {
         let image = self.gateway.image.load();
         let may = match self.replica {
             Some(_) => authorize(self.context, Operation::ClusterAction, Resource::Cluster),
             None => true,
         };
-        let target = |(key, _): &(PartitionKey, PartitionAsk)| match may {
-            true => self.target(&image, key),
-            false => Err(ErrorCode::TopicAuthorizationFailed),
+        let target = |(key, _): &(PartitionKey, PartitionAsk)| {
+            if may {
+                self.target(&image, key)
+            } else {
+                Err(ErrorCode::TopicAuthorizationFailed)
+            }
         };
         context.partitions.iter().map(target).collect()
     }
 
-    /// Asks every partition at once; what they offer is in the order of the session.
+    /// Reads all partitions concurrently. The results are in session order.
     pub(super) async fn read(
         &self,
         context: &FetchContext,
         targets: &[Target],
         waiter: Option<&DelayedFetch>,
     ) -> Vec<Found> {
-        let asks = context.partitions.iter().map(|(_, ask)| ask);
-        let asked = targets
+        let all_params = context.partitions.iter().map(|(_, params)| params);
+        let reads = targets
             .iter()
-            .zip(asks)
-            .filter_map(|(target, ask)| target.ok().map(|key| (key, (key, ask))));
+            .zip(all_params)
+            .filter_map(|(target, params)| target.ok().map(|key| (key, (key, params))));
         let count = targets.iter().flatten().count();
-        let gathered = send(self.gateway, count, asked, |(key, ask), slot| {
+        let gathered = send(self.gateway, count, reads, |(key, params), slot| {
             let waker = waiter.map(DelayedFetch::waker);
             let watch = context.watch.as_ref().map(ReplicaWatch::partition);
             Read {
                 nearer: self.nearer(&key),
-                ..self.question(ask, waker, watch, slot)
+                ..self.read_message(params, waker, watch, slot)
             }
         });
         let mut replies = gathered.all().await.into_iter();
@@ -178,7 +183,8 @@ impl Reading<'_> {
             .zip(&context.partitions)
             .map(|(target, (key, _))| match target {
                 Err(error) => Found {
-                    // A follower comes again in a moment; who is wrong is known then.
+                    // The error completes a follower's fetch. The follower retries when metadata
+                    // has caught up.
                     is_known: self.replica.is_some(),
                     ..Found::failed(*error)
                 },
@@ -187,7 +193,7 @@ impl Reading<'_> {
             .collect()
     }
 
-    /// The partition a session names, if a consumer may read it; brokers have been let in.
+    /// Resolves a partition and authorizes a consumer. Followers are authorized by the caller.
     fn target(&self, image: &Image, key: &PartitionKey) -> Target {
         let topic = match self.replica {
             Some(_) => find_topic(image, &key.topic)?,
@@ -199,13 +205,14 @@ impl Reading<'_> {
         Ok((topic.id, key.partition))
     }
 
-    /// The most bytes wanted of a partition.
-    pub(super) fn bytes_max_of(&self, ask: &PartitionAsk) -> usize {
-        let bytes_max = usize::try_from(ask.max_bytes).unwrap_or(0);
+    /// The byte limit for one partition.
+    pub(super) fn bytes_max_of(&self, params: &PartitionAsk) -> usize {
+        let bytes_max = usize::try_from(params.max_bytes).unwrap_or(0);
         bytes_max.min(self.bytes_max)
     }
 
-    /// Replicas in the rack of a consumer whose leader is in another one (`RackAwareReplicaSelector`).
+    /// Returns the replicas in the consumer's rack, if the leader is not in it
+    /// (`RackAwareReplicaSelector`).
     fn nearer(&self, key: &(TopicId, i32)) -> Vec<BrokerId> {
         let Some(rack) = self.rack else {
             return Vec::new();
@@ -225,68 +232,68 @@ impl Reading<'_> {
         }
     }
 
-    fn question(
+    fn read_message(
         &self,
-        ask: &PartitionAsk,
+        params: &PartitionAsk,
         waker: Option<FetchWaker>,
         watch: Option<WatchedBy>,
         slot: Slot<ReadReply>,
     ) -> Read {
         let named = |epoch: LeaderEpoch| (epoch != LeaderEpoch::NONE).then_some(epoch);
         Read {
-            offset: ask.fetch_offset,
-            bytes_max: self.bytes_max_of(ask),
+            offset: params.fetch_offset,
+            bytes_max: self.bytes_max_of(params),
             whole_first_batch: true,
             committed_only: self.committed_only,
             any_replica: self.any_replica,
             nearer: Vec::new(),
             replica: self.replica,
-            replica_log_start: ask.log_start_offset,
+            replica_log_start: params.log_start_offset,
             watch,
-            current_epoch: named(ask.current_leader_epoch),
-            last_fetched_epoch: named(ask.last_fetched_epoch),
+            current_epoch: named(params.current_leader_epoch),
+            last_fetched_epoch: named(params.last_fetched_epoch),
             waker,
             slot,
         }
     }
 
     fn found(&self, image: &Image, key: &PartitionKey, reply: Option<ReadReply>) -> Found {
-        let answer = match reply {
-            Some(Ok(answer)) => answer,
+        let read = match reply {
+            Some(Ok(read)) => read,
             Some(Err(failure)) => return refused(image, key, errors::read_code(&failure)),
             None => {
                 let error = errors::absent_partition_code(image, &key.topic, key.partition);
                 return Found::failed(error);
             }
         };
-        let diverging = answer
+        let diverging = read
             .diverging
             .map(|(epoch, end_offset)| EpochEndOffset { epoch, end_offset });
-        let aborted = self.committed_only.then_some(answer.aborted);
+        let aborted = self.committed_only.then_some(read.aborted);
         Found {
             error: ErrorCode::None,
-            high_watermark: answer.high_watermark,
-            last_stable_offset: answer.last_stable_offset,
-            log_start_offset: answer.log_start_offset,
+            high_watermark: read.high_watermark,
+            last_stable_offset: read.last_stable_offset,
+            log_start_offset: read.log_start_offset,
             diverging,
-            nearest: answer.nearest,
+            nearest: read.nearest,
             current_leader: None,
             aborted,
-            available: answer.plan.available(),
-            is_complete: answer.plan.is_complete(),
-            plan: Some(answer.plan).filter(|plan| !plan.is_empty()),
+            available: read.plan.available(),
+            is_complete: read.plan.is_complete(),
+            plan: Some(read.plan).filter(|plan| !plan.is_empty()),
             bytes_max: usize::MAX,
-            threads: Some(answer.threads),
-            counters: Some(answer.counters),
-            throttles: answer.throttles,
-            is_watched: answer.is_watched,
-            is_settling: answer.is_settling,
+            threads: Some(read.threads),
+            counters: Some(read.counters),
+            throttles: read.throttles,
+            is_watched: read.is_watched,
+            is_settling: read.is_settling,
             is_known: true,
         }
     }
 }
 
-/// A refusal, with the leader to go to when this broker is not it.
+/// Returns an error result, with a leader hint if the error calls for one.
 fn refused(image: &Image, key: &PartitionKey, error: ErrorCode) -> Found {
     Found {
         current_leader: new_leader(image, &key.topic, key.partition, error),

@@ -1,10 +1,11 @@
-//! Fetch sessions (KIP-227): what a client fetches, remembered, so that it need not be sent or
-//! answered again when nothing changed.
+//! The cache of incremental fetch sessions (KIP-227). A session lets requests and responses omit
+//! unchanged partitions.
 //!
-//! `api::fetch` begins every Fetch here and learns which partitions to read, in which order; when
-//! they are read it finishes here and learns which of them to answer. One cache per data arbiter: a
-//! client that comes back on another one is told the session is unknown and fetches in full.
-//! Invariant: never more than `slots` sessions nor more than `partitions_max` partitions in all.
+//! The Fetch handler calls [`FetchSessions::begin`] for the partitions to read and their order, and
+//! then [`FetchSessions::finish`] for those to include in the response. There is one cache per data
+//! arbiter, so a client that reconnects to another arbiter gets FETCH_SESSION_ID_NOT_FOUND and
+//! sends a full fetch. Invariant: the cache holds at most `slots` sessions and `partitions_max`
+//! partitions.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -22,27 +23,27 @@ mod tests;
 use session::Session;
 pub use session::{PartitionAsk, PartitionKey, PartitionOutcome};
 
-/// How long a session is safe from being evicted for a bigger one, and how long an unused one is
-/// kept when its slot is wanted (`ServerConfigs.MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
+/// The age at which a session may be evicted for a bigger one, and the idle time after which it may
+/// be evicted for any (`ServerConfigs.MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 pub const EVICTION_AGE: Duration = Duration::from_secs(120);
 
 const NO_SESSION: i32 = 0;
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 
-/// One Fetch request, as far as sessions care.
+/// The parts of a Fetch request that concern sessions.
 #[derive(Debug, Clone)]
 pub struct SessionRequest {
-    /// The session, or 0.
+    /// The session id, or 0 for none.
     pub session_id: i32,
-    /// 0 opens a session, -1 wants none, anything else continues one.
+    /// 0 opens a session, -1 requests none, and any other value continues one.
     pub session_epoch: i32,
     /// Whether the request's version names topics by id.
     pub uses_topic_ids: bool,
-    /// Whether a broker asks: its sessions are kept before those of consumers.
+    /// Whether a follower sent the request. Its sessions have priority over those of consumers.
     pub from_follower: bool,
-    /// Whether a follower asks that wants whatever there is: partitions tell its session of news, and are
-    /// not read before.
+    /// Whether the session watches its partitions and reads only those that report a change. Set
+    /// for followers that accept any amount of data.
     pub is_watching: bool,
     /// Whether consumers may read from that follower.
     pub serves_consumers: bool,
@@ -52,13 +53,13 @@ pub struct SessionRequest {
     pub forgotten: Vec<PartitionKey>,
 }
 
-/// What to read for one Fetch. Handed back to [`FetchSessions::finish`].
+/// The partitions to read for one Fetch. It is passed back to [`FetchSessions::finish`].
 #[derive(Debug)]
 pub struct FetchContext {
     kind: Kind,
     /// The partitions to read, in the order in which they share the request's limits.
     pub partitions: Vec<(PartitionKey, PartitionAsk)>,
-    /// Through it partitions tell a follower's session of news.
+    /// For a follower's session: the channel through which partitions report changes.
     pub watch: Option<ReplicaWatch>,
 }
 
@@ -75,27 +76,26 @@ enum Kind {
     },
 }
 
-/// How to answer one Fetch.
+/// The session's contribution to a Fetch response.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Finished {
-    /// The answer's session id.
     pub session_id: i32,
-    /// The answer's top-level error. When it is one, no partition is answered.
+    /// The top-level error. If it is set, no partition is included.
     pub error: ErrorCode,
-    /// For each partition of the context, in its order, whether it is answered.
+    /// For each partition of the context, in order, whether the response includes it.
     pub include: Vec<bool>,
 }
 
-/// Why a session cannot be continued. The client then fetches in full.
+/// Why a session cannot be continued. The client then sends a full fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// There is no such session (any more).
+    /// The session does not exist or was evicted.
     #[error("the fetch session is unknown")]
     UnknownSession,
-    /// The epoch is not the next one: an answer or a request was lost.
+    /// The epoch is not the expected one, because a request or response was lost.
     #[error("the fetch session epoch is not the next one")]
     WrongEpoch,
-    /// The session was opened with topic names and continued with ids, or the other way round.
+    /// The request uses topic ids and the session topic names, or vice versa.
     #[error("the fetch session mixes topic names and ids")]
     MixedTopicIds,
 }
@@ -107,21 +107,21 @@ pub struct FetchSessions {
     partitions_max: usize,
     partitions: usize,
     sessions: HashMap<i32, Session>,
-    /// Shows how many there are, those of other arbiters too.
+    /// The metric of open sessions, shared by all arbiters.
     shown: Gauge,
     last_used: BTreeSet<(Moment, i32)>,
-    /// What a follower's session may push out: sessions of consumers, and old ones.
-    evictable_by_followers: BTreeSet<Worth>,
-    /// What anybody's session may push out: old ones.
-    evictable_by_all: BTreeSet<Worth>,
+    /// The sessions that a follower may evict: those of consumers, and old ones.
+    evictable_by_followers: BTreeSet<EvictionKey>,
+    /// The sessions that any client may evict: old ones.
+    evictable_by_all: BTreeSet<EvictionKey>,
 }
 
-/// How much a session is worth keeping: followers' before consumers', big ones before small ones.
-type Worth = (bool, usize, i32);
+/// The eviction order, as (is follower, size, id). The smallest is evicted first.
+type EvictionKey = (bool, usize, i32);
 
 impl FetchSessions {
-    /// A cache of at most `slots` sessions (`max.incremental.fetch.session.cache.slots`) that
-    /// remember at most `partitions_max` partitions together; `shown` says how many there are.
+    /// Creates a cache of at most `slots` sessions (`max.incremental.fetch.session.cache.slots`)
+    /// with at most `partitions_max` partitions in total. `shown` counts the sessions.
     pub fn new(slots: usize, partitions_max: usize, shown: Gauge) -> FetchSessions {
         FetchSessions {
             slots,
@@ -135,22 +135,21 @@ impl FetchSessions {
         }
     }
 
-    /// How many sessions there are (`NumIncrementalFetchSessions`).
+    /// The number of sessions (`NumIncrementalFetchSessions`).
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// How many partitions they remember (`NumIncrementalFetchPartitionsCached`).
+    /// The number of cached partitions (`NumIncrementalFetchPartitionsCached`).
     pub fn partitions(&self) -> usize {
         self.partitions
     }
 
-    /// Begins a Fetch: finds what to read.
+    /// Applies a request to its session and returns the partitions to read.
     pub fn begin(
         &mut self,
         request: SessionRequest,
@@ -229,29 +228,31 @@ impl FetchSessions {
                 session_id,
                 epoch: session.epoch,
             },
-            partitions: session.asks(),
+            partitions: session.to_read(),
             watch: session.watch.clone(),
         };
         self.insert(session_id, session, now);
         Ok(context)
     }
 
-    /// Adds to a follower's Fetch the partitions that had news while it waited.
+    /// Adds the partitions that changed while a follower's Fetch was waiting.
     pub fn add_news(&mut self, context: &mut FetchContext) {
-        let news = context.watch.as_ref().map(ReplicaWatch::take_changed);
+        let changed = context.watch.as_ref().map(ReplicaWatch::take_changed);
         // A full fetch reads every partition anyway.
         if let Kind::Incremental { session_id, .. } = context.kind
             && let Some(session) = self.sessions.get_mut(&session_id)
         {
-            let news = news.into_iter().flatten();
-            let news = news.map(|(topic, partition)| PartitionKey::of_id(topic, partition));
-            let news = news.filter_map(|key| session.note_news(key));
-            context.partitions.extend(news);
+            let changed = changed
+                .into_iter()
+                .flatten()
+                .map(|(topic, partition)| PartitionKey::of_id(topic, partition))
+                .filter_map(|key| session.note_news(key));
+            context.partitions.extend(changed);
         }
     }
 
-    /// Finishes a Fetch: decides what is answered and remembers it. `outcomes` has one entry per
-    /// partition of the context, in its order; `random` is asked for new session ids.
+    /// Records the results in the session and selects the partitions for the response. `outcomes`
+    /// has one entry per partition of the context, in order. `random` generates session ids.
     pub fn finish(
         &mut self,
         context: &FetchContext,
@@ -259,21 +260,21 @@ impl FetchSessions {
         now: Moment,
         random: &mut dyn FnMut() -> u32,
     ) -> Finished {
-        let answer_all = |session_id| Finished {
+        let include_all = |session_id| Finished {
             session_id,
             error: ErrorCode::None,
             include: vec![true; outcomes.len()],
         };
         match context.kind {
-            Kind::Sessionless => answer_all(NO_SESSION),
-            Kind::Full { .. } => answer_all(self.open(context, outcomes, now, random)),
+            Kind::Sessionless => include_all(NO_SESSION),
+            Kind::Full { .. } => include_all(self.open(context, outcomes, now, random)),
             Kind::Incremental { session_id, epoch } => {
                 self.finish_incremental(session_id, epoch, context, outcomes)
             }
         }
     }
 
-    /// The session may be gone or have moved on while its partitions were read.
+    /// Fails if the session was closed, or its epoch advanced, while the partitions were read.
     fn finish_incremental(
         &mut self,
         session_id: i32,
@@ -302,7 +303,7 @@ impl FetchSessions {
         }
     }
 
-    /// Opens a session if there is room or room can be made; else 0.
+    /// Opens a session, evicting others if needed. Returns its id, or 0 if the cache is full.
     fn open(
         &mut self,
         context: &FetchContext,
@@ -324,8 +325,8 @@ impl FetchSessions {
         let mut session = Session::new(privileged, uses_topic_ids, now);
         session.epoch = next_epoch(INITIAL_EPOCH);
         session.watch = context.watch.clone();
-        for ((key, ask), outcome) in context.partitions.iter().zip(outcomes) {
-            session.add(key.clone(), *ask, Some(outcome));
+        for ((key, params), outcome) in context.partitions.iter().zip(outcomes) {
+            session.add(key.clone(), *params, Some(outcome));
         }
         let session_id = self.unused_id(random);
         self.insert(session_id, session, now);
@@ -334,7 +335,7 @@ impl FetchSessions {
 
     fn unused_id(&self, random: &mut dyn FnMut() -> u32) -> i32 {
         loop {
-            // The upper bit is cut off, so the number is never negative.
+            // Dropping one bit keeps the id non-negative.
             let id = (random() >> 1) as i32;
             if id != NO_SESSION && !self.sessions.contains_key(&id) {
                 return id;
@@ -359,7 +360,8 @@ impl FetchSessions {
         true
     }
 
-    /// Who gives way: a session nobody used for long, else one that is worth less than the new one.
+    /// Selects a session to evict: an idle one, or else one with lower priority than the new
+    /// session.
     fn victim(&self, privileged: bool, size: usize, now: Moment) -> Option<i32> {
         let (used, id) = self.last_used.first()?;
         if now.since(*used) > EVICTION_AGE {
@@ -370,19 +372,19 @@ impl FetchSessions {
         } else {
             &self.evictable_by_all
         };
-        let worth = evictable.first()?;
-        ((privileged, size, NO_SESSION) >= *worth).then_some(worth.2)
+        let rank = evictable.first()?;
+        ((privileged, size, NO_SESSION) >= *rank).then_some(rank.2)
     }
 
     fn insert(&mut self, id: i32, mut session: Session, now: Moment) {
         session.used = now;
-        let worth = (session.privileged, session.len(), id);
+        let rank = (session.privileged, session.len(), id);
         let old = now.since(session.created) > EVICTION_AGE;
         if old || !session.privileged {
-            self.evictable_by_followers.insert(worth);
+            self.evictable_by_followers.insert(rank);
         }
         if old {
-            self.evictable_by_all.insert(worth);
+            self.evictable_by_all.insert(rank);
         }
         self.last_used.insert((now, id));
         self.partitions = self.partitions.saturating_add(session.len());
@@ -393,9 +395,9 @@ impl FetchSessions {
     fn remove(&mut self, id: i32) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.shown.dec();
-        let worth = (session.privileged, session.len(), id);
-        self.evictable_by_followers.remove(&worth);
-        self.evictable_by_all.remove(&worth);
+        let rank = (session.privileged, session.len(), id);
+        self.evictable_by_followers.remove(&rank);
+        self.evictable_by_all.remove(&rank);
         self.last_used.remove(&(session.used, id));
         self.partitions = self.partitions.saturating_sub(session.len());
         Some(session)
@@ -407,20 +409,23 @@ fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-/// A partition named twice is read once, at its first place with what was asked last, as in Kafka.
-fn without_repeats(asks: Vec<(PartitionKey, PartitionAsk)>) -> Vec<(PartitionKey, PartitionAsk)> {
-    let mut places: HashMap<PartitionKey, usize> = HashMap::with_capacity(asks.len());
-    let mut kept: Vec<(PartitionKey, PartitionAsk)> = Vec::with_capacity(asks.len());
-    for (key, ask) in asks {
+/// Deduplicates partitions. As in Kafka, a duplicate keeps its first position and its last
+/// parameters.
+fn without_repeats(
+    partitions: Vec<(PartitionKey, PartitionAsk)>,
+) -> Vec<(PartitionKey, PartitionAsk)> {
+    let mut places: HashMap<PartitionKey, usize> = HashMap::with_capacity(partitions.len());
+    let mut kept: Vec<(PartitionKey, PartitionAsk)> = Vec::with_capacity(partitions.len());
+    for (key, params) in partitions {
         match places.get(&key) {
             Some(place) => {
                 if let Some(entry) = kept.get_mut(*place) {
-                    entry.1 = ask;
+                    entry.1 = params;
                 }
             }
             None => {
                 places.insert(key.clone(), kept.len());
-                kept.push((key, ask));
+                kept.push((key, params));
             }
         }
     }

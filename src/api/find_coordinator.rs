@@ -1,10 +1,10 @@
-//! FindCoordinator: who coordinates a group, or a transactional id (`KafkaApis.getCoordinator`).
+//! FindCoordinator: returns the coordinator of a group or transactional id
+//! (`KafkaApis.getCoordinator`).
 //!
-//! The first question makes `__consumer_offsets` or `__transaction_state`, as in Kafka, but is answered
-//! when the topic is there instead of being told to ask again. There is no coordinator of shares yet,
-//! and every client is told so once and for good. Kafka has no code for that: codes that clients retry
-//! (15, 16) would let them wait for ever, so share groups are refused with INVALID_REQUEST (42), which
-//! no client retries, and a sentence.
+//! As in Kafka, the first request creates `__consumer_offsets` or `__transaction_state`. Unlike in
+//! Kafka, it waits for the topic, so the client need not retry. There is no share coordinator, and
+//! Kafka has no error code for that. Clients would retry codes 15 and 16 forever, so share groups
+//! get INVALID_REQUEST (42), which no client retries, with a message.
 
 use super::cluster_view::ClusterView;
 use super::errors::ApiError;
@@ -20,13 +20,12 @@ use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, TRANSACTION_STAT
 use milena_wire::protocol::messages::find_coordinator_response::Coordinator;
 use milena_wire::protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
 
-/// The first version that asks for many keys at once (KIP-699).
+/// The first version with batched keys (KIP-699).
 const FIRST_WITH_MANY_KEYS: i16 = 4;
-/// The first version with a sentence beside the code.
+/// The first version with an error message.
 const FIRST_WITH_MESSAGE: i16 = 1;
 const NO_NODE: i32 = -1;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: FindCoordinatorRequest,
@@ -39,29 +38,32 @@ pub(super) async fn handle(
         bounded(gateway, request.coordinator_keys)
     };
     let kind = kind(request.key_type);
-    let judge = |key: &StrBytes| {
+    let check = |key: &StrBytes| {
         let kind = kind.clone()?;
         kind.allow(context, key)?;
         Ok(kind)
     };
-    let judged: Vec<Result<Kind, ApiError>> = keys.iter().map(judge).collect();
+    let checked: Vec<Result<Kind, ApiError>> = keys.iter().map(check).collect();
     match &kind {
-        Err(error) => tell_operator(gateway, context, error),
-        Ok(kind) if judged.iter().any(Result::is_ok) => see_to(gateway, kind.topic()).await,
+        Err(error) => log_rejection(gateway, context, error),
+        Ok(kind) if checked.iter().any(Result::is_ok) => see_to(gateway, kind.topic()).await,
         Ok(_) => {}
     }
     let image = gateway.image.load_full();
     let listener = &*context.connection.listener;
     let lease = gateway.data.router.lease();
-    let coordinators = keys.into_iter().zip(judged).map(|(key, kind)| {
-        let found = kind.and_then(|kind| find(&image, lease, kind, &key, listener));
-        coordinator(key, found)
-    });
-    let coordinators: Vec<Coordinator> = coordinators.collect();
-    answer(coordinators, version)
+    let coordinators: Vec<Coordinator> = keys
+        .into_iter()
+        .zip(checked)
+        .map(|(key, kind)| {
+            let found = kind.and_then(|kind| find(&image, lease, kind, &key, listener));
+            coordinator(key, found)
+        })
+        .collect();
+    build_response(coordinators, version)
 }
 
-/// Who can be coordinated.
+/// The coordinator type.
 #[derive(Debug, Clone, Copy)]
 enum Kind {
     Group,
@@ -77,7 +79,7 @@ impl Kind {
         }
     }
 
-    /// Whether the client may know it; else the error.
+    /// Checks Describe permission on the group or transactional id.
     fn allow(self, context: &RequestContext, id: &str) -> Result<(), ErrorCode> {
         let (resource, error) = match self {
             Kind::Group => (Resource::Group(id), ErrorCode::GroupAuthorizationFailed),
@@ -92,21 +94,24 @@ impl Kind {
 }
 
 fn kind(key_type: i8) -> Result<Kind, ApiError> {
-    let sentence = match key_type {
+    let message = match key_type {
         0 => return Ok(Kind::Group),
         1 => return Ok(Kind::Transaction),
         2 => "Milena has no share coordinator yet: share groups cannot be used.",
-        _ => "There is no such kind of coordinator.",
+        _ => "Unknown coordinator type.",
     };
-    Err(ApiError::new(ErrorCode::InvalidRequest, sentence))
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
 }
 
-/// Most clients show no sentence of ours but one of their own, which sends people to this log.
-fn tell_operator(gateway: &Gateway, context: &RequestContext, error: &ApiError) {
-    let sentence = error.message.as_deref().unwrap_or_default();
+/// Logs the rejection. Most clients replace our message with their own, which refers users to the
+/// broker log.
+fn log_rejection(gateway: &Gateway, context: &RequestContext, error: &ApiError) {
+    let message = error.message.as_deref().unwrap_or_default();
     let client = shown(context.client_id.as_deref().unwrap_or("without a name"));
     let warnings = &gateway.data.coordinator_warnings;
-    warnings.warn(format_args!("refused client {client}: {sentence}"));
+    warnings.warn(format_args!(
+        "rejected FindCoordinator from client {client}: {message}"
+    ));
 }
 
 fn find<'a>(
@@ -146,7 +151,7 @@ fn coordinator(key: StrBytes, found: Result<(BrokerId, &Endpoint), ApiError>) ->
     }
 }
 
-fn answer(mut coordinators: Vec<Coordinator>, version: i16) -> FindCoordinatorResponse {
+fn build_response(mut coordinators: Vec<Coordinator>, version: i16) -> FindCoordinatorResponse {
     if version >= FIRST_WITH_MANY_KEYS {
         return message!(FindCoordinatorResponse {
             coordinators: coordinators

@@ -1,4 +1,4 @@
-//! What the handlers of groups share: who asks, what a group that gave another answer means.
+//! Helpers shared by the group handlers: client identity, request limits and error conversion.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use milena_metadata::Image;
 use milena_metadata::controller::GROUP_VERSION;
 use milena_wire::protocol::messages::StrBytes;
 
-/// Who asks, as groups show their members.
+/// Returns the client id and host that a group records for a member.
 pub(super) fn client(context: &RequestContext) -> Client {
     Client {
         id: Arc::from(context.client_id.as_deref().unwrap_or_default()),
@@ -18,15 +18,15 @@ pub(super) fn client(context: &RequestContext) -> Client {
     }
 }
 
-/// The most groups one request may name. An answer takes many times the bytes of its question, and
-/// one request may hold fifty million empty names.
+/// The maximum number of groups per request. A response is many times larger than its request, and
+/// one request can hold fifty million empty names.
 const GROUPS_PER_REQUEST_MAX: usize = 100_000;
 
-/// Leaves out what a request names beyond the limit: it gets no answer, and the log says so.
+/// Drops the groups beyond the limit and logs a warning. They get no entry in the response.
 pub(super) fn bounded<T>(gateway: &Gateway, mut groups: Vec<T>) -> Vec<T> {
     if groups.len() > GROUPS_PER_REQUEST_MAX {
         gateway.warnings.warn(format_args!(
-            "a request names {} groups; those beyond {GROUPS_PER_REQUEST_MAX} are not answered",
+            "a request lists {} groups; all but the first {GROUPS_PER_REQUEST_MAX} are ignored",
             groups.len()
         ));
         groups.truncate(GROUPS_PER_REQUEST_MAX);
@@ -34,8 +34,8 @@ pub(super) fn bounded<T>(gateway: &Gateway, mut groups: Vec<T>) -> Vec<T> {
     groups
 }
 
-/// The same, and each group once: one that is named a hundred thousand times would else be told with
-/// all its members or offsets as often.
+/// Like [`bounded`], and also deduplicates. Otherwise each repetition would return all members or
+/// offsets of the group again.
 pub(super) fn bounded_once<T>(
     gateway: &Gateway,
     groups: Vec<T>,
@@ -44,7 +44,7 @@ pub(super) fn bounded_once<T>(
     bounded_times(gateway, groups, 1, name)
 }
 
-/// The same, and each group so many times: what may be asked of a group in several ways.
+/// Like [`bounded`], and also keeps at most `times_max` entries per group.
 pub(super) fn bounded_times<T>(
     gateway: &Gateway,
     groups: Vec<T>,
@@ -61,30 +61,33 @@ pub(super) fn bounded_times<T>(
     groups
 }
 
-/// A copy of a text: a slice of the request would keep its frame for as long as the group lives.
+/// Copies a string, because a slice would keep the request frame alive as long as the group.
 pub(super) fn owned(text: &StrBytes) -> Arc<str> {
     Arc::from(text.as_str())
 }
 
-/// The same of one that may be missing.
 pub(super) fn owned_option(text: Option<&StrBytes>) -> Option<Arc<str>> {
     text.map(owned)
 }
 
-/// What went wrong when a group gave none of the answers its question has.
+/// Returns the error of a reply that is not the variant the request expects.
 pub(super) fn failure(reply: Reply) -> GroupError {
     match reply {
         Reply::Failed(error) => error,
-        // A group answers a question with its own answer, or with `Failed`.
+        // Unreachable: a group replies with the matching variant or with `Failed`.
         _ => GroupError::CoordinatorNotAvailable,
     }
 }
 
-/// Whether members may speak the consumer protocol: `group.version` is finalized, and
-/// `group.coordinator.rebalance.protocols` has it (`KafkaApis.isConsumerGroupProtocolEnabled`).
+/// Whether the consumer protocol is enabled by both `group.version` and
+/// `group.coordinator.rebalance.protocols` (`KafkaApis.isConsumerGroupProtocolEnabled`).
 pub(super) fn consumer_protocol_is_on(gateway: &Gateway, image: &Image) -> bool {
-    let level = image.features.get(GROUP_VERSION).copied();
-    level.unwrap_or_default() >= 1
+    image
+        .features
+        .get(GROUP_VERSION)
+        .copied()
+        .unwrap_or_default()
+        >= 1
         && gateway
             .facts
             .rebalance_protocols

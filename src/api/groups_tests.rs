@@ -1,5 +1,5 @@
-//! The handlers of groups: what they ask a group, what is refused before, and where a version puts
-//! which error. The groups are a page of answers.
+//! Tests of the group handlers against a scripted coordinator: request translation, validation, and
+//! the placement of errors in each version.
 
 use std::sync::Arc;
 
@@ -37,13 +37,13 @@ pub(super) fn answer_with(fixture: &Fixture, reply: Reply) {
     fixture.groups.answers.borrow_mut().push_back(reply);
 }
 
-/// What the groups were asked since the last time.
+/// Returns the requests that the coordinator has received since the last call.
 pub(super) fn asked(fixture: &Fixture) -> Vec<(String, Request)> {
     fixture.groups.asked.take()
 }
 
 #[test]
-fn the_first_question_for_a_coordinator_makes_the_offsets_topic_and_is_answered() {
+fn the_first_find_coordinator_creates_the_offsets_topic_and_succeeds() {
     let fixture = Fixture::with_file(&[
         ("offsets.topic.num.partitions", "7"),
         ("offsets.topic.segment.bytes", "2000000"),
@@ -55,16 +55,23 @@ fn the_first_question_for_a_coordinator_makes_the_offsets_topic_and_is_answered(
         } else {
             request.coordinator_keys = vec!["g".into(), "".into()];
         }
-        let answer: FindCoordinatorResponse = fixture.ask(version, request);
-        let told: Vec<_> = if version < 4 {
-            vec![(answer.error_code, answer.node_id, answer.host, answer.port)]
+        let response: FindCoordinatorResponse = fixture.ask(version, request);
+        let actual: Vec<_> = if version < 4 {
+            vec![(
+                response.error_code,
+                response.node_id,
+                response.host,
+                response.port,
+            )]
         } else {
-            let each = answer.coordinators.into_iter();
-            each.map(|c| (c.error_code, c.node_id, c.host, c.port))
+            response
+                .coordinators
+                .into_iter()
+                .map(|c| (c.error_code, c.node_id, c.host, c.port))
                 .collect()
         };
         let here = (0, 1, "host-1".into(), 9092);
-        assert_eq!(told, vec![here; if version < 4 { 1 } else { 2 }]);
+        assert_eq!(actual, vec![here; if version < 4 { 1 } else { 2 }]);
     }
     assert_eq!(fixture.controller.asked.get(), 1, "made once");
     let image = fixture.gateway.image.load();
@@ -82,16 +89,16 @@ fn the_first_question_for_a_coordinator_makes_the_offsets_topic_and_is_answered(
         "segment.bytes=2000000",
     ];
     assert_eq!(configs, wanted);
-    let answer: MetadataResponse = fixture.ask(12, message!(MetadataRequest { topics: None }));
-    assert!(answer.topics.iter().all(|topic| topic.is_internal));
+    let response: MetadataResponse = fixture.ask(12, message!(MetadataRequest { topics: None }));
+    assert!(response.topics.iter().all(|topic| topic.is_internal));
 }
 
 #[test]
 fn without_an_offsets_topic_there_is_no_coordinator_yet() {
     let fixture = Fixture::with_file(&[("offsets.topic.replication.factor", "3")]);
     let request = message!(FindCoordinatorRequest { key: "g".into() });
-    let answer: FindCoordinatorResponse = fixture.ask(3, request);
-    assert_eq!((answer.error_code, answer.node_id), (15, -1));
+    let response: FindCoordinatorResponse = fixture.ask(3, request);
+    assert_eq!((response.error_code, response.node_id), (15, -1));
 }
 
 fn join(group: &str, version: i16) -> JoinGroupRequest {
@@ -115,7 +122,7 @@ fn join(group: &str, version: i16) -> JoinGroupRequest {
 }
 
 #[test]
-fn a_join_is_asked_in_the_words_of_its_version() {
+fn a_join_is_translated_according_to_its_version() {
     let fixture = Fixture::new();
     for version in 0..=9 {
         let joined = Joined {
@@ -132,22 +139,29 @@ fn a_join_is_asked_in_the_words_of_its_version() {
             }],
         };
         answer_with(&fixture, Reply::Join(Ok(joined)));
-        let answer: JoinGroupResponse = fixture.ask(version, join("g", version));
-        let told = (answer.error_code, answer.generation_id, &*answer.leader);
-        assert_eq!(told, (0, 3, "m"));
-        assert_eq!(answer.protocol_name.as_deref(), Some("range"));
-        assert_eq!(answer.protocol_type.is_some(), version >= 7);
-        assert_eq!(answer.skip_assignment, version >= 9);
-        assert_eq!(answer.members[0].group_instance_id.is_some(), version >= 5);
-        let Some((_, Request::Join(asked))) = asked(&fixture).pop() else {
+        let response: JoinGroupResponse = fixture.ask(version, join("g", version));
+        let actual = (
+            response.error_code,
+            response.generation_id,
+            &*response.leader,
+        );
+        assert_eq!(actual, (0, 3, "m"));
+        assert_eq!(response.protocol_name.as_deref(), Some("range"));
+        assert_eq!(response.protocol_type.is_some(), version >= 7);
+        assert_eq!(response.skip_assignment, version >= 9);
+        assert_eq!(
+            response.members[0].group_instance_id.is_some(),
+            version >= 5
+        );
+        let Some((_, Request::Join(received))) = asked(&fixture).pop() else {
             panic!("{version}");
         };
         let timeout = if version == 0 { 10_000 } else { 60_000 };
-        assert_eq!(asked.rebalance_timeout_ms, timeout);
-        assert_eq!(asked.requires_known_member_id, version >= 4);
-        assert_eq!(asked.supports_skipping_assignment, version >= 9);
-        assert_eq!(&*asked.client.host, "/127.0.0.1");
-        assert_eq!(&*asked.client.id, "test");
+        assert_eq!(received.rebalance_timeout_ms, timeout);
+        assert_eq!(received.requires_known_member_id, version >= 4);
+        assert_eq!(received.supports_skipping_assignment, version >= 9);
+        assert_eq!(&*received.client.host, "/127.0.0.1");
+        assert_eq!(&*received.client.id, "test");
     }
 }
 
@@ -160,14 +174,18 @@ fn a_refused_join_names_the_member_and_no_protocol() {
             member_id: Arc::from("new-id"),
         };
         answer_with(&fixture, Reply::Join(Err(refused)));
-        let answer: JoinGroupResponse = fixture.ask(version, join("g", version));
-        let told = (answer.error_code, answer.generation_id, &*answer.member_id);
-        assert_eq!(told, (79, -1, "new-id"));
-        assert_eq!(answer.protocol_name.is_none(), version >= 7);
-        let answer: JoinGroupResponse = fixture.ask(version, join("", version));
-        assert_eq!((answer.error_code, &*answer.member_id), (24, "m"));
-        let answer: JoinGroupResponse = fixture.ask(version, join("nobody", version));
-        assert_eq!(answer.error_code, 16);
+        let response: JoinGroupResponse = fixture.ask(version, join("g", version));
+        let actual = (
+            response.error_code,
+            response.generation_id,
+            &*response.member_id,
+        );
+        assert_eq!(actual, (79, -1, "new-id"));
+        assert_eq!(response.protocol_name.is_none(), version >= 7);
+        let response: JoinGroupResponse = fixture.ask(version, join("", version));
+        assert_eq!((response.error_code, &*response.member_id), (24, "m"));
+        let response: JoinGroupResponse = fixture.ask(version, join("nobody", version));
+        assert_eq!(response.error_code, 16);
     }
     assert!(asked(&fixture).iter().all(|(group, _)| !group.is_empty()));
 }
@@ -182,8 +200,8 @@ fn a_sync_must_name_its_protocol_since_version_5() {
             member_id: "m".into(),
         });
         if version >= 5 {
-            let answer: SyncGroupResponse = fixture.ask(version, request.clone());
-            assert_eq!(answer.error_code, 23);
+            let response: SyncGroupResponse = fixture.ask(version, request.clone());
+            assert_eq!(response.error_code, 23);
             request.protocol_type = Some("consumer".into());
             request.protocol_name = Some("range".into());
         }
@@ -193,14 +211,17 @@ fn a_sync_must_name_its_protocol_since_version_5() {
             assignment: Bytes::from_static(b"all"),
         };
         answer_with(&fixture, Reply::Sync(Ok(synced)));
-        let answer: SyncGroupResponse = fixture.ask(version, request);
-        assert_eq!((answer.error_code, &*answer.assignment), (0, &b"all"[..]));
-        assert_eq!(answer.protocol_name.is_some(), version >= 5);
+        let response: SyncGroupResponse = fixture.ask(version, request);
+        assert_eq!(
+            (response.error_code, &*response.assignment),
+            (0, &b"all"[..])
+        );
+        assert_eq!(response.protocol_name.is_some(), version >= 5);
     }
 }
 
 #[test]
-fn a_heartbeat_finds_no_fault_while_the_group_is_loading() {
+fn a_heartbeat_succeeds_while_the_coordinator_is_loading() {
     let fixture = Fixture::new();
     let request = |group: &str| {
         message!(HeartbeatRequest {
@@ -218,16 +239,16 @@ fn a_heartbeat_finds_no_fault_while_the_group_is_loading() {
             (Reply::Failed(GroupError::CoordinatorNotAvailable), 15),
         ] {
             answer_with(&fixture, reply);
-            let answer: HeartbeatResponse = fixture.ask(version, request("g"));
-            assert_eq!(answer.error_code, code, "{version}");
+            let response: HeartbeatResponse = fixture.ask(version, request("g"));
+            assert_eq!(response.error_code, code, "{version}");
         }
-        let answer: HeartbeatResponse = fixture.ask(version, request(""));
-        assert_eq!(answer.error_code, 24);
+        let response: HeartbeatResponse = fixture.ask(version, request(""));
+        assert_eq!(response.error_code, 24);
     }
 }
 
 #[test]
-fn who_leaves_alone_is_told_at_the_top_and_many_each() {
+fn leave_errors_are_top_level_before_version_3_and_per_member_after() {
     let fixture = Fixture::new();
     for version in 0..=5 {
         let request = if version < 3 {
@@ -249,16 +270,16 @@ fn who_leaves_alone_is_told_at_the_top_and_many_each() {
         let results = [Err(GroupError::UnknownMemberId), Ok(())];
         let results = results[..if version < 3 { 1 } else { 2 }].to_vec();
         answer_with(&fixture, Reply::Leave(Ok(results)));
-        let answer: LeaveGroupResponse = fixture.ask(version, request);
-        let each: Vec<_> = answer
+        let response: LeaveGroupResponse = fixture.ask(version, request);
+        let each: Vec<_> = response
             .members
             .iter()
             .map(|m| (&*m.member_id, m.error_code))
             .collect();
         if version < 3 {
-            assert_eq!((answer.error_code, each), (25, vec![]));
+            assert_eq!((response.error_code, each), (25, vec![]));
         } else {
-            assert_eq!((answer.error_code, each), (0, vec![("a", 25), ("b", 0)]));
+            assert_eq!((response.error_code, each), (0, vec![("a", 25), ("b", 0)]));
         }
     }
 }
@@ -292,46 +313,49 @@ fn commit(version: i16, fixture: &Fixture, topics: &[(&str, &[i32])]) -> OffsetC
     })
 }
 
-fn codes(answer: &OffsetCommitResponse) -> Vec<i16> {
-    let topics = answer.topics.iter();
-    let partitions = topics.flat_map(|topic| &topic.partitions);
-    partitions.map(|partition| partition.error_code).collect()
+fn codes(response: &OffsetCommitResponse) -> Vec<i16> {
+    response
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.error_code)
+        .collect()
 }
 
 #[test]
-fn what_does_not_exist_is_not_committed_and_the_rest_is() {
+fn unknown_partitions_are_rejected_and_the_others_are_committed() {
     let fixture = Fixture::new();
     fixture.create("t", 2, &[]);
     for version in 2..=10 {
         let results = vec![Ok(()), Err(GroupError::OffsetMetadataTooLarge)];
         answer_with(&fixture, Reply::CommitOffsets(Ok(results)));
         let request = commit(version, &fixture, &[("nosuch", &[0]), ("t", &[0, 7, 1])]);
-        let answer: OffsetCommitResponse = fixture.ask(version, request);
+        let response: OffsetCommitResponse = fixture.ask(version, request);
         let unknown = if version < 10 { 3 } else { 100 };
-        assert_eq!(codes(&answer), [unknown, 0, 3, 12], "{version}");
-        let Some((_, Request::CommitOffsets(asked))) = asked(&fixture).pop() else {
+        assert_eq!(codes(&response), [unknown, 0, 3, 12], "{version}");
+        let Some((_, Request::CommitOffsets(received))) = asked(&fixture).pop() else {
             panic!("{version}");
         };
-        let partitions: Vec<_> = asked
+        let partitions: Vec<_> = received
             .offsets
             .iter()
             .map(|o| (&*o.topic, o.partition))
             .collect();
         assert_eq!(partitions, [("t", 0), ("t", 1)]);
-        assert_eq!((asked.version, asked.retention_ms), (version, None));
+        assert_eq!((received.version, received.retention_ms), (version, None));
         answer_with(
             &fixture,
             Reply::CommitOffsets(Err(GroupError::IllegalGeneration)),
         );
         let request = commit(version, &fixture, &[("t", &[0, 1])]);
-        let answer: OffsetCommitResponse = fixture.ask(version, request);
-        assert_eq!(codes(&answer), [22, 22]);
-        asked_nothing_about_nothing(&fixture, version);
+        let response: OffsetCommitResponse = fixture.ask(version, request);
+        assert_eq!(codes(&response), [22, 22]);
+        assert_empty_commit_is_not_forwarded(&fixture, version);
     }
 }
 
-/// A commit of which nothing is left does not reach the group.
-fn asked_nothing_about_nothing(fixture: &Fixture, version: i16) {
+/// Asserts that a commit without valid partitions does not reach the group.
+fn assert_empty_commit_is_not_forwarded(fixture: &Fixture, version: i16) {
     asked(fixture);
     let request = commit(version, fixture, &[("nosuch", &[0])]);
     let _: OffsetCommitResponse = fixture.ask(version, request);
@@ -350,7 +374,7 @@ fn found(topic: &str, partition: i32, offset: i64) -> FetchedOffset {
 }
 
 #[test]
-fn offsets_of_one_group_are_told_with_the_error_where_the_version_has_it() {
+fn a_group_error_in_offset_fetch_is_placed_according_to_the_version() {
     let fixture = Fixture::new();
     for version in 1..=7 {
         let request = message!(OffsetFetchRequest {
@@ -368,26 +392,28 @@ fn offsets_of_one_group_are_told_with_the_error_where_the_version_has_it() {
             &fixture,
             Reply::FetchOffsets(Ok(vec![found("t", 0, 5), unstable])),
         );
-        let answer: OffsetFetchResponse = fixture.ask(version, request.clone());
-        let told = |answer: &OffsetFetchResponse| -> Vec<_> {
-            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions
+        let response: OffsetFetchResponse = fixture.ask(version, request.clone());
+        let actual = |response: &OffsetFetchResponse| -> Vec<_> {
+            response
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
                 .map(|p| (p.committed_offset, p.error_code))
                 .collect()
         };
-        assert_eq!(told(&answer), [(5, 0), (-1, 88)]);
+        assert_eq!(actual(&response), [(5, 0), (-1, 88)]);
         answer_with(&fixture, Reply::Failed(GroupError::NotCoordinator));
-        let answer: OffsetFetchResponse = fixture.ask(version, request);
+        let response: OffsetFetchResponse = fixture.ask(version, request);
         if version < 2 {
-            assert_eq!(told(&answer), [(-1, 16), (-1, 16)]);
+            assert_eq!(actual(&response), [(-1, 16), (-1, 16)]);
         } else {
-            assert_eq!((answer.error_code, told(&answer)), (16, vec![]));
+            assert_eq!((response.error_code, actual(&response)), (16, vec![]));
         }
     }
 }
 
 #[test]
-fn offsets_of_many_groups_are_told_each_with_its_own_error() {
+fn a_batched_offset_fetch_has_one_error_per_group() {
     let fixture = Fixture::new();
     fixture.create("t", 2, &[]);
     let id = fixture.gateway.image.load().topic("t").unwrap().id;
@@ -420,7 +446,7 @@ fn offsets_of_many_groups_are_told_each_with_its_own_error() {
                 group("c", None),
             ],
         });
-        // By name a topic that is not there may still have offsets, and the group is asked.
+        // A missing topic that is requested by name may still have offsets.
         let of_a = if version < 10 {
             vec![found("nosuch", 0, -1), found("t", 0, 5)]
         } else {
@@ -433,16 +459,18 @@ fn offsets_of_many_groups_are_told_each_with_its_own_error() {
             &fixture,
             Reply::FetchOffsets(Err(GroupError::StaleMemberEpoch)),
         );
-        let answer: OffsetFetchResponse = fixture.ask(version, request);
-        let told: Vec<_> = answer
+        let response: OffsetFetchResponse = fixture.ask(version, request);
+        let actual: Vec<_> = response
             .groups
             .iter()
             .map(|group| {
-                let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-                let told: Vec<_> = partitions
+                let actual: Vec<_> = group
+                    .topics
+                    .iter()
+                    .flat_map(|topic| &topic.partitions)
                     .map(|p| (p.committed_offset, p.error_code))
                     .collect();
-                (&*group.group_id, group.error_code, told)
+                (&*group.group_id, group.error_code, actual)
             })
             .collect();
         let (of_a, of_b) = if version < 10 {
@@ -450,12 +478,12 @@ fn offsets_of_many_groups_are_told_each_with_its_own_error() {
         } else {
             (vec![(-1, 100), (5, 0)], vec![(2, 0), (3, 0)])
         };
-        assert_eq!(told, [("a", 0, of_a), ("b", 0, of_b), ("c", 113, vec![])]);
+        assert_eq!(actual, [("a", 0, of_a), ("b", 0, of_b), ("c", 113, vec![])]);
     }
 }
 
 #[test]
-fn deleted_offsets_are_told_one_by_one_and_a_group_that_is_not_there_once() {
+fn offset_delete_has_partition_errors_and_a_top_level_group_error() {
     let fixture = Fixture::new();
     fixture.create("t", 2, &[]);
     let request = |group: &str| {
@@ -477,20 +505,24 @@ fn deleted_offsets_are_told_one_by_one_and_a_group_that_is_not_there_once() {
     };
     let results = vec![Err(GroupError::GroupSubscribedToTopic)];
     answer_with(&fixture, Reply::DeleteOffsets(Ok(results)));
-    let answer: OffsetDeleteResponse = fixture.ask(0, request("g"));
-    let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-    let told: Vec<_> = partitions.map(|p| p.error_code).collect();
-    assert_eq!((answer.error_code, told), (0, vec![86, 3, 3, 3]));
+    let response: OffsetDeleteResponse = fixture.ask(0, request("g"));
+    let actual: Vec<_> = response
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|p| p.error_code)
+        .collect();
+    assert_eq!((response.error_code, actual), (0, vec![86, 3, 3, 3]));
     let gone = GroupError::GroupIdNotFound("Group g not found.".to_owned());
     answer_with(&fixture, Reply::DeleteOffsets(Err(gone)));
-    let answer: OffsetDeleteResponse = fixture.ask(0, request("g"));
-    assert_eq!((answer.error_code, answer.topics.len()), (69, 0));
-    let answer: OffsetDeleteResponse = fixture.ask(0, request(""));
-    assert_eq!(answer.error_code, 24);
+    let response: OffsetDeleteResponse = fixture.ask(0, request("g"));
+    assert_eq!((response.error_code, response.topics.len()), (69, 0));
+    let response: OffsetDeleteResponse = fixture.ask(0, request(""));
+    assert_eq!(response.error_code, 24);
 }
 
 #[test]
-fn groups_are_listed_by_state_and_type_whatever_the_case() {
+fn groups_are_filtered_by_state_and_type_ignoring_case() {
     let fixture = Fixture::new();
     let group = |id: &str, state, group_type| Summary {
         group_id: Arc::from(id),
@@ -509,9 +541,10 @@ fn groups_are_listed_by_state_and_type_whatever_the_case() {
             states_filter: states.iter().map(|s| (*s).into()).collect(),
             types_filter: types.iter().map(|t| (*t).into()).collect(),
         });
-        let answer: ListGroupsResponse = fixture.ask(version, request);
-        let groups = answer.groups.iter();
-        groups
+        let response: ListGroupsResponse = fixture.ask(version, request);
+        response
+            .groups
+            .iter()
             .map(|g| format!("{} {}", g.group_id, g.group_state))
             .collect()
     };
@@ -522,12 +555,12 @@ fn groups_are_listed_by_state_and_type_whatever_the_case() {
     assert_eq!(list(5, &[" STABLE"], &["Consumer"]), ["c Stable"]);
     assert!(list(5, &[], &["nosuch"]).is_empty());
     *fixture.groups.list.borrow_mut() = Some(Err(GroupError::LoadInProgress));
-    let answer: ListGroupsResponse = fixture.ask(5, ListGroupsRequest::default());
-    assert_eq!(answer.error_code, 14);
+    let response: ListGroupsResponse = fixture.ask(5, ListGroupsRequest::default());
+    assert_eq!(response.error_code, 14);
 }
 
 #[test]
-fn a_group_that_is_not_there_is_dead_and_since_version_6_not_found() {
+fn a_missing_group_is_dead_and_from_version_6_not_found() {
     let fixture = Fixture::new();
     for version in 0..=6 {
         let described = ClassicDescription {
@@ -553,24 +586,24 @@ fn a_group_that_is_not_there_is_dead_and_since_version_6_not_found() {
             groups: vec!["g".into(), "gone".into(), "loading".into()],
             include_authorized_operations: version >= 3,
         });
-        let answer: DescribeGroupsResponse = fixture.ask(version, request);
-        let told: Vec<_> = answer
+        let response: DescribeGroupsResponse = fixture.ask(version, request);
+        let actual: Vec<_> = response
             .groups
             .iter()
             .map(|g| (g.error_code, &*g.group_state, g.members.len()))
             .collect();
         let gone = if version < 6 { 0 } else { 69 };
-        assert_eq!(told, [(0, "Stable", 1), (gone, "Dead", 0), (14, "", 0)]);
-        let operations: Vec<_> = answer
+        assert_eq!(actual, [(0, "Stable", 1), (gone, "Dead", 0), (14, "", 0)]);
+        let operations: Vec<_> = response
             .groups
             .iter()
             .map(|g| g.authorized_operations)
             .collect();
-        let asked = if version < 3 { i32::MIN } else { 3400 };
-        let of_dead = if gone == 0 { asked } else { i32::MIN };
-        assert_eq!(operations, [asked, of_dead, i32::MIN], "{version}");
-        assert_eq!(answer.groups[1].error_message.is_some(), version >= 6);
-        let member = &answer.groups[0].members[0];
+        let received = if version < 3 { i32::MIN } else { 3400 };
+        let of_dead = if gone == 0 { received } else { i32::MIN };
+        assert_eq!(operations, [received, of_dead, i32::MIN], "{version}");
+        assert_eq!(response.groups[1].error_message.is_some(), version >= 6);
+        let member = &response.groups[0].members[0];
         assert_eq!(&*member.client_host, "/10.0.0.1");
         assert_eq!(member.group_instance_id.is_some(), version >= 4);
     }
@@ -585,15 +618,16 @@ fn groups_are_deleted_each_once() {
         let request = message!(DeleteGroupsRequest {
             groups_names: vec!["a".into(), "b".into(), "a".into()],
         });
-        let answer: DeleteGroupsResponse = fixture.ask(version, request);
-        let told: Vec<_> = answer
+        let response: DeleteGroupsResponse = fixture.ask(version, request);
+        let actual: Vec<_> = response
             .results
             .iter()
             .map(|result| (&*result.group_id, result.error_code))
             .collect();
-        assert_eq!(told, [("a", 0), ("b", 68)]);
-        let messages = answer.results.iter();
-        let messages: Vec<_> = messages
+        assert_eq!(actual, [("a", 0), ("b", 68)]);
+        let messages: Vec<_> = response
+            .results
+            .iter()
             .map(|result| result.error_message.as_deref())
             .collect();
         let why = (version >= 3).then_some("The group is not empty.");
@@ -601,23 +635,23 @@ fn groups_are_deleted_each_once() {
     }
 }
 
-/// Each would be told with all its members, and all its offsets, as often as it is named.
+/// Without the limit, each repetition would return all members or offsets again.
 #[test]
-fn a_group_or_a_partition_that_is_named_again_and_again_is_told_once_or_a_few_times() {
+fn repeated_groups_and_partitions_are_deduplicated_or_capped() {
     let fixture = Fixture::new();
     let names = || vec!["g".into(); 3];
     let dead = || Err(GroupError::GroupIdNotFound(String::new()));
     answer_with(&fixture, Reply::DescribeClassic(dead()));
     let request = message!(DescribeGroupsRequest { groups: names() });
-    let answer: DescribeGroupsResponse = fixture.ask(5, request);
-    assert_eq!(answer.groups.len(), 1);
+    let response: DescribeGroupsResponse = fixture.ask(5, request);
+    assert_eq!(response.groups.len(), 1);
     answer_with(
         &fixture,
         Reply::DescribeConsumer(Err(GroupError::UnknownMemberId)),
     );
     let request = message!(ConsumerGroupDescribeRequest { group_ids: names() });
-    let answer: ConsumerGroupDescribeResponse = fixture.ask(1, request);
-    assert_eq!(answer.groups.len(), 1);
+    let response: ConsumerGroupDescribeResponse = fixture.ask(1, request);
+    assert_eq!(response.groups.len(), 1);
     asked(&fixture);
     let topic = || {
         message!(OffsetFetchRequestTopics {
@@ -639,21 +673,23 @@ fn a_group_or_a_partition_that_is_named_again_and_again_is_told_once_or_a_few_ti
     let request = message!(OffsetFetchRequest {
         groups: (0..100).map(|_| group()).collect(),
     });
-    let answer: OffsetFetchResponse = fixture.ask(8, request);
-    assert_eq!(answer.groups.len(), 16);
-    let partitions = answer.groups[0].topics.iter().flat_map(|t| &t.partitions);
-    let told: Vec<_> = partitions
+    let response: OffsetFetchResponse = fixture.ask(8, request);
+    assert_eq!(response.groups.len(), 16);
+    let actual: Vec<_> = response.groups[0]
+        .topics
+        .iter()
+        .flat_map(|t| &t.partitions)
         .map(|p| (p.partition_index, p.committed_offset))
         .collect();
-    assert_eq!(told, [(1, 5), (0, 6)]);
+    assert_eq!(actual, [(1, 5), (0, 6)]);
 }
 
 #[test]
-fn so_many_coordinators_are_not_told_in_one_answer() {
+fn the_number_of_coordinator_keys_is_limited() {
     let fixture = Fixture::new();
     let request = message!(FindCoordinatorRequest {
         coordinator_keys: vec!["".into(); 100_001],
     });
-    let answer: FindCoordinatorResponse = fixture.ask(4, request);
-    assert_eq!(answer.coordinators.len(), 100_000);
+    let response: FindCoordinatorResponse = fixture.ask(4, request);
+    assert_eq!(response.coordinators.len(), 100_000);
 }

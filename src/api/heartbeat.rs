@@ -1,4 +1,4 @@
-//! Heartbeat: a member of a classic group is alive (`GroupCoordinatorService.heartbeat`).
+//! Heartbeat: renews the session of a classic group member (`GroupCoordinatorService.heartbeat`).
 
 use super::errors::group_code;
 use super::gateway::Gateway;
@@ -9,7 +9,6 @@ use milena_wire::message;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: HeartbeatRequest,
@@ -21,27 +20,25 @@ pub(super) async fn handle(
     } else if request.group_id.is_empty() {
         ErrorCode::InvalidGroupId
     } else {
-        ask(gateway, &request).await
+        send_heartbeat(gateway, &request).await
     };
     message!(HeartbeatResponse {
         error_code: code.code()
     })
 }
 
-async fn ask(gateway: &Gateway, request: &HeartbeatRequest) -> ErrorCode {
+async fn send_heartbeat(gateway: &Gateway, request: &HeartbeatRequest) -> ErrorCode {
     let identity = Identity {
         member_id: owned(&request.member_id),
         instance_id: owned_option(request.group_instance_id.as_ref()),
         generation: request.generation_id,
     };
-    let asked = gateway
-        .groups
-        .ask(&request.group_id, Request::Heartbeat(identity));
-    match asked.await {
+    let heartbeat = Request::Heartbeat(identity);
+    match gateway.groups.ask(&request.group_id, heartbeat).await {
         Reply::Heartbeat(Ok(())) => ErrorCode::None,
         Reply::Heartbeat(Err(error)) => group_code(&error),
         other => match failure(other) {
-            // Nobody can be late while the group is loading.
+            // Sessions do not expire while the coordinator is loading.
             GroupError::LoadInProgress => ErrorCode::None,
             error => group_code(&error),
         },

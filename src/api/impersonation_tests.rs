@@ -1,4 +1,5 @@
-//! Impersonation on one broker connection: who may use it, and that it never adds a permission.
+//! Tests of impersonation on one broker connection: it requires ClusterAction and never adds a
+//! permission.
 
 use std::rc::Rc;
 
@@ -29,18 +30,19 @@ fn broker() -> Fixture {
         ("User:relay", Operation::Describe, Resource::Topic("b")),
         ("User:relay", Operation::ClusterAction, Resource::Cluster),
     ];
-    let acls = acls.map(|(principal, operation, resource)| {
-        let (resource, name) = resource.named();
-        Acl {
-            resource,
-            pattern: AclPattern::Literal(name.to_owned()),
-            principal: principal.to_owned(),
-            host: "*".to_owned(),
-            operation,
-            permission: Permission::Allow,
-        }
-    });
-    let acls = acls.to_vec();
+    let acls = acls
+        .map(|(principal, operation, resource)| {
+            let (resource, name) = resource.named();
+            Acl {
+                resource,
+                pattern: AclPattern::Literal(name.to_owned()),
+                principal: principal.to_owned(),
+                host: "*".to_owned(),
+                operation,
+                permission: Permission::Allow,
+            }
+        })
+        .to_vec();
     fixture
         .controller
         .plan(ControllerRequest::CreateAcls { acls });
@@ -82,8 +84,12 @@ impl Client {
 
     fn topics(&self) -> Vec<String> {
         let response: MetadataResponse = self.send(12, message!(MetadataRequest { topics: None }));
-        let names = response.topics.into_iter().filter_map(|topic| topic.name);
-        names.map(|name| name.to_string()).collect()
+        response
+            .topics
+            .into_iter()
+            .filter_map(|topic| topic.name)
+            .map(|name| name.to_string())
+            .collect()
     }
 
     fn create_token(&self) -> i16 {

@@ -9,7 +9,6 @@ use milena_wire::protocol::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 
-/// Alters, or only tells what would happen.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: IncrementalAlterConfigsRequest,
@@ -38,15 +37,15 @@ pub(super) async fn handle(
                 .collect(),
         });
     }
-    let answers = alter(gateway, resources, options, context).await;
+    let results = alter(gateway, resources, options, context).await;
     message!(IncrementalAlterConfigsResponse {
         responses: identities
             .into_iter()
-            .zip(answers)
-            .map(|((resource_type, resource_name), answer)| {
+            .zip(results)
+            .map(|((resource_type, resource_name), result)| {
                 message!(AlterConfigsResourceResponse {
-                    error_code: answer.code.code(),
-                    error_message: answer.message,
+                    error_code: result.code.code(),
+                    error_message: result.message,
                     resource_type: resource_type,
                     resource_name: resource_name,
                 })

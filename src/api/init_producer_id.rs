@@ -1,8 +1,8 @@
-//! InitProducerId: an identity for a producer, out of a durable block.
+//! InitProducerId: assigns a producer id and epoch.
 //!
-//! The controller hands out blocks of ids, each written to the metadata log before it is used, so
-//! that no id is ever given twice. A producer with a transactional id gets its identity from the
-//! coordinator of that id, which fences whoever had it before.
+//! The controller allocates ids in blocks and commits each block to the metadata log before it is
+//! used, so no id is assigned twice. A transactional producer gets its id and epoch from the
+//! transaction coordinator, which fences the previous producer.
 
 use super::REQUEST_TIMEOUT;
 use super::gateway::Gateway;
@@ -19,14 +19,13 @@ use milena_wire::message;
 use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
 use milena_wire::protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-/// How many ids a block has, as in Kafka (`ProducerIdsBlock`).
+/// The number of ids in a block, as in Kafka (`ProducerIdsBlock`).
 const BLOCK_LENGTH: i32 = 1000;
 const FIRST_FENCED: i16 = 4;
 
 type Producer = (ProducerId, ProducerEpoch);
-const NOBODY: Producer = (ProducerId::NONE, ProducerEpoch::NONE);
+const NO_PRODUCER: Producer = (ProducerId::NONE, ProducerEpoch::NONE);
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: InitProducerIdRequest,
@@ -41,7 +40,7 @@ pub(super) async fn handle(
         None if !may_produce(context) => Err(ErrorCode::ClusterAuthorizationFailed),
         None => {
             let id = next_producer_id(gateway).await;
-            id.map(|id| ((ProducerId(id), ProducerEpoch(0)), NOBODY))
+            id.map(|id| ((ProducerId(id), ProducerEpoch(0)), NO_PRODUCER))
         }
     };
     match identity {
@@ -55,13 +54,13 @@ pub(super) async fn handle(
     }
 }
 
-/// Who may write to any topic may also do it idempotently (KIP-679).
+/// Write permission on any topic implies permission for idempotent writes (KIP-679).
 fn may_produce(context: &RequestContext) -> bool {
     may_see(context, Operation::IdempotentWrite, Resource::Cluster)
         || authorize_somewhere(context, Operation::Write, ResourceType::Topic)
 }
 
-/// Who the producer is, and who wrote the transaction that it keeps.
+/// Returns the new producer, and the producer of the ongoing transaction if it is kept (KIP-939).
 async fn of_transactional_id(
     gateway: &Gateway,
     id: &str,
@@ -79,16 +78,16 @@ async fn of_transactional_id(
         let id = Resource::TransactionalId(id);
         authorize(context, Operation::TwoPhaseCommit, id)
     };
-    let asked_ms = request.transaction_timeout_ms;
-    let timeout_ms = match request.enable2_pc {
-        true if !gateway.facts.has_two_phase_commit || !may_keep() => {
+    let requested_ms = request.transaction_timeout_ms;
+    let timeout_ms = if request.enable2_pc {
+        if !gateway.facts.has_two_phase_commit || !may_keep() {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
-        true => NO_TIMEOUT,
-        false if !(1..=gateway.facts.transaction_timeout_ms_max).contains(&asked_ms) => {
-            return Err(ErrorCode::InvalidTransactionTimeout);
-        }
-        false => asked_ms,
+        NO_TIMEOUT
+    } else if (1..=gateway.facts.transaction_timeout_ms_max).contains(&requested_ms) {
+        requested_ms
+    } else {
+        return Err(ErrorCode::InvalidTransactionTimeout);
     };
     let before = (
         ProducerId(request.producer_id),
@@ -100,7 +99,7 @@ async fn of_transactional_id(
         producer: (before.0 != ProducerId::NONE).then_some(before),
     });
     match ask(gateway, id, request, CLIENT_WAIT).await {
-        TransactionReply::InitProducerId(id, epoch) => Ok(((id, epoch), NOBODY)),
+        TransactionReply::InitProducerId(id, epoch) => Ok(((id, epoch), NO_PRODUCER)),
         TransactionReply::Kept { producer, open } => Ok((producer, open)),
         reply => Err(code_for(failure(reply), version, FIRST_FENCED)),
     }
@@ -114,7 +113,8 @@ fn refuse(error: ErrorCode) -> InitProducerIdResponse {
     })
 }
 
-/// The next id. Two that ask while the block is empty each fetch one; ids are not scarce.
+/// Returns an unused producer id. Concurrent callers that find the block exhausted each allocate
+/// one, which wastes ids but is harmless.
 pub(super) async fn next_producer_id(gateway: &Gateway) -> Result<i64, ErrorCode> {
     let ids = &gateway.data.producer_ids;
     if let Some(id) = ids.take() {
@@ -129,7 +129,7 @@ pub(super) async fn next_producer_id(gateway: &Gateway) -> Result<i64, ErrorCode
             ids.refill(block.first..block.first.saturating_add(i64::from(block.length)));
             ids.take().ok_or(ErrorCode::UnknownServerError)
         }
-        // The client asks again.
+        // The client retries this error.
         Ok(_) | Err(_) => Err(ErrorCode::CoordinatorLoadInProgress),
     }
 }

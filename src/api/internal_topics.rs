@@ -1,5 +1,5 @@
-//! `__consumer_offsets` and `__transaction_state`, created when a client first asks for a coordinator or for
-//! their metadata (`DefaultAutoTopicCreationManager`).
+//! Creates `__consumer_offsets` and `__transaction_state` on the first FindCoordinator or Metadata
+//! request that needs them (`DefaultAutoTopicCreationManager`).
 
 use std::time::Duration;
 
@@ -8,40 +8,43 @@ use milena_metadata::controller::{NewTopic, Reply, Request};
 use milena_metadata::{EffectiveConfig, Refusal};
 use milena_wire::model::TRANSACTION_STATE;
 
-/// How long the first question may wait for the topic.
+/// How long a request waits for the topic to be created.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kafka's default replication factor of internal topics.
 const REPLICAS: i16 = 3;
 
-/// Makes the topic if it is not there. What goes wrong shows as no coordinator, for which clients
-/// ask again, and in the log.
+/// Creates the topic if it is missing. A failure is logged; the client then sees
+/// COORDINATOR_NOT_AVAILABLE and retries.
 pub(super) async fn see_to(gateway: &Gateway, topic: &str) {
     if gateway.image.load().topic(topic).is_some() {
         return;
     }
     if let Err(error) = create(gateway, topic).await {
         gateway.warnings.warn(format_args!(
-            "{topic} could not be created, so that there is no coordinator: {error}"
+            "no coordinator is available because {topic} could not be created: {error}"
         ));
     }
 }
 
-/// Makes the topic; that somebody else just did is as good. It is there, with its shards, when this
-/// returns without an error.
+/// Creates the topic. On success, including a concurrent creation, the topic and its shards exist.
 async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
     let request = Request::CreateTopics {
         topics: vec![definition(topic, gateway)],
         validate_only: false,
     };
-    let asked = gateway.controller.ask(request, CREATION_TIMEOUT).await;
-    let Reply::CreateTopics(results) = asked.map_err(|unavailable| unavailable.to_string())? else {
-        return Err("the controller gave another answer".to_owned());
+    let reply = gateway
+        .controller
+        .ask(request, CREATION_TIMEOUT)
+        .await
+        .map_err(|unavailable| unavailable.to_string())?;
+    let Reply::CreateTopics(results) = reply else {
+        return Err("the controller sent an unexpected reply".to_owned());
     };
     match results.into_iter().next() {
         Some(Ok(_)) | Some(Err(Refusal::TopicAlreadyExists(_))) => Ok(()),
         Some(Err(refusal)) => Err(refusal.to_string()),
-        None => Err("the controller gave no answer".to_owned()),
+        None => Err("the controller returned no result".to_owned()),
     }
 }
 
@@ -62,15 +65,16 @@ pub(super) fn definition(topic: &str, gateway: &Gateway) -> NewTopic {
 /// although other brokers may have joined it, so `fallback` must depend on the size of the cluster.
 fn configured_or(facts: &BrokerFacts, key: &str, fallback: i16) -> i16 {
     let file = facts.tables.static_broker.load();
-    let value = file.get(key).and_then(|text| text.trim().parse().ok());
-    value.unwrap_or(fallback)
+    file.get(key)
+        .and_then(|text| text.trim().parse().ok())
+        .unwrap_or(fallback)
 }
 
 fn config(key: &str, value: impl Into<String>) -> (String, Option<String>) {
     (key.to_owned(), Some(value.into()))
 }
 
-/// The topic as `GroupCoordinatorService.groupMetadataTopicConfigs` has it.
+/// Defines the offsets topic as in `GroupCoordinatorService.groupMetadataTopicConfigs`.
 fn offsets(name: &str, facts: &BrokerFacts, replicas: i16) -> NewTopic {
     let file = EffectiveConfig::of_file(&facts.tables);
     NewTopic {
@@ -89,7 +93,7 @@ fn offsets(name: &str, facts: &BrokerFacts, replicas: i16) -> NewTopic {
     }
 }
 
-/// The topic as `TransactionStateManager.transactionStateTopicConfigs` has it.
+/// Defines the transaction topic as in `TransactionStateManager.transactionStateTopicConfigs`.
 fn transactions(facts: &BrokerFacts, replicas: i16) -> NewTopic {
     let file = EffectiveConfig::of_file(&facts.tables);
     let text = |key| file.read::<String>(key);

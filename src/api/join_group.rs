@@ -1,9 +1,9 @@
-//! JoinGroup: a member joins a classic group and waits until all have
+//! JoinGroup: adds a member to a classic group and waits for the rebalance
 //! (`GroupCoordinatorService.joinGroup`).
 //!
-//! Versions: 1 has a rebalance timeout, 4 makes new members ask twice (KIP-394), 5 knows static
-//! members (KIP-345), 9 can skip the assignment (KIP-814). The answer waits as long as the group
-//! lets its members take; the connection's later requests wait behind it, as in Kafka.
+//! Version 1 adds the rebalance timeout, 4 requires a known member id (KIP-394), 5 adds static
+//! members (KIP-345), and 9 can skip the assignment (KIP-814). The response waits up to the
+//! rebalance timeout. As in Kafka, later requests on the connection wait behind it.
 
 use super::errors::group_code;
 use super::gateway::Gateway;
@@ -15,17 +15,16 @@ use milena_wire::model::{ErrorCode, shown};
 use milena_wire::protocol::messages::join_group_response::JoinGroupResponseMember;
 use milena_wire::protocol::messages::{JoinGroupRequest, JoinGroupResponse, StrBytes};
 
-/// The first version with a rebalance timeout; before it the session timeout counts.
+/// The first version with a rebalance timeout. Earlier ones use the session timeout.
 const FIRST_WITH_REBALANCE_TIMEOUT: i16 = 1;
-/// The first version in which a new member is told its id before it may join.
+/// The first version in which a new member gets MEMBER_ID_REQUIRED and must rejoin with its id.
 const FIRST_WITH_KNOWN_MEMBER_ID: i16 = 4;
-/// The first version whose answer names the protocol type, and may name no protocol.
+/// The first version whose response has the protocol type and a nullable protocol name.
 const FIRST_WITH_PROTOCOL_TYPE: i16 = 7;
 /// The first version whose members can skip the assignment.
 const FIRST_WITH_SKIPPING: i16 = 9;
 const NO_GENERATION: i32 = -1;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: JoinGroupRequest,
@@ -44,12 +43,12 @@ pub(super) async fn handle(
     }
     let join = Request::Join(join(gateway, &request, version, context));
     match gateway.groups.ask(&request.group_id, join).await {
-        Reply::Join(Ok(joined)) => welcome(joined, version),
+        Reply::Join(Ok(joined)) => build_response(joined, version),
         Reply::Join(Err(JoinRefused { error, member_id })) => {
             if let GroupError::InvalidRequest(why) = &error {
-                // The answer has no place for a sentence.
+                // The response has no error message field.
                 gateway.warnings.warn(format_args!(
-                    "group {} refused a member of client {}: {why}",
+                    "group {} rejected JoinGroup from client {}: {why}",
                     shown(&request.group_id),
                     shown(context.client_id.as_deref().unwrap_or_default())
                 ));
@@ -66,9 +65,8 @@ fn join(
     version: i16,
     context: &RequestContext,
 ) -> Join {
-    let protocols = request.protocols.iter();
-    let protocols = protocols.map(|protocol| {
-        // A copy, so that a group keeps only what it needs of a request.
+    let protocols = request.protocols.iter().map(|protocol| {
+        // Copy it, so that the group does not keep the request frame alive.
         let metadata = bytes::Bytes::copy_from_slice(&protocol.metadata);
         (owned(&protocol.name), metadata)
     });
@@ -91,7 +89,7 @@ fn join(
     }
 }
 
-fn welcome(joined: Joined, version: i16) -> JoinGroupResponse {
+fn build_response(joined: Joined, version: i16) -> JoinGroupResponse {
     let members = joined.members.into_iter().map(|member| {
         message!(JoinGroupResponseMember {
             member_id: (&*member.member_id).into(),
@@ -119,7 +117,7 @@ fn refused(code: ErrorCode, member_id: StrBytes, version: i16) -> JoinGroupRespo
         error_code: code.code(),
         generation_id: NO_GENERATION,
         protocol_type: None,
-        // Before version 7 there is no way to name none.
+        // The field is not nullable before version 7.
         protocol_name: (version < FIRST_WITH_PROTOCOL_TYPE).then(StrBytes::default),
         member_id: member_id,
     })

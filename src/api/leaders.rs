@@ -1,5 +1,5 @@
-//! Who leads a partition that a client asked for here in vain, and where that broker is reached
-//! (KIP-951), so that the client needs not ask for metadata.
+//! Leader hints for Produce and Fetch responses (KIP-951). They let a client switch to the new
+//! leader without a Metadata request.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use milena_metadata::Image;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::{CurrentLeader, NodeEndpoint, TopicKey};
 
-/// The leader to go to, when this broker refused because it is not the one the client believes in.
+/// Returns the current leader if the error means that the client's leader information is stale.
 pub(super) fn new_leader(
     image: &Image,
     topic: &TopicKey,
@@ -26,7 +26,7 @@ pub(super) fn new_leader(
     topic.partition(partition).map(current_leader)
 }
 
-/// The endpoints of leaders, each once, on the listener the request came in on.
+/// Returns the endpoints of the distinct leaders on the request's listener.
 pub(super) fn endpoints(
     gateway: &Gateway,
     listener: &str,
@@ -37,15 +37,16 @@ pub(super) fn endpoints(
         return Vec::new();
     }
     let image = gateway.image.load();
-    let reachable = ids.into_iter().filter_map(|id| {
-        let broker = image.brokers.get(&id)?;
-        let endpoint = broker.endpoint(listener)?;
-        Some(NodeEndpoint {
-            node_id: id,
-            host: endpoint.host.clone(),
-            port: i32::from(endpoint.port),
-            rack: broker.rack.clone(),
+    ids.into_iter()
+        .filter_map(|id| {
+            let broker = image.brokers.get(&id)?;
+            let endpoint = broker.endpoint(listener)?;
+            Some(NodeEndpoint {
+                node_id: id,
+                host: endpoint.host.clone(),
+                port: i32::from(endpoint.port),
+                rack: broker.rack.clone(),
+            })
         })
-    });
-    reachable.collect()
+        .collect()
 }

@@ -1,8 +1,8 @@
-//! LeaveGroup: members leave, by their own request or an admin's
+//! LeaveGroup: removes members at their own or an administrator's request
 //! (`GroupCoordinatorService.leaveGroup`).
 //!
-//! Versions: up to 2 one member leaves and its error is the answer's; from 3 on many do, static ones
-//! by the name of their instance, and each has an error of its own.
+//! Up to version 2 a request has one member, whose error is the top-level error. From version 3 on
+//! it has a batch of members, static ones identified by instance id, each with its own error.
 
 use super::errors::{group_code, group_result_code};
 use super::gateway::Gateway;
@@ -15,10 +15,9 @@ use milena_wire::protocol::messages::leave_group_request::MemberIdentity;
 use milena_wire::protocol::messages::leave_group_response::MemberResponse;
 use milena_wire::protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-/// The first version in which many leave at once.
+/// The first version with a batch of members.
 const FIRST_WITH_MEMBERS: i16 = 3;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     mut request: LeaveGroupRequest,
@@ -49,16 +48,20 @@ pub(super) async fn handle(
     };
     let codes = match results {
         Ok(results) => results.iter().map(group_result_code).collect(),
-        // A group that is not there has none of the members.
+        // The group does not exist, so all members are unknown.
         Err(GroupError::UnknownMemberId) => {
             vec![ErrorCode::UnknownMemberId; request.members.len()]
         }
         Err(error) => return refused(group_code(&error)),
     };
-    answer(request, &codes, version)
+    build_response(request, &codes, version)
 }
 
-fn answer(request: LeaveGroupRequest, codes: &[ErrorCode], version: i16) -> LeaveGroupResponse {
+fn build_response(
+    request: LeaveGroupRequest,
+    codes: &[ErrorCode],
+    version: i16,
+) -> LeaveGroupResponse {
     if version < FIRST_WITH_MEMBERS {
         return refused(codes.first().copied().unwrap_or_default());
     }

@@ -1,8 +1,9 @@
-//! The request handlers: decode, authorise, ask the actors, gather, encode. One file per request.
+//! The handlers of Kafka's requests. Each decodes and authorizes a request, calls the actors and
+//! encodes the response.
 //!
-//! A connection hands its frames to [`dispatch`], which finds the handler in the one [`table`].
-//! Handlers read the cluster's metadata from the published image and ask actors through the
-//! [`gateway`]. Architecture invariant: Kafka's error codes are chosen here, in [`errors`].
+//! A connection passes its frames to [`dispatch`], which finds the handler in the [`table`].
+//! Handlers read cluster metadata from the published image and reach actors through the
+//! [`gateway`]. [`errors`] maps the errors of the lower layers to Kafka's error codes.
 
 mod acls;
 mod add_offsets_to_txn;
@@ -101,16 +102,16 @@ use std::collections::HashSet;
 use std::hash::Hash;
 use std::time::Duration;
 
-/// How long a request that carries no timeout waits for the controller: Kafka's
+/// How long a request without a timeout field waits for the controller: the default of Kafka's
 /// `request.timeout.ms`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a request that says `timeout_ms` waits; a negative timeout is none.
+/// Converts a request's timeout field. A negative value counts as zero.
 fn timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
 }
 
-/// What occurs more than once.
+/// Returns the items that occur more than once.
 fn repeated<'a, T: Hash + Eq + Clone + 'a>(items: impl Iterator<Item = &'a T>) -> HashSet<T> {
     let mut seen = HashSet::new();
     items.filter(|item| !seen.insert(*item)).cloned().collect()

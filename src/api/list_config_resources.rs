@@ -1,6 +1,6 @@
 //! ListConfigResources: which resources have, or can have, configurations (KIP-714, KIP-1142).
 //!
-//! Version 0 lists client-metrics subscriptions only, later ones every kind that is asked for.
+//! Version 0 lists only client metrics subscriptions. Later versions list the requested types.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,9 @@ use milena_wire::protocol::messages::{
     ListConfigResourcesRequest, ListConfigResourcesResponse, StrBytes,
 };
 
-/// The first version that asks for kinds.
+/// The first version with resource types.
 const FIRST_WITH_TYPES: i16 = 1;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ListConfigResourcesRequest,
@@ -33,18 +32,18 @@ pub(super) async fn handle(
     if !authorize(context, Operation::DescribeConfigs, Resource::Cluster) {
         return refuse(ErrorCode::ClusterAuthorizationFailed);
     }
-    let asked: Vec<Option<ResourceType>> = match request.resource_types {
+    let requested: Vec<Option<ResourceType>> = match request.resource_types {
         _ if version < FIRST_WITH_TYPES => vec![Some(ResourceType::ClientMetrics)],
         types if types.is_empty() => ResourceType::ALL.map(Some).to_vec(),
         types => types.into_iter().map(ResourceType::parse).collect(),
     };
-    let Some(asked) = asked.into_iter().collect::<Option<Vec<_>>>() else {
+    let Some(requested) = requested.into_iter().collect::<Option<Vec<_>>>() else {
         return refuse(ErrorCode::UnsupportedVersion);
     };
     let image = gateway.image.load();
     let listed = ResourceType::ALL
         .into_iter()
-        .filter(|kind| asked.contains(kind))
+        .filter(|kind| requested.contains(kind))
         .flat_map(|kind| {
             names(&image, kind)
                 .into_iter()
@@ -65,7 +64,7 @@ pub(super) async fn handle(
     })
 }
 
-/// The names of a kind's resources, in order.
+/// Returns the sorted names of the resources of one type.
 fn names(image: &Image, kind: ResourceType) -> BTreeSet<StrBytes> {
     let configured = |kind: ResourceKind| -> BTreeSet<StrBytes> {
         image

@@ -1,7 +1,7 @@
 //! ListGroups: the groups this broker coordinates (`GroupMetadataManager.listGroups`).
 //!
-//! Versions: 4 shows and filters by state (KIP-518), 5 by type (KIP-848). Filters are compared
-//! without regard to case; one that names nothing there is lets nothing through.
+//! Version 4 adds the state and a state filter (KIP-518), version 5 the type and a type filter
+//! (KIP-848). Filters ignore case, and an unknown value matches nothing.
 
 use super::errors::group_code;
 use super::gateway::Gateway;
@@ -11,7 +11,7 @@ use milena_wire::message;
 use milena_wire::protocol::messages::list_groups_response::ListedGroup;
 use milena_wire::protocol::messages::{ListGroupsRequest, ListGroupsResponse, StrBytes};
 
-/// Answers, in order of the groups' ids.
+/// Returns the groups ordered by id.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ListGroupsRequest,
@@ -28,8 +28,8 @@ pub(super) async fn handle(
     };
     let all = may_see(context, Operation::Describe, Resource::Cluster);
     groups.retain(|group| {
-        lets_through(&request.states_filter, group.state)
-            && lets_through(&request.types_filter, group.group_type)
+        matches_filter(&request.states_filter, group.state)
+            && matches_filter(&request.types_filter, group.group_type)
             && (all
                 || may_see(
                     context,
@@ -43,7 +43,7 @@ pub(super) async fn handle(
     })
 }
 
-fn lets_through(filter: &[StrBytes], word: &str) -> bool {
+fn matches_filter(filter: &[StrBytes], word: &str) -> bool {
     let mut words = filter.iter().map(|wanted| wanted.trim());
     filter.is_empty() || words.any(|wanted| wanted.eq_ignore_ascii_case(word))
 }

@@ -1,9 +1,9 @@
-//! ListOffsets: the first and the last offset, the one of a point in time, and the special ones.
+//! ListOffsets: returns the earliest or latest offset, or the offset for a timestamp.
 //!
-//! Source: Kafka's `KafkaApis.handleListOffsetRequest`, `UnifiedLog.fetchOffsetByTimestamp`.
-//! Versions: 2 isolation level, 4 leader epochs, 7 max timestamp (-3), 8 earliest local (-4), 9
-//! latest tiered (-5), 11 earliest pending upload (-6). Questions that read files run on the disk
-//! threads.
+//! Follows Kafka's `KafkaApis.handleListOffsetRequest` and `UnifiedLog.fetchOffsetByTimestamp`.
+//! Version 2 adds the isolation level, 4 leader epochs, 7 max timestamp (-3), 8 earliest local
+//! (-4), 9 latest tiered (-5), and 11 earliest pending upload (-6). Lookups that read files run on
+//! the disk threads.
 
 use std::collections::HashSet;
 
@@ -32,7 +32,7 @@ const CONSUMER_REPLICA_ID: i32 = -1;
 /// The replica id of tools that compare replicas. Followers respond to it too.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
-/// What is asked of every partition of the request.
+/// The request parameters that apply to all partitions.
 #[derive(Clone, Copy)]
 struct Options {
     version: i16,
@@ -40,10 +40,9 @@ struct Options {
     committed_only: bool,
 }
 
-/// An offset that was found, with the timestamp and the epoch it goes with.
+/// An offset with its timestamp and leader epoch.
 type Place = (Timestamp, Offset, LeaderEpoch);
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ListOffsetsRequest,
@@ -52,7 +51,7 @@ pub(super) async fn handle(
 ) -> ListOffsetsResponse {
     let image = gateway.image.load_full();
     let repeated = repeated_partitions(&request);
-    let mut asked = Vec::new();
+    let mut queries = Vec::new();
     for topic in &request.topics {
         let found = find_named(&image, context, Operation::Describe, &topic.name);
         for partition in &topic.partitions {
@@ -62,7 +61,7 @@ pub(super) async fn handle(
             } else {
                 target(found, partition.partition_index)
             };
-            asked.push((target, LeaderEpoch(partition.current_leader_epoch)));
+            queries.push((target, LeaderEpoch(partition.current_leader_epoch)));
         }
     }
     let options = Options {
@@ -70,9 +69,14 @@ pub(super) async fn handle(
         replica: request.replica_id != CONSUMER_REPLICA_ID,
         committed_only: request.isolation_level == 1,
     };
-    let mut places = Vec::with_capacity(asked.len());
+    let mut places = Vec::with_capacity(queries.len());
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let views = look(gateway, &asked, request.replica_id == DEBUGGING_REPLICA_ID).await;
+    let views = look(
+        gateway,
+        &queries,
+        request.replica_id == DEBUGGING_REPLICA_ID,
+    )
+    .await;
     for (view, partition) in views.into_iter().zip(partitions) {
         places.push(match view {
             Ok(view) => find(view, partition.timestamp, options).await,
@@ -80,18 +84,20 @@ pub(super) async fn handle(
         });
     }
     let mut places = places.into_iter();
-    let mut told = HashSet::new();
+    let mut reported = HashSet::new();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic
             .partitions
             .iter()
             .zip(places.by_ref())
-            // What is asked for twice is refused once, as in Kafka.
+            // As in Kafka, a duplicate partition gets a single error.
             .filter(|(partition, _)| {
                 let place = (topic.name.clone(), partition.partition_index);
-                !repeated.contains(&place) || told.insert(place)
+                !repeated.contains(&place) || reported.insert(place)
             })
-            .map(|(partition, place)| answer(partition.partition_index, place, version));
+            .map(|(partition, place)| {
+                partition_response(partition.partition_index, place, version)
+            });
         message!(ListOffsetsTopicResponse {
             name: topic.name.clone(),
             partitions: partitions.collect(),
@@ -104,17 +110,20 @@ pub(super) async fn handle(
 
 /// Partitions that the request names more than once.
 fn repeated_partitions(request: &ListOffsetsRequest) -> HashSet<(StrBytes, i32)> {
-    let topics = request.topics.iter();
-    let named: Vec<_> = topics
+    let named: Vec<_> = request
+        .topics
+        .iter()
         .flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(|partition| (topic.name.clone(), partition.partition_index))
+            topic
+                .partitions
+                .iter()
+                .map(|partition| (topic.name.clone(), partition.partition_index))
         })
         .collect();
     super::repeated(named.iter())
 }
 
-fn answer(
+fn partition_response(
     index: i32,
     place: Result<Option<Place>, ErrorCode>,
     version: i16,
@@ -124,19 +133,19 @@ fn answer(
         Ok(place) => (ErrorCode::None, place.unwrap_or(nowhere)),
         Err(error) => (error, nowhere),
     };
-    let mut answer = message!(ListOffsetsPartitionResponse {
+    let mut response = message!(ListOffsetsPartitionResponse {
         partition_index: index,
         error_code: error.code(),
         timestamp: timestamp.0,
         offset: offset.0,
     });
     if version >= 4 {
-        answer.leader_epoch = epoch.0;
+        response.leader_epoch = epoch.0;
     }
-    answer
+    response
 }
 
-/// The offset asked for; `None` when no record answers the question.
+/// Looks up the offset for a timestamp. Returns `None` if no record matches.
 async fn find(view: View, timestamp: i64, options: Options) -> Result<Option<Place>, ErrorCode> {
     let log = &view.log;
     let at = |offset: Offset| {
@@ -149,7 +158,7 @@ async fn find(view: View, timestamp: i64, options: Options) -> Result<Option<Pla
         (false, false) => view.high_watermark,
     };
     let is_settling = view.is_settling && !options.replica;
-    // What is not found may lie where nobody knows yet what is committed.
+    // A matching record may exist above a new leader's stale high watermark.
     let found_or_settling = |found: Option<Place>| match found {
         None if is_settling => Err(not_settled(options.version)),
         found => Ok(found),
@@ -158,7 +167,7 @@ async fn find(view: View, timestamp: i64, options: Options) -> Result<Option<Pla
         (LATEST, _) if is_settling => Err(not_settled(options.version)),
         (LATEST, _) => Ok(Some((Timestamp::NONE, bound, view.leader_epoch))),
         (EARLIEST, _) | (EARLIEST_LOCAL, 8..) => at(log.log_start_offset()),
-        // Without tiered storage nothing has been uploaded and nothing waits for it.
+        // Without tiered storage, no segment is uploaded or pending upload.
         (LATEST_TIERED, 9..) | (EARLIEST_PENDING_UPLOAD, 11..) => Ok(None),
         (MAX_TIMESTAMP, 7..) => {
             let found = by_reading(view, bound, |view| view.log.max_timestamp()).await?;
@@ -173,7 +182,7 @@ async fn find(view: View, timestamp: i64, options: Options) -> Result<Option<Pla
     }
 }
 
-/// What is told while a new leader does not know which records are committed.
+/// The error while a new leader has not established its high watermark (KIP-207).
 fn not_settled(version: i16) -> ErrorCode {
     match version {
         ..5 => ErrorCode::LeaderNotAvailable,
@@ -181,7 +190,7 @@ fn not_settled(version: i16) -> ErrorCode {
     }
 }
 
-/// Searches files on a disk thread; what lies at or beyond the bound is not there yet.
+/// Runs a search on a disk thread. A result at or above `bound` is not visible and is discarded.
 async fn by_reading(
     view: View,
     bound: Offset,
@@ -194,7 +203,7 @@ async fn by_reading(
             .filter(|found| found.offset < bound)
             .map(|found| (found.timestamp, found.offset, found.leader_epoch))),
         Ok(Err(error)) => {
-            log::error!("cannot search a log: {error}");
+            log::error!("ListOffsets cannot search the log: {error}");
             Err(errors::read_storage_code(&error))
         }
         Err(_) => Err(ErrorCode::KafkaStorageError),

@@ -1,5 +1,5 @@
-//! ListPartitionReassignments: which partitions are on their way to other replicas (KIP-455). Moves
-//! between the log directories of a broker are shown by DescribeLogDirs.
+//! ListPartitionReassignments: lists ongoing replica reassignments (KIP-455). Moves between the log
+//! directories of one broker are shown by DescribeLogDirs.
 
 use super::cluster_view::ids;
 use super::gateway::Gateway;
@@ -14,7 +14,7 @@ use milena_wire::protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
-/// Lists those of the partitions that were asked for, or all. What does not exist is passed over.
+/// Lists the reassignments of the requested partitions, or of all. Unknown partitions are skipped.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ListPartitionReassignmentsRequest,
@@ -29,18 +29,19 @@ pub(super) async fn handle(
     }
     let image = gateway.image.load();
     let topics: Vec<_> = match request.topics {
-        None => {
-            let topics = image.topic_ids.values();
-            let topics = topics.filter_map(|id| image.topic_by_id(id));
-            topics.filter_map(|topic| ongoing(topic, None)).collect()
-        }
-        Some(asked) => {
-            let topics = asked.iter().filter_map(|asked| {
-                let topic = image.topic(&asked.name)?;
-                ongoing(topic, Some(&asked.partition_indexes))
-            });
-            topics.collect()
-        }
+        None => image
+            .topic_ids
+            .values()
+            .filter_map(|id| image.topic_by_id(id))
+            .filter_map(|topic| ongoing(topic, None))
+            .collect(),
+        Some(requested) => requested
+            .iter()
+            .filter_map(|requested| {
+                let topic = image.topic(&requested.name)?;
+                ongoing(topic, Some(&requested.partition_indexes))
+            })
+            .collect(),
     };
     message!(ListPartitionReassignmentsResponse {
         error_message: None,
@@ -49,26 +50,32 @@ pub(super) async fn handle(
 }
 
 /// The reassignments of a topic, if it has any.
-fn ongoing(topic: &TopicImage, asked: Option<&[i32]>) -> Option<OngoingTopicReassignment> {
-    let partitions = topic.partitions.iter().zip(0..);
-    let partitions = partitions.filter(|(partition, index)| {
-        let is_asked = asked.is_none_or(|asked| asked.contains(index));
-        is_asked && partition.special().is_reassigning()
-    });
-    let partitions = partitions.map(|(partition, index)| {
-        let special = partition.special();
-        // One that was added and is not wanted any more only goes, for whoever looks.
-        let adding = special.adding.iter();
-        let adding = adding.filter(|id| !special.removing.contains(id));
-        let adding: Vec<BrokerId> = adding.copied().collect();
-        message!(OngoingPartitionReassignment {
-            partition_index: index,
-            replicas: ids(&partition.replicas),
-            adding_replicas: ids(&adding),
-            removing_replicas: ids(&special.removing),
+fn ongoing(topic: &TopicImage, requested: Option<&[i32]>) -> Option<OngoingTopicReassignment> {
+    let partitions: Vec<_> = topic
+        .partitions
+        .iter()
+        .zip(0..)
+        .filter(|(partition, index)| {
+            let is_requested = requested.is_none_or(|requested| requested.contains(index));
+            is_requested && partition.special().is_reassigning()
         })
-    });
-    let partitions: Vec<_> = partitions.collect();
+        .map(|(partition, index)| {
+            let special = partition.special();
+            // A replica that was added and is now being removed is shown only as removing.
+            let adding: Vec<BrokerId> = special
+                .adding
+                .iter()
+                .filter(|id| !special.removing.contains(id))
+                .copied()
+                .collect();
+            message!(OngoingPartitionReassignment {
+                partition_index: index,
+                replicas: ids(&partition.replicas),
+                adding_replicas: ids(&adding),
+                removing_replicas: ids(&special.removing),
+            })
+        })
+        .collect();
     (!partitions.is_empty()).then(|| {
         message!(OngoingTopicReassignment {
             name: (&*topic.name).into(),

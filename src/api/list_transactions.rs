@@ -1,5 +1,5 @@
-//! ListTransactions (KIP-664): the transactional ids that this broker coordinates, as far as they pass
-//! the filters.
+//! ListTransactions: lists the transactional ids that this broker coordinates and that match the
+//! filters (KIP-664).
 
 use super::errors::transaction_code;
 use super::gateway::Gateway;
@@ -13,10 +13,10 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::transaction_state::TransactionState;
 
-/// States of Kafka's that are never stored, so that no id is in them.
+/// Kafka states that are never stored. They are valid filters that match nothing.
 const PASSING: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// Lists them, and tells which filters name no state.
+/// Lists the matching ids, and reports the state filters that are unknown.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: ListTransactionsRequest,
@@ -24,8 +24,9 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> ListTransactionsResponse {
     let named = |name: &StrBytes| {
-        let mut states = TransactionState::ALL.into_iter();
-        states.find(|state| state.name() == name.as_str())
+        TransactionState::ALL
+            .into_iter()
+            .find(|state| state.name() == name.as_str())
     };
     let mut unknown = request.state_filters.clone();
     unknown.retain(|name| named(name).is_none() && !PASSING.contains(&name.as_str()));
@@ -47,17 +48,19 @@ pub(super) async fn handle(
     };
     match gateway.transactions.list(filter).await {
         Ok(ids) => {
-            let seen = ids.into_iter().filter(|listed| {
-                let id = Resource::TransactionalId(&listed.id);
-                may_see(context, Operation::Describe, id)
-            });
-            let listed = seen.map(|listed| {
-                message!(Listed {
-                    transactional_id: (&*listed.id).into(),
-                    producer_id: listed.producer_id.0,
-                    transaction_state: listed.state.name().into(),
+            let listed = ids
+                .into_iter()
+                .filter(|listed| {
+                    let id = Resource::TransactionalId(&listed.id);
+                    may_see(context, Operation::Describe, id)
                 })
-            });
+                .map(|listed| {
+                    message!(Listed {
+                        transactional_id: (&*listed.id).into(),
+                        producer_id: listed.producer_id.0,
+                        transaction_state: listed.state.name().into(),
+                    })
+                });
             response.transaction_states = listed.collect();
         }
         Err(error) => response.error_code = transaction_code(error).code(),

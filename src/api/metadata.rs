@@ -1,5 +1,5 @@
-//! Metadata: brokers, topics and who leads what, from the published image; creates topics that are
-//! asked for and missing, where that is allowed.
+//! Metadata: returns brokers, topics and partition leaders from the published image. Creates
+//! missing topics if auto-creation is enabled.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -26,23 +26,22 @@ use milena_wire::protocol::messages::{
     MetadataRequest, MetadataResponse, StrBytes, Uuid, model_uuid, wire_uuid,
 };
 
-/// The first version that can ask for "none": an empty list, where version 0 means all.
+/// The first version in which an empty list means no topics. In version 0 it means all.
 const FIRST_WITH_NULL_TOPICS: i16 = 1;
 /// The first version whose clients know LISTENER_NOT_FOUND.
 const FIRST_WITH_LISTENER_NOT_FOUND: i16 = 6;
-/// The first version that really finds topics by id.
+/// The first version that supports lookup by topic id.
 const FIRST_WITH_TOPIC_IDS: i16 = 12;
 /// The versions that carry the cluster's authorized operations.
 const WITH_CLUSTER_OPERATIONS: std::ops::RangeInclusive<i16> = 8..=10;
-/// How long a request waits for a topic it creates by the way. Clients ask again, and Kafka does not wait
-/// at all.
+/// How long a request waits for auto-created topics. It is short because clients retry; Kafka does
+/// not wait at all.
 const CREATION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a request names.
+/// The topics that a request selects.
 enum Wanted {
-    /// Everything there is.
     All,
-    /// These, each once.
+    /// The listed topics, deduplicated.
     Some(Vec<WantedTopic>),
 }
 
@@ -52,7 +51,6 @@ enum WantedTopic {
     Id(Uuid),
 }
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: MetadataRequest,
@@ -73,13 +71,13 @@ pub(super) async fn handle(
     let topics = match wanted {
         Wanted::All => {
             let image = gateway.image.load_full();
-            let answers = TopicAnswers::new(&image, lease, version, with_operations, context);
+            let describer = TopicDescriber::new(&image, lease, version, with_operations, context);
             let topics = image
                 .topic_ids
                 .keys()
                 .filter_map(|name| image.topic(name))
                 .filter(|topic| may_see(context, Operation::Describe, Resource::Topic(&topic.name)))
-                .map(|topic| answers.topic(topic));
+                .map(|topic| describer.topic(topic));
             in_turns(topics).await
         }
         Wanted::Some(topics) => {
@@ -87,13 +85,13 @@ pub(super) async fn handle(
             if creates {
                 create_missing(gateway, &topics, context, &mut refused).await;
             }
-            // The image of now, not of before: it has what was just created.
+            // Reload the image, so that it includes the topics just created.
             let image = gateway.image.load_full();
-            let answers = TopicAnswers::new(&image, lease, version, with_operations, context);
+            let describer = TopicDescriber::new(&image, lease, version, with_operations, context);
             in_turns(
                 topics
                     .into_iter()
-                    .map(|topic| answers.wanted(topic, &refused)),
+                    .map(|topic| describer.wanted(topic, &refused)),
             )
             .await
         }
@@ -113,8 +111,11 @@ pub(super) async fn handle(
 /// missing. Clients prefer a connected broker for their next Metadata request, and would never learn the new leader.
 fn omit_if_useless(response: &mut MetadataResponse, own: BrokerId) {
     let has_leader = |id: BrokerId| {
-        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.any(|partition| partition.leader_id == id.0)
+        response
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .any(|partition| partition.leader_id == id.0)
     };
     let other = response
         .brokers
@@ -129,7 +130,7 @@ fn omit_if_useless(response: &mut MetadataResponse, own: BrokerId) {
     }
 }
 
-/// The answer to a request that names topics by id before ids are served: nothing but the error.
+/// Returns an error response if a request uses topic ids, for versions that do not support them.
 fn refuse_ids(topics: Option<&[MetadataRequestTopic]>) -> Option<MetadataResponse> {
     let topics = topics?;
     let by_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_zero();
@@ -176,21 +177,21 @@ fn names(topics: &[WantedTopic]) -> impl Iterator<Item = &StrBytes> {
     })
 }
 
-/// Topics that are refused by their names, and why.
+/// The errors of topics that were requested by name.
 type Refused = HashMap<StrBytes, ErrorCode>;
 
-/// The names of which the client may not know whether there are such topics.
+/// Returns the names that the client may not describe, whether or not the topics exist.
 fn hidden(topics: &[WantedTopic], context: &RequestContext) -> Refused {
     let may = |name: &StrBytes| authorize(context, Operation::Describe, Resource::Topic(name));
-    let hidden = names(topics).filter(|name| !may(name)).cloned();
-    hidden
+    names(topics)
+        .filter(|name| !may(name))
+        .cloned()
         .map(|name| (name, ErrorCode::TopicAuthorizationFailed))
         .collect()
 }
 
-/// Asks the controller for the topics that are named and missing. Notes the names that it refuses, and
-/// those that the client may not create; every other failure shows as "not there (yet)", for which clients
-/// ask again.
+/// Auto-creates the missing topics. Adds invalid names and authorization failures to `refused`. Any
+/// other failure appears as UNKNOWN_TOPIC_OR_PARTITION, which clients retry.
 async fn create_missing(
     gateway: &Gateway,
     topics: &[WantedTopic],
@@ -212,7 +213,7 @@ async fn create_missing(
         return;
     }
     let partitions = missing.len() * gateway.facts.partitions_of_new_topics;
-    // It never refuses who may not know the refusal.
+    // Metadata has no quota error, so this only throttles and never fails.
     let _ = context.note_changes(partitions, false, gateway.data.clock);
     let request = Request::CreateTopics {
         topics: missing
@@ -225,7 +226,8 @@ async fn create_missing(
     else {
         return;
     };
-    let (mut failures, mut first) = (0usize, None);
+    let mut failures = 0usize;
+    let mut first = None;
     for (name, result) in missing.into_iter().zip(results) {
         let Err(refusal) = result else { continue };
         match super::errors::refusal_code(&refusal) {
@@ -240,9 +242,9 @@ async fn create_missing(
         }
     }
     if let Some((name, refusal)) = first {
-        // One line, however many: a request may name a hundred thousand.
+        // Log a single line, because a request may list a hundred thousand topics.
         gateway.warnings.warn(format_args!(
-            "{failures} topics could not be created by the way, among them {name}: {refusal}"
+            "{failures} topics could not be created automatically, including {name}: {refusal}"
         ));
     }
 }
@@ -276,8 +278,8 @@ fn cluster(gateway: &Gateway, listener: &str) -> MetadataResponse {
     })
 }
 
-/// Describes topics for one answer.
-struct TopicAnswers<'a> {
+/// Builds the topic entries of one response.
+struct TopicDescriber<'a> {
     image: &'a Image,
     view: ClusterView<'a>,
     version: i16,
@@ -285,15 +287,15 @@ struct TopicAnswers<'a> {
     context: &'a RequestContext,
 }
 
-impl<'a> TopicAnswers<'a> {
+impl<'a> TopicDescriber<'a> {
     fn new(
         image: &'a Image,
         lease: &'a LeaderLease,
         version: i16,
         with_operations: bool,
         context: &'a RequestContext,
-    ) -> TopicAnswers<'a> {
-        TopicAnswers {
+    ) -> TopicDescriber<'a> {
+        TopicDescriber {
             image,
             view: ClusterView::new(image, &context.connection.listener).with_lease(lease),
             version,
@@ -332,14 +334,15 @@ impl<'a> TopicAnswers<'a> {
             return refuse(ErrorCode::UnknownTopicId, None);
         };
         let described = Resource::Topic(&topic.name);
-        match authorize(self.context, Operation::Describe, described) {
-            true => self.topic(topic),
-            // An id is no secret, but the name is.
-            false => refuse(ErrorCode::TopicAuthorizationFailed, None),
+        if authorize(self.context, Operation::Describe, described) {
+            self.topic(topic)
+        } else {
+            // The id is not secret, but the name is.
+            refuse(ErrorCode::TopicAuthorizationFailed, None)
         }
     }
 
-    /// A topic that the client may see.
+    /// Describes a topic. The caller has authorized it.
     fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {
         let partitions = (0..)
             .zip(&topic.partitions)

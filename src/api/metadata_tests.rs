@@ -1,4 +1,4 @@
-//! What Metadata and DescribeCluster show, against answers of a live Kafka 4.3.1.
+//! Tests of Metadata and DescribeCluster. The expected responses were recorded from Kafka 4.3.1.
 
 use expect_test::expect;
 
@@ -27,20 +27,20 @@ fn creating(names: &[&str]) -> MetadataRequest {
     request
 }
 
-fn show(answer: &MetadataResponse) -> String {
+fn show(response: &MetadataResponse) -> String {
     let mut lines = vec![format!(
         "cluster {} controller {}",
-        answer.cluster_id.as_deref().unwrap_or("-"),
-        answer.controller_id
+        response.cluster_id.as_deref().unwrap_or("-"),
+        response.controller_id
     )];
-    lines.extend(answer.brokers.iter().map(|broker| {
+    lines.extend(response.brokers.iter().map(|broker| {
         let rack = broker.rack.as_deref().unwrap_or("-");
         format!(
             "broker {} {}:{} {rack}",
             broker.node_id, broker.host, broker.port
         )
     }));
-    for topic in &answer.topics {
+    for topic in &response.topics {
         lines.push(format!(
             "topic {:?} error {} internal {} operations {}",
             topic.name.as_deref(),
@@ -64,8 +64,8 @@ fn show(answer: &MetadataResponse) -> String {
     lines.join("\n") + "\n"
 }
 
-fn errors(answer: &MetadataResponse) -> Vec<(String, i16)> {
-    answer
+fn errors(response: &MetadataResponse) -> Vec<(String, i16)> {
+    response
         .topics
         .iter()
         .map(|topic| {
@@ -76,7 +76,7 @@ fn errors(answer: &MetadataResponse) -> Vec<(String, i16)> {
 }
 
 #[test]
-fn topics_are_shown_with_who_leads_them_at_the_listener_that_was_asked() {
+fn topics_and_brokers_are_described_for_the_requests_listener() {
     let fixture = Fixture::new();
     fixture.create("meta", 2, &[]);
     let mut request = named(&[
@@ -110,7 +110,7 @@ fn topics_are_shown_with_who_leads_them_at_the_listener_that_was_asked() {
 }
 
 #[test]
-fn all_topics_are_asked_for_with_nothing_in_version_0_and_with_null_later() {
+fn all_topics_are_selected_by_an_empty_list_in_version_0_and_by_null_later() {
     let fixture = Fixture::new();
     fixture.create("a", 1, &[]);
     fixture.create("b", 1, &[]);
@@ -154,38 +154,38 @@ fn a_topic_is_found_by_its_id_from_version_12_on() {
         })
     };
     let unknown = Uuid::from_bytes([9; 16]);
-    for (id, name, told) in [
+    for (id, name, expected) in [
         (id, None, ("meta", 0)),
         (id, Some("meta"), ("meta", 0)),
         (unknown, None, ("(null)", 100)),
         (unknown, Some("meta"), ("(null)", 100)),
         (Uuid::default(), None, ("", 42)),
     ] {
-        let answer: MetadataResponse = fixture.ask(12, by_id(id, name));
-        assert_eq!(errors(&answer), [(told.0.to_owned(), told.1)]);
+        let response: MetadataResponse = fixture.ask(12, by_id(id, name));
+        assert_eq!(errors(&response), [(expected.0.to_owned(), expected.1)]);
     }
-    // Versions 10 and 11 have a place for the id, and no broker that serves it.
+    // Versions 10 and 11 have the id field, but no broker supports it.
     for version in 10..=11 {
-        let answer: MetadataResponse = fixture.ask(version, by_id(id, None));
-        assert_eq!(errors(&answer), [(String::new(), 42)]);
-        assert_eq!((answer.brokers.len(), answer.controller_id), (0, -1));
+        let response: MetadataResponse = fixture.ask(version, by_id(id, None));
+        assert_eq!(errors(&response), [(String::new(), 42)]);
+        assert_eq!((response.brokers.len(), response.controller_id), (0, -1));
     }
 }
 
 #[test]
-fn a_missing_topic_is_created_by_the_way_and_answered_at_once() {
+fn an_auto_created_topic_is_included_in_the_same_response() {
     let fixture = Fixture::new();
-    let answer: MetadataResponse =
+    let response: MetadataResponse =
         fixture.ask(12, creating(&["auto1", "bad/name", "__consumer_offsets"]));
     assert_eq!(
-        errors(&answer),
+        errors(&response),
         [
             ("auto1".into(), 0),
             ("bad/name".into(), 17),
             ("__consumer_offsets".into(), 0)
         ]
     );
-    assert_eq!(answer.topics[0].partitions.len(), 1);
+    assert_eq!(response.topics[0].partitions.len(), 1);
     let collides: MetadataResponse = fixture.ask(12, creating(&["auto.1", "auto1"]));
     assert_eq!(
         errors(&collides),
@@ -198,58 +198,58 @@ fn a_missing_topic_is_created_by_the_way_and_answered_at_once() {
 #[test]
 fn nothing_is_created_unless_client_and_broker_both_want_it() {
     let fixture = Fixture::with_file(&[("auto.create.topics.enable", "false")]);
-    let answer: MetadataResponse = fixture.ask(12, creating(&["auto1"]));
-    assert_eq!(errors(&answer), [("auto1".into(), 3)]);
+    let response: MetadataResponse = fixture.ask(12, creating(&["auto1"]));
+    assert_eq!(errors(&response), [("auto1".into(), 3)]);
     let fixture = Fixture::new();
-    let answer: MetadataResponse = fixture.ask(12, named(&["auto1"]));
-    assert_eq!(errors(&answer), [("auto1".into(), 3)]);
+    let response: MetadataResponse = fixture.ask(12, named(&["auto1"]));
+    assert_eq!(errors(&response), [("auto1".into(), 3)]);
     assert_eq!(fixture.controller.asked.get(), 0);
 }
 
 #[test]
-fn while_the_controller_is_away_a_missing_topic_is_just_missing() {
+fn auto_creation_without_a_controller_returns_unknown_topic() {
     let fixture = Fixture::new();
     fixture
         .controller
         .unavailable
         .set(Some(ControllerUnavailable::Undecided));
-    let answer: MetadataResponse = fixture.ask(12, creating(&["auto1"]));
-    assert_eq!(errors(&answer), [("auto1".into(), 3)]);
+    let response: MetadataResponse = fixture.ask(12, creating(&["auto1"]));
+    assert_eq!(errors(&response), [("auto1".into(), 3)]);
 }
 
 #[test]
-fn a_partition_whose_leader_is_fenced_or_out_of_reach_says_so() {
+fn a_partition_with_a_fenced_or_unreachable_leader_has_an_error() {
     let fixture = Fixture::new();
     fixture.create("meta", 1, &[]);
     let nowhere = fixture.through("NOWHERE");
-    for (version, told) in [(5, 5), (6, 72), (13, 72)] {
-        let answer: MetadataResponse = nowhere.ask(version, named(&["meta"]));
-        let partition = &answer.topics[0].partitions[0];
-        assert_eq!((partition.error_code, partition.leader_id), (told, -1));
+    for (version, expected) in [(5, 5), (6, 72), (13, 72)] {
+        let response: MetadataResponse = nowhere.ask(version, named(&["meta"]));
+        let partition = &response.topics[0].partitions[0];
+        assert_eq!((partition.error_code, partition.leader_id), (expected, -1));
         assert_eq!(partition.offline_replicas, [1], "{version}");
     }
     fixture.fence(1, true);
-    let answer: MetadataResponse = fixture.ask(13, named(&["meta"]));
-    let partition = &answer.topics[0].partitions[0];
+    let response: MetadataResponse = fixture.ask(13, named(&["meta"]));
+    let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.leader_id), (5, -1));
-    assert_eq!((answer.controller_id, answer.brokers.len()), (-1, 0));
+    assert_eq!((response.controller_id, response.brokers.len()), (-1, 0));
 }
 
 #[test]
-fn the_clusters_operations_are_told_in_the_versions_that_have_them() {
+fn cluster_authorized_operations_are_returned_in_versions_8_to_10() {
     let fixture = Fixture::new();
     for version in 8..=10 {
         let mut request = named(&[]);
         request.include_cluster_authorized_operations = true;
-        let answer: MetadataResponse = fixture.ask(version, request);
-        assert_eq!(answer.cluster_authorized_operations, 8096);
-        let answer: MetadataResponse = fixture.ask(version, named(&[]));
-        assert_eq!(answer.cluster_authorized_operations, i32::MIN);
+        let response: MetadataResponse = fixture.ask(version, request);
+        assert_eq!(response.cluster_authorized_operations, 8096);
+        let response: MetadataResponse = fixture.ask(version, named(&[]));
+        assert_eq!(response.cluster_authorized_operations, i32::MIN);
     }
 }
 
 fn describe(fixture: &Fixture, version: i16, endpoint_type: i8, fenced: bool) -> String {
-    let answer: DescribeClusterResponse = fixture.ask(
+    let response: DescribeClusterResponse = fixture.ask(
         version,
         message!(DescribeClusterRequest {
             endpoint_type: endpoint_type,
@@ -257,7 +257,7 @@ fn describe(fixture: &Fixture, version: i16, endpoint_type: i8, fenced: bool) ->
             include_cluster_authorized_operations: true,
         }),
     );
-    let brokers: Vec<String> = answer
+    let brokers: Vec<String> = response
         .brokers
         .iter()
         .map(|b| {
@@ -269,11 +269,11 @@ fn describe(fixture: &Fixture, version: i16, endpoint_type: i8, fenced: bool) ->
         .collect();
     format!(
         "error {} {:?} cluster {} controller {} operations {} {brokers:?}",
-        answer.error_code,
-        answer.error_message.as_deref(),
-        answer.cluster_id,
-        answer.controller_id,
-        answer.cluster_authorized_operations,
+        response.error_code,
+        response.error_message.as_deref(),
+        response.cluster_id,
+        response.controller_id,
+        response.cluster_authorized_operations,
     )
 }
 

@@ -1,4 +1,5 @@
-//! What a node tells of itself: log directories, quorum, features, and the coordinators it has not.
+//! Tests of the node-level requests: log directories, quorum, features, producer ids and
+//! unsupported coordinator types.
 
 use std::sync::Arc;
 
@@ -29,9 +30,9 @@ fn replica(topic: &str, partition: i32, size_bytes: i64) -> LogDirReplica {
     }
 }
 
-fn log_dirs(fixture: &Fixture, version: i16, asked: Option<&[(&str, &[i32])]>) -> String {
-    let topics = asked.map(|asked| {
-        asked
+fn log_dirs(fixture: &Fixture, version: i16, requested: Option<&[(&str, &[i32])]>) -> String {
+    let topics = requested.map(|requested| {
+        requested
             .iter()
             .map(|(topic, partitions)| {
                 message!(DescribableLogDirTopic {
@@ -42,30 +43,35 @@ fn log_dirs(fixture: &Fixture, version: i16, asked: Option<&[(&str, &[i32])]>) -
             .collect()
     });
     let request = message!(DescribeLogDirsRequest { topics: topics });
-    let answer: DescribeLogDirsResponse = fixture.ask(version, request);
-    let dirs = answer.results.iter().map(|dir| {
-        let replicas: Vec<String> = dir
-            .topics
-            .iter()
-            .flat_map(|topic| {
-                let sizes = topic.partitions.iter();
-                sizes.map(|p| format!("{}-{}={}", topic.name, p.partition_index, p.partition_size))
-            })
-            .collect();
-        format!(
-            "{} error {} {}/{} [{}]",
-            dir.log_dir,
-            dir.error_code,
-            dir.usable_bytes,
-            dir.total_bytes,
-            replicas.join(" ")
-        )
-    });
-    dirs.collect::<Vec<_>>().join("; ")
+    let response: DescribeLogDirsResponse = fixture.ask(version, request);
+    response
+        .results
+        .iter()
+        .map(|dir| {
+            let replicas: Vec<String> = dir
+                .topics
+                .iter()
+                .flat_map(|topic| {
+                    topic.partitions.iter().map(|p| {
+                        format!("{}-{}={}", topic.name, p.partition_index, p.partition_size)
+                    })
+                })
+                .collect();
+            format!(
+                "{} error {} {}/{} [{}]",
+                dir.log_dir,
+                dir.error_code,
+                dir.usable_bytes,
+                dir.total_bytes,
+                replicas.join(" ")
+            )
+        })
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 #[test]
-fn log_directories_are_told_with_what_was_asked_for_in_them() {
+fn log_directories_are_described_with_the_requested_partitions() {
     let fixture = Fixture::new();
     *fixture.node.log_dirs.borrow_mut() = vec![
         LogDirReport {
@@ -86,20 +92,20 @@ fn log_directories_are_told_with_what_was_asked_for_in_them() {
         },
     ];
     let gone = "/gone error 56 -1/-1 []";
-    for (asked, told) in [
+    for (requested, outcome) in [
         (None, "a-1=0 b-0=69 b-1=7"),
         (Some(&[("b", &[1, 5][..])][..]), "b-1=7"),
         (Some(&[("b", &[1][..]), ("b", &[0])]), "b-0=69 b-1=7"),
         (Some(&[("nosuch", &[0][..])]), ""),
         (Some(&[]), ""),
     ] {
-        let told = format!("/data error 0 400/1000 [{told}]; {gone}");
-        assert_eq!(log_dirs(&fixture, 5, asked), told);
+        let outcome = format!("/data error 0 400/1000 [{outcome}]; {gone}");
+        assert_eq!(log_dirs(&fixture, 5, requested), outcome);
     }
     for version in 1..=5 {
         let space = if version < 4 { "-1/-1" } else { "400/1000" };
-        let told = format!("/data error 0 {space} [a-1=0 b-0=69 b-1=7]; {gone}");
-        assert_eq!(log_dirs(&fixture, version, None), told);
+        let outcome = format!("/data error 0 {space} [a-1=0 b-0=69 b-1=7]; {gone}");
+        assert_eq!(log_dirs(&fixture, version, None), outcome);
     }
 }
 
@@ -112,19 +118,20 @@ fn quorum(fixture: &Fixture, version: i16, topic: &str, partition: i32) -> Strin
             })],
         })],
     });
-    let answer: DescribeQuorumResponse = fixture.ask(version, request);
-    let told = &answer.topics[0].partitions[0];
-    let voters = told.current_voters.iter().map(|voter| {
+    let response: DescribeQuorumResponse = fixture.ask(version, request);
+    let outcome = &response.topics[0].partitions[0];
+    let voters = outcome.current_voters.iter().map(|voter| {
         let is_caught_up = voter.last_caught_up_timestamp >= 0;
-        let (id, end) = (voter.replica_id, voter.log_end_offset);
+        let id = voter.replica_id;
+        let end = voter.log_end_offset;
         format!("{id}@{end} caught up {is_caught_up}")
     });
     format!(
         "error {} leader {} epoch {} high watermark {} {:?}",
-        told.error_code,
-        told.leader_id,
-        told.leader_epoch,
-        told.high_watermark,
+        outcome.error_code,
+        outcome.leader_id,
+        outcome.leader_epoch,
+        outcome.high_watermark,
         voters.collect::<Vec<_>>()
     )
 }
@@ -133,8 +140,8 @@ fn quorum(fixture: &Fixture, version: i16, topic: &str, partition: i32) -> Strin
 fn the_quorum_is_described_under_the_name_kafka_gives_its_log() {
     let fixture = Fixture::new();
     let unknown = "error 3 leader 0 epoch 0 high watermark 0 []";
-    let nobody = "error 5 leader 0 epoch 0 high watermark 0 []";
-    assert_eq!(quorum(&fixture, 2, "__cluster_metadata", 0), nobody);
+    let no_leader = "error 5 leader 0 epoch 0 high watermark 0 []";
+    assert_eq!(quorum(&fixture, 2, "__cluster_metadata", 0), no_leader);
     let replica = |id, log_end_offset| QuorumReplica {
         id: BrokerId(id),
         log_end_offset,
@@ -149,8 +156,8 @@ fn the_quorum_is_described_under_the_name_kafka_gives_its_log() {
     for (version, leader_is_caught_up) in [(0, false), (1, true), (2, true)] {
         let voters =
             format!(r#"["1@130 caught up {leader_is_caught_up}", "2@-1 caught up false"]"#);
-        let told = format!("error 0 leader 1 epoch 3 high watermark 130 {voters}");
-        assert_eq!(quorum(&fixture, version, "__cluster_metadata", 0), told);
+        let outcome = format!("error 0 leader 1 epoch 3 high watermark 130 {voters}");
+        assert_eq!(quorum(&fixture, version, "__cluster_metadata", 0), outcome);
         assert_eq!(quorum(&fixture, version, "__cluster_metadata", 1), unknown);
         assert_eq!(quorum(&fixture, version, "other", 0), unknown);
     }
@@ -170,26 +177,26 @@ fn update(fixture: &Fixture, version: i16, feature: &str, level: i16) -> UpdateF
 }
 
 #[test]
-fn features_that_are_not_there_cannot_be_finalized() {
+fn unknown_features_cannot_be_finalized() {
     let fixture = Fixture::new();
     for version in 0..=2 {
-        let answer = update(&fixture, version, "no.such", 1);
-        assert_eq!(answer.error_code, 95);
+        let response = update(&fixture, version, "no.such", 1);
+        assert_eq!(response.error_code, 95);
         assert_eq!(
-            answer.error_message.as_deref(),
+            response.error_message.as_deref(),
             Some(
                 "The update failed for all features since the following feature had an error: Invalid update version 1 for feature no.such. Local controller 1 does not support this feature."
             )
         );
-        assert!(answer.results.is_empty());
-        let answer = update(&fixture, version, METADATA_VERSION, 33);
-        assert_eq!((answer.error_code, answer.error_message), (0, None));
-        assert_eq!(answer.results.len(), usize::from(version < 2));
+        assert!(response.results.is_empty());
+        let response = update(&fixture, version, METADATA_VERSION, 33);
+        assert_eq!((response.error_code, response.error_message), (0, None));
+        assert_eq!(response.results.len(), usize::from(version < 2));
     }
 }
 
 #[test]
-fn an_update_to_a_release_passes_over_the_features_that_are_not_there() {
+fn an_upgrade_to_a_release_skips_unsupported_features() {
     let fixture = Fixture::new();
     let release = [
         (METADATA_VERSION, 33),
@@ -208,8 +215,8 @@ fn an_update_to_a_release_passes_over_the_features_that_are_not_there() {
             timeout_ms: 5_000,
             feature_updates: updates.collect(),
         });
-        let answer: UpdateFeaturesResponse = fixture.ask(2, request);
-        answer.error_code
+        let response: UpdateFeaturesResponse = fixture.ask(2, request);
+        response.error_code
     };
     assert_eq!(update(&release), 0);
     let image = fixture.gateway.image.load();
@@ -227,7 +234,7 @@ fn an_update_to_a_release_passes_over_the_features_that_are_not_there() {
     assert_eq!(
         update(&release[1..]),
         95,
-        "asked for by itself it is refused"
+        "it is rejected without metadata.version"
     );
 }
 
@@ -241,13 +248,13 @@ fn the_quorum_keeps_its_one_voter() {
 }
 
 #[test]
-fn a_broker_that_will_not_come_back_is_unregistered_and_this_one_stays() {
+fn another_broker_can_be_unregistered_but_this_one_cannot() {
     let fixture = Fixture::new();
     fixture.register(2, &[("PLAINTEXT", 9093)]);
     let unregister = |id: i32| {
         let request = message!(UnregisterBrokerRequest { broker_id: id });
-        let answer: UnregisterBrokerResponse = fixture.ask(0, request);
-        answer.error_code
+        let response: UnregisterBrokerResponse = fixture.ask(0, request);
+        response.error_code
     };
     assert_eq!([unregister(2), unregister(2), unregister(1)], [0, 102, 42]);
     let image = fixture.gateway.image.load();
@@ -263,10 +270,10 @@ fn the_consumer_protocol_can_be_turned_off_and_on_again() {
         image.features.get(GROUP_VERSION).copied()
     };
     assert_eq!(level(&fixture), Some(1), "a new cluster has it");
-    let answer = update(&fixture, 1, GROUP_VERSION, 2);
-    assert_eq!(answer.error_code, 95);
+    let response = update(&fixture, 1, GROUP_VERSION, 2);
+    assert_eq!(response.error_code, 95);
     assert!(
-        answer
+        response
             .error_message
             .unwrap()
             .ends_with("only supports versions 0-1")
@@ -276,7 +283,7 @@ fn the_consumer_protocol_can_be_turned_off_and_on_again() {
         95,
         "an upgrade goes up"
     );
-    let answer: UpdateFeaturesResponse = fixture.ask(
+    let response: UpdateFeaturesResponse = fixture.ask(
         1,
         message!(UpdateFeaturesRequest {
             timeout_ms: 5_000,
@@ -287,15 +294,15 @@ fn the_consumer_protocol_can_be_turned_off_and_on_again() {
             })],
         }),
     );
-    assert_eq!((answer.error_code, level(&fixture)), (0, None));
+    assert_eq!((response.error_code, level(&fixture)), (0, None));
     assert_eq!(update(&fixture, 1, GROUP_VERSION, 1).error_code, 0);
     assert_eq!(level(&fixture), Some(1));
 }
 
 #[test]
-fn a_producer_with_half_an_identity_or_an_endless_transaction_is_refused_for_good() {
+fn init_producer_id_rejects_invalid_ids_epochs_and_timeouts() {
     let fixture = Fixture::new();
-    for (transactional_id, timeout_ms, identity, told) in [
+    for (transactional_id, timeout_ms, identity, outcome) in [
         (None, 0, (7, -1), 42),
         (None, 0, (-1, 7), 42),
         (Some(""), 60_000, (-1, -1), 42),
@@ -308,9 +315,13 @@ fn a_producer_with_half_an_identity_or_an_endless_transaction_is_refused_for_goo
             producer_id: identity.0,
             producer_epoch: identity.1,
         });
-        let answer: InitProducerIdResponse = fixture.ask(5, request);
-        let refused = (answer.error_code, answer.producer_id, answer.producer_epoch);
-        assert_eq!(refused, (told, -1, -1));
+        let response: InitProducerIdResponse = fixture.ask(5, request);
+        let refused = (
+            response.error_code,
+            response.producer_id,
+            response.producer_epoch,
+        );
+        assert_eq!(refused, (outcome, -1, -1));
     }
     for expected in 0..3 {
         let request = message!(InitProducerIdRequest {
@@ -318,16 +329,20 @@ fn a_producer_with_half_an_identity_or_an_endless_transaction_is_refused_for_goo
             producer_id: -1,
             producer_epoch: -1,
         });
-        let answer: InitProducerIdResponse = fixture.ask(5, request);
-        let given = (answer.error_code, answer.producer_id, answer.producer_epoch);
+        let response: InitProducerIdResponse = fixture.ask(5, request);
+        let given = (
+            response.error_code,
+            response.producer_id,
+            response.producer_epoch,
+        );
         assert_eq!(given, (0, expected, 0));
     }
 }
 
 #[test]
-fn no_client_waits_for_a_coordinator_that_will_not_come() {
+fn unsupported_coordinator_types_get_a_non_retriable_error() {
     let fixture = Fixture::new();
-    // What Java, librdkafka, kafkajs and franz-go take for a reason to try again.
+    // The errors that Java, librdkafka, kafkajs and franz-go retry.
     let retried = [
         ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::CoordinatorNotAvailable,
@@ -336,7 +351,7 @@ fn no_client_waits_for_a_coordinator_that_will_not_come() {
         ErrorCode::LeaderNotAvailable,
         ErrorCode::RequestTimedOut,
     ];
-    // Before version 1 there is no other kind than groups, and those have coordinators.
+    // Version 0 has no key type and always means a group.
     for version in 1..=6 {
         for key_type in 2..=3 {
             let mut request = message!(FindCoordinatorRequest { key_type: key_type });
@@ -345,19 +360,25 @@ fn no_client_waits_for_a_coordinator_that_will_not_come() {
             } else {
                 request.coordinator_keys = vec!["g".into(), "h".into()];
             }
-            let answer: FindCoordinatorResponse = fixture.ask(version, request);
-            let told = if version < 4 {
-                vec![(answer.error_code, answer.error_message, answer.node_id)]
+            let response: FindCoordinatorResponse = fixture.ask(version, request);
+            let outcome = if version < 4 {
+                vec![(
+                    response.error_code,
+                    response.error_message,
+                    response.node_id,
+                )]
             } else {
-                let each = answer.coordinators.into_iter();
-                each.map(|c| (c.error_code, c.error_message, c.node_id))
+                response
+                    .coordinators
+                    .into_iter()
+                    .map(|c| (c.error_code, c.error_message, c.node_id))
                     .collect()
             };
-            assert_eq!(told.len(), if version < 4 { 1 } else { 2 });
-            for (code, sentence, node) in told {
+            assert_eq!(outcome.len(), if version < 4 { 1 } else { 2 });
+            for (code, message, node) in outcome {
                 assert_eq!((code, node), (42, -1));
                 assert!(retried.iter().all(|retried| retried.code() != code));
-                assert!(sentence.is_some(), "{version}");
+                assert!(message.is_some(), "{version}");
             }
         }
     }

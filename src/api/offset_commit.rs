@@ -1,7 +1,8 @@
-//! OffsetCommit: how far a group has read (`KafkaApis.handleOffsetCommitRequest`).
+//! OffsetCommit: stores a group's offsets (`KafkaApis.handleOffsetCommitRequest`).
 //!
-//! Versions: 5 leaves out the retention time, 6 has leader epochs, 7 static members, 9 the consumer
-//! protocol, 10 names topics by id. Partitions that do not exist are answered here and not stored.
+//! Version 5 drops the retention time, 6 adds leader epochs, 7 static members, 9 the consumer
+//! protocol and 10 topic ids. Unknown partitions are rejected here and do not reach the
+//! coordinator.
 
 use std::sync::Arc;
 
@@ -26,7 +27,6 @@ const FIRST_WITH_TOPIC_IDS: i16 = 10;
 /// The versions with a retention time of their own.
 const WITH_RETENTION: std::ops::RangeInclusive<i16> = 2..=4;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: OffsetCommitRequest,
@@ -34,10 +34,10 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> OffsetCommitResponse {
     if !authorize(context, Operation::Read, Resource::Group(&request.group_id)) {
-        return answer(&request, |_| ErrorCode::GroupAuthorizationFailed);
+        return build_response(&request, |_| ErrorCode::GroupAuthorizationFailed);
     }
     let image = gateway.image.load_full();
-    // Per partition, in the request's order: the error it is refused with here.
+    // The validation error of each partition, in request order.
     let mut refused: Vec<Option<ErrorCode>> = Vec::new();
     let mut offsets = Vec::new();
     for topic in &request.topics {
@@ -59,16 +59,16 @@ pub(super) async fn handle(
     let results = if offsets.is_empty() {
         Vec::new()
     } else {
-        ask(gateway, &request, version, offsets).await
+        commit_to_group(gateway, &request, version, offsets).await
     };
     let mut results = results.into_iter();
     let mut codes = refused
         .into_iter()
         .map(|refused| refused.or_else(|| results.next()).unwrap_or_default());
-    answer(&request, |_| codes.next().unwrap_or_default())
+    build_response(&request, |_| codes.next().unwrap_or_default())
 }
 
-/// The topic of which a group commits offsets: the one with this id if it is named so, else with this name.
+/// Looks up a topic by `id` if given, otherwise by name, and checks Read permission.
 pub(super) fn find_topic<'a>(
     image: &'a Image,
     name: &str,
@@ -97,8 +97,8 @@ fn commit_offset(topic: &TopicImage, partition: &OffsetCommitRequestPartition) -
     }
 }
 
-/// Asks the group; one code per offset.
-async fn ask(
+/// Sends the commit to the group. Returns one error code per offset.
+async fn commit_to_group(
     gateway: &Gateway,
     request: &OffsetCommitRequest,
     version: i16,
@@ -124,14 +124,14 @@ async fn ask(
     };
     match results {
         Ok(results) => results.iter().map(group_result_code).collect(),
-        // Kafka names the unknown server error here as well, which tells the committer nothing.
+        // The general mapping, UNKNOWN_SERVER_ERROR, would be useless to the client.
         Err(GroupError::TooLarge) => vec![ErrorCode::InvalidCommitOffsetSize; count],
         Err(error) => vec![group_code(&error); count],
     }
 }
 
-/// The answer with a code per partition, asked for in the request's order.
-fn answer(
+/// Builds the response. `code` is called once per partition, in request order.
+fn build_response(
     request: &OffsetCommitRequest,
     mut code: impl FnMut(&OffsetCommitRequestPartition) -> ErrorCode,
 ) -> OffsetCommitResponse {

@@ -1,4 +1,4 @@
-//! OffsetDelete: committed offsets are taken away (KIP-496, `KafkaApis.handleOffsetDeleteRequest`).
+//! OffsetDelete: deletes committed offsets (KIP-496, `KafkaApis.handleOffsetDeleteRequest`).
 
 use std::sync::Arc;
 
@@ -16,7 +16,6 @@ use milena_wire::protocol::messages::offset_delete_response::{
 };
 use milena_wire::protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: OffsetDeleteRequest,
@@ -34,7 +33,7 @@ pub(super) async fn handle(
         return refused(ErrorCode::InvalidGroupId);
     }
     let image = gateway.image.load_full();
-    let mut verdicts: Vec<Option<ErrorCode>> = Vec::new();
+    let mut errors: Vec<Option<ErrorCode>> = Vec::new();
     let mut wanted: Vec<(Arc<str>, Vec<i32>)> = Vec::new();
     for topic in &request.topics {
         let found = find(&image, topic, context);
@@ -42,20 +41,21 @@ pub(super) async fn handle(
         for partition in &topic.partitions {
             let index = partition.partition_index;
             let exists = found.and_then(|topic| {
-                let partition = topic.partition(index);
-                partition.ok_or(ErrorCode::UnknownTopicOrPartition)
+                topic
+                    .partition(index)
+                    .ok_or(ErrorCode::UnknownTopicOrPartition)
             });
             if exists.is_ok() {
                 known.push(index);
             }
-            verdicts.push(exists.err());
+            errors.push(exists.err());
         }
         if let (Ok(topic), false) = (found, known.is_empty()) {
             wanted.push((Arc::clone(&topic.name), known));
         }
     }
-    match ask(gateway, &request, wanted).await {
-        Ok(results) => answer(&request, verdicts, &results),
+    match delete_from_group(gateway, &request, wanted).await {
+        Ok(results) => build_response(&request, errors, &results),
         Err(error) => refused(group_code(&error)),
     }
 }
@@ -68,12 +68,13 @@ fn find<'a>(
     if !authorize(context, Operation::Read, Resource::Topic(&topic.name)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    let found = image.topic(&topic.name);
-    found.ok_or(ErrorCode::UnknownTopicOrPartition)
+    image
+        .topic(&topic.name)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// Asks the group, also when nothing is left to delete: it may not exist.
-async fn ask(
+/// Sends the deletion to the group, even if it is empty, to detect a missing group.
+async fn delete_from_group(
     gateway: &Gateway,
     request: &OffsetDeleteRequest,
     wanted: Vec<(Arc<str>, Vec<i32>)>,
@@ -85,17 +86,20 @@ async fn ask(
     }
 }
 
-fn answer(
+fn build_response(
     request: &OffsetDeleteRequest,
-    verdicts: Vec<Option<ErrorCode>>,
+    errors: Vec<Option<ErrorCode>>,
     results: &[Result<(), GroupError>],
 ) -> OffsetDeleteResponse {
-    let mut verdicts = verdicts.into_iter();
+    let mut errors = errors.into_iter();
     let mut results = results.iter().map(group_result_code);
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            let refused = verdicts.next().flatten();
-            let code = refused.or_else(|| results.next()).unwrap_or_default();
+            let code = errors
+                .next()
+                .flatten()
+                .or_else(|| results.next())
+                .unwrap_or_default();
             message!(OffsetDeleteResponsePartition {
                 partition_index: partition.partition_index,
                 error_code: code.code(),

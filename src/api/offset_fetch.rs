@@ -1,9 +1,8 @@
-//! OffsetFetch: how far groups have read (`KafkaApis.handleOffsetFetchRequest`).
+//! OffsetFetch: returns the committed offsets of groups (`KafkaApis.handleOffsetFetchRequest`).
 //!
-//! Versions: 1 tells of a group's error at each partition, 2 once for all, and can ask for all
-//! topics; 7 can wait for open transactions, 8 asks for many groups at once, 9 names the member
-//! that asks, 10 names topics by id. [`answer`](self::answer) writes what [`handle`] found in the
-//! words of a version.
+//! Version 1 repeats a group error for each partition. Version 2 adds a top-level error and
+//! fetching all topics, 7 `require_stable`, 8 a batch of groups, 9 the member id and epoch, and 10
+//! topic ids.
 
 mod answer;
 
@@ -31,11 +30,11 @@ use milena_wire::protocol::messages::{
 /// The first version that names topics by id.
 const FIRST_WITH_TOPIC_IDS: i16 = 10;
 
-/// How often one request may ask about a group: of some topics and of others, as one member and as
-/// another. An answer takes many times the bytes of its question.
-const QUESTIONS_PER_GROUP_MAX: u32 = 16;
+/// The maximum number of entries for one group in a request. Entries may differ in topics or
+/// member, so they are capped and not deduplicated. A response is many times larger than its
+/// request.
+const ENTRIES_PER_GROUP_MAX: u32 = 16;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: OffsetFetchRequest,
@@ -44,7 +43,7 @@ pub(super) async fn handle(
 ) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
     let groups = groups(request, version);
-    let mut groups = bounded_times(gateway, groups, QUESTIONS_PER_GROUP_MAX, |group| {
+    let mut groups = bounded_times(gateway, groups, ENTRIES_PER_GROUP_MAX, |group| {
         &group.group_id
     });
     groups.iter_mut().for_each(name_partitions_once);
@@ -53,11 +52,12 @@ pub(super) async fn handle(
         .iter()
         .map(|group| GroupFetch::new(group, &image, version, context))
         .collect();
-    let questions = fetches.iter().filter(|fetch| fetch.refusal.is_none());
-    let questions: Vec<_> = questions
-        .map(|fetch| fetch.question(require_stable))
+    let requests: Vec<_> = fetches
+        .iter()
+        .filter(|fetch| fetch.refusal.is_none())
+        .map(|fetch| fetch.to_request(require_stable))
         .collect();
-    let mut replies = gateway.groups.ask_many(questions).await.into_iter();
+    let mut replies = gateway.groups.ask_many(requests).await.into_iter();
     let found = fetches.into_iter().map(|fetch| {
         let found = match fetch.refusal {
             Some(refusal) => Err(refusal),
@@ -69,22 +69,24 @@ pub(super) async fn handle(
         };
         fetch.found(found)
     });
-    answer::answer(found.collect(), version)
+    answer::build(found.collect(), version)
 }
 
-/// The groups asked for, in the words of the versions that ask for many.
+/// Converts the request to the batched form of version 8.
 fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGroup> {
     if version >= FIRST_WITH_GROUPS {
         return request.groups;
     }
     let topics = request.topics.map(|topics| {
-        let topics = topics.into_iter().map(|topic| {
-            message!(OffsetFetchRequestTopics {
-                name: topic.name,
-                partition_indexes: topic.partition_indexes,
+        topics
+            .into_iter()
+            .map(|topic| {
+                message!(OffsetFetchRequestTopics {
+                    name: topic.name,
+                    partition_indexes: topic.partition_indexes,
+                })
             })
-        });
-        topics.collect()
+            .collect()
     });
     vec![message!(OffsetFetchRequestGroup {
         group_id: request.group_id,
@@ -94,12 +96,13 @@ fn groups(request: OffsetFetchRequest, version: i16) -> Vec<OffsetFetchRequestGr
     })]
 }
 
-/// Leaves out what is named twice: four bytes more of a request would else be answered with the
-/// metadata of an offset each.
+/// Removes duplicate partitions. Otherwise every four request bytes could return an offset's
+/// metadata again.
 fn name_partitions_once(group: &mut OffsetFetchRequestGroup) {
     let mut seen = HashSet::new();
     for topic in group.topics.iter_mut().flatten() {
-        let (name, id) = (&topic.name, topic.topic_id);
+        let name = &topic.name;
+        let id = topic.topic_id;
         topic
             .partition_indexes
             .retain(|index| seen.insert((name.clone(), id, *index)));
@@ -113,7 +116,7 @@ struct GroupFetch<'a> {
     version: i16,
     context: &'a RequestContext,
     refusal: Option<ErrorCode>,
-    /// Of each topic asked for its name, or why it is not asked for.
+    /// For each requested topic, its name or its error. `None` if all topics are requested.
     names: Option<Vec<Result<Arc<str>, ErrorCode>>>,
 }
 
@@ -136,9 +139,10 @@ impl<'a> GroupFetch<'a> {
             } else {
                 owned(&topic.name)
             };
-            match authorize(context, Operation::Describe, Resource::Topic(&name)) {
-                true => Ok(name),
-                false => Err(ErrorCode::TopicAuthorizationFailed),
+            if authorize(context, Operation::Describe, Resource::Topic(&name)) {
+                Ok(name)
+            } else {
+                Err(ErrorCode::TopicAuthorizationFailed)
             }
         };
         GroupFetch {
@@ -154,17 +158,19 @@ impl<'a> GroupFetch<'a> {
         }
     }
 
-    fn question(&self, require_stable: bool) -> (Arc<str>, Request) {
+    fn to_request(&self, require_stable: bool) -> (Arc<str>, Request) {
         let topics = self.group.topics.iter().flatten();
         let named = self.names.as_ref().map(|names| {
-            let wanted = topics.zip(names).filter_map(|(topic, name)| {
-                Some(WantedOffsets {
-                    topic: Arc::clone(name.as_ref().ok()?),
-                    topic_id: self.topic_id(topic, name.as_ref().ok()?),
-                    partitions: topic.partition_indexes.clone(),
+            topics
+                .zip(names)
+                .filter_map(|(topic, name)| {
+                    Some(WantedOffsets {
+                        topic: Arc::clone(name.as_ref().ok()?),
+                        topic_id: self.topic_id(topic, name.as_ref().ok()?),
+                        partitions: topic.partition_indexes.clone(),
+                    })
                 })
-            });
-            wanted.collect()
+                .collect()
         });
         let member_epoch = self.group.member_epoch;
         let member = match &self.group.member_id {
@@ -180,20 +186,20 @@ impl<'a> GroupFetch<'a> {
         (owned(&self.group.group_id), Request::FetchOffsets(fetch))
     }
 
-    /// The topic as it is now: one that was there before under the same name had other records.
+    /// Returns the current topic id. Offsets of an earlier topic with the same name do not apply.
     fn topic_id(&self, topic: &OffsetFetchRequestTopics, name: &str) -> TopicId {
-        match self.version >= FIRST_WITH_TOPIC_IDS {
-            true => model_uuid(topic.topic_id),
-            false => self
-                .image
+        if self.version >= FIRST_WITH_TOPIC_IDS {
+            model_uuid(topic.topic_id)
+        } else {
+            self.image
                 .topic(name)
-                .map_or(TopicId::ZERO, |found| found.id),
+                .map_or(TopicId::ZERO, |found| found.id)
         }
     }
 
     fn found(self, offsets: Result<Vec<FetchedOffset>, ErrorCode>) -> FoundGroup {
         let found = match offsets {
-            Err(error) => Found::Failed(error, self.asked()),
+            Err(error) => Found::Failed(error, self.requested()),
             Ok(offsets) if self.names.is_some() => Found::Topics(self.wanted(offsets)),
             Ok(offsets) => Found::Topics(self.everything(offsets)),
         };
@@ -203,26 +209,29 @@ impl<'a> GroupFetch<'a> {
         }
     }
 
-    /// The topics asked for, with nothing found.
-    fn asked(&self) -> Vec<FoundTopic> {
-        let topics = self.group.topics.iter().flatten();
-        let topics = topics.map(|topic| {
-            let partitions = topic.partition_indexes.iter();
-            FoundTopic {
-                name: topic.name.clone(),
-                topic_id: topic.topic_id,
-                partitions: partitions
-                    .map(|index| FoundPartition::nothing(*index, ErrorCode::None))
-                    .collect(),
-            }
-        });
-        topics.collect()
+    /// Returns the requested partitions without offsets.
+    fn requested(&self) -> Vec<FoundTopic> {
+        self.group
+            .topics
+            .iter()
+            .flatten()
+            .map(|topic| {
+                let partitions = topic.partition_indexes.iter();
+                FoundTopic {
+                    name: topic.name.clone(),
+                    topic_id: topic.topic_id,
+                    partitions: partitions
+                        .map(|index| FoundPartition::nothing(*index, ErrorCode::None))
+                        .collect(),
+                }
+            })
+            .collect()
     }
 
-    /// The topics asked for, with what the group has of those that were allowed and known.
+    /// Returns the requested partitions with their offsets or errors.
     fn wanted(&self, offsets: Vec<FetchedOffset>) -> Vec<FoundTopic> {
         let mut offsets = offsets.into_iter();
-        let mut topics = self.asked();
+        let mut topics = self.requested();
         for (topic, name) in topics.iter_mut().zip(self.names.iter().flatten()) {
             for partition in &mut topic.partitions {
                 match name {
@@ -238,8 +247,8 @@ impl<'a> GroupFetch<'a> {
         topics
     }
 
-    /// All the group has, but for topics that may not be shown, or that a version which names them
-    /// by id has no name for.
+    /// Returns all offsets of the group. Omits topics that the client may not describe and, in
+    /// versions with topic ids, deleted topics.
     fn everything(&self, offsets: Vec<FetchedOffset>) -> Vec<FoundTopic> {
         let mut topics: Vec<FoundTopic> = Vec::new();
         let mut last: Option<(Arc<str>, bool)> = None;

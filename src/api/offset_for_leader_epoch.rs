@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch: where an epoch ends in this leader's log (KIP-101, KIP-320).
+//! OffsetForLeaderEpoch: returns the end offset of a leader epoch in the leader's log (KIP-101,
+//! KIP-320).
 
 use super::gateway::Gateway;
 use super::partition_queries::{find_named, look, target};
@@ -10,7 +11,6 @@ use milena_wire::protocol::messages::offset_for_leader_epoch_response::{
 };
 use milena_wire::protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: OffsetForLeaderEpochRequest,
@@ -18,37 +18,41 @@ pub(super) async fn handle(
     context: &RequestContext,
 ) -> OffsetForLeaderEpochResponse {
     let image = gateway.image.load_full();
-    let mut asked = Vec::new();
-    // Brokers ask, and since KIP-320 consumers.
+    let mut queries = Vec::new();
+    // Followers send this request and, since KIP-320, so do consumers.
     let is_broker = may_see(context, Operation::ClusterAction, Resource::Cluster);
     for topic in &request.topics {
-        let found = match is_broker {
-            true => image
+        let found = if is_broker {
+            image
                 .topic(&topic.topic)
-                .ok_or(ErrorCode::UnknownTopicOrPartition),
-            false => find_named(&image, context, Operation::Describe, &topic.topic),
+                .ok_or(ErrorCode::UnknownTopicOrPartition)
+        } else {
+            find_named(&image, context, Operation::Describe, &topic.topic)
         };
         for partition in &topic.partitions {
             let epoch = LeaderEpoch(partition.current_leader_epoch);
-            asked.push((target(found, partition.partition), epoch));
+            queries.push((target(found, partition.partition), epoch));
         }
     }
-    let mut views = look(gateway, &asked, false).await.into_iter();
+    let mut views = look(gateway, &queries, false).await.into_iter();
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(views.by_ref());
-        let partitions = partitions.map(|(partition, view)| {
-            let epoch = LeaderEpoch(partition.leader_epoch);
-            let end = view.map(|view| view.log.end_offset_for_epoch(epoch));
-            let error = end.as_ref().err().copied().unwrap_or(ErrorCode::None);
-            let unknown = (LeaderEpoch::NONE, Offset::NONE);
-            let (epoch, end) = end.ok().flatten().unwrap_or(unknown);
-            message!(EpochEndOffset {
-                error_code: error.code(),
-                partition: partition.partition,
-                leader_epoch: epoch.0,
-                end_offset: end.0,
-            })
-        });
+        let partitions = topic
+            .partitions
+            .iter()
+            .zip(views.by_ref())
+            .map(|(partition, view)| {
+                let epoch = LeaderEpoch(partition.leader_epoch);
+                let end = view.map(|view| view.log.end_offset_for_epoch(epoch));
+                let error = end.as_ref().err().copied().unwrap_or(ErrorCode::None);
+                let unknown = (LeaderEpoch::NONE, Offset::NONE);
+                let (epoch, end) = end.ok().flatten().unwrap_or(unknown);
+                message!(EpochEndOffset {
+                    error_code: error.code(),
+                    partition: partition.partition,
+                    leader_epoch: epoch.0,
+                    end_offset: end.0,
+                })
+            });
         message!(OffsetForLeaderTopicResult {
             topic: topic.topic.clone(),
             partitions: partitions.collect(),

@@ -1,8 +1,7 @@
-//! Questions to many partitions at once.
+//! Looks up partitions and sends messages to many of them at once.
 //!
-//! Every request sends them by [`send`], Produce and Fetch too. [`ask`] also waits for the answers, for
-//! handlers that name topics by name: ListOffsets, OffsetForLeaderEpoch, DeleteRecords,
-//! DescribeProducers.
+//! Produce and Fetch use [`send`]. [`ask`] also awaits the replies with a timeout, for ListOffsets,
+//! OffsetForLeaderEpoch, DeleteRecords and DescribeProducers.
 
 use std::sync::Arc;
 
@@ -20,10 +19,10 @@ use milena_metadata::{Image, TopicImage};
 use milena_wire::model::{ErrorCode, LeaderEpoch};
 use milena_wire::protocol::TopicKey;
 
-/// One partition a request names, and whether it is there.
+/// A requested partition, or the error of its lookup.
 pub(super) type Target = Result<PartitionKey, ErrorCode>;
 
-/// The topic of this name, if the client may do this with it.
+/// Authorizes the operation, then looks up the topic by name.
 pub(super) fn find_named<'a>(
     image: &'a Image,
     context: &RequestContext,
@@ -36,8 +35,8 @@ pub(super) fn find_named<'a>(
     image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// The topic a request names by name or by id, if the client may do this with it. Of a name it does not learn
-/// whether it is there unless it may; an id is no secret, as in Kafka.
+/// Looks up a topic by name or id and authorizes the operation. As in Kafka, the existence of a
+/// name is hidden from unauthorized clients, but that of an id is not.
 pub(super) fn find_permitted<'a>(
     image: &'a Image,
     context: &RequestContext,
@@ -49,13 +48,14 @@ pub(super) fn find_permitted<'a>(
         TopicKey::Id(id) => id,
     };
     let topic = image.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?;
-    match authorize(context, operation, Resource::Topic(&topic.name)) {
-        true => Ok(topic),
-        false => Err(ErrorCode::TopicAuthorizationFailed),
+    if authorize(context, operation, Resource::Topic(&topic.name)) {
+        Ok(topic)
+    } else {
+        Err(ErrorCode::TopicAuthorizationFailed)
     }
 }
 
-/// The partition of a topic found by name.
+/// Looks up a partition in the result of a topic lookup.
 pub(super) fn target(topic: Result<&Arc<TopicImage>, ErrorCode>, index: i32) -> Target {
     let topic = topic?;
     topic
@@ -64,13 +64,12 @@ pub(super) fn target(topic: Result<&Arc<TopicImage>, ErrorCode>, index: i32) -> 
     Ok((topic.id, index))
 }
 
-/// Sends `count` partitions a question each, made of what is asked of it. The answers are in the order
-/// of the questions.
+/// Sends one message to each of `count` partitions. The replies are gathered in the same order.
 pub(super) fn send<A, M, T>(
     gateway: &Gateway,
     count: usize,
-    asked: impl Iterator<Item = (PartitionKey, A)>,
-    mut question: impl FnMut(A, Slot<T>) -> M,
+    queries: impl Iterator<Item = (PartitionKey, A)>,
+    mut message: impl FnMut(A, Slot<T>) -> M,
 ) -> Gathered<T>
 where
     M: Question,
@@ -78,18 +77,19 @@ where
     <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
 {
     let (slots, gathered) = gather(count);
-    let questions = asked.zip(slots);
-    let questions = questions.map(|((key, asked), slot)| (key, question(asked, slot)));
-    gateway.data.router.send(questions.collect());
+    let messages = queries
+        .zip(slots)
+        .map(|((key, queries), slot)| (key, message(queries, slot)));
+    gateway.data.router.send(messages.collect());
     gathered
 }
 
-/// Asks each target one question, in one round; the answers are in the order of the targets. A
-/// partition that should be here and does not answer is offline; `code` is that of a refusal.
+/// Sends one message to each valid target and returns the results in target order. A partition that
+/// does not reply is offline or deleted. `code` maps the errors that partitions return.
 pub(super) async fn ask<A, M, T, E>(
     gateway: &Gateway,
-    asked: &[(Target, A)],
-    question: impl FnMut(A, Slot<Result<T, E>>) -> M,
+    queries: &[(Target, A)],
+    message: impl FnMut(A, Slot<Result<T, E>>) -> M,
     code: impl Fn(E) -> ErrorCode,
 ) -> Vec<Result<T, ErrorCode>>
 where
@@ -99,15 +99,15 @@ where
     <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
 {
     let there = || {
-        let asked = asked.iter();
-        asked.filter_map(|(target, asked)| Some((target.ok()?, *asked)))
+        let queries = queries.iter();
+        queries.filter_map(|(target, queries)| Some((target.ok()?, *queries)))
     };
-    let gathered = send(gateway, there().count(), there(), question);
+    let gathered = send(gateway, there().count(), there(), message);
     let replies = tokio::time::timeout(gateway.data.limits.question_timeout, gathered.all()).await;
     let mut replies = replies
         .map(Vec::into_iter)
         .map_err(|_| ErrorCode::RequestTimedOut);
-    let mut told = |(topic, partition): PartitionKey| {
+    let mut next_result = |(topic, partition): PartitionKey| {
         let replies = replies.as_mut().map_err(|timed_out| *timed_out)?;
         let reply = replies.next().flatten().ok_or_else(|| {
             let newest = gateway.data.router.newest(&gateway.image);
@@ -115,18 +115,21 @@ where
         })?;
         reply.map_err(&code)
     };
-    let targets = asked.iter().map(|(target, _)| target);
-    targets.map(|target| target.and_then(&mut told)).collect()
+    queries
+        .iter()
+        .map(|(target, _)| target)
+        .map(|target| target.and_then(&mut next_result))
+        .collect()
 }
 
-/// Asks each target for a view, under the leader epoch its asker believes in. Only the leader responds,
-/// unless `any_replica` is set.
+/// Returns a view of each target's log, after checking the client's leader epoch. Only the leader
+/// responds, unless `any_replica` is set.
 pub(super) async fn look(
     gateway: &Gateway,
-    asked: &[(Target, LeaderEpoch)],
+    queries: &[(Target, LeaderEpoch)],
     any_replica: bool,
 ) -> Vec<Result<View, ErrorCode>> {
-    let question = |epoch: LeaderEpoch, slot| Look {
+    let message = |epoch: LeaderEpoch, slot| Look {
         current_epoch: (epoch != LeaderEpoch::NONE).then_some(epoch),
         any_replica,
         slot,
@@ -137,6 +140,6 @@ pub(super) async fn look(
         Ok(key) if lease.suspends_key(&image, key) => (Err(ErrorCode::NotLeaderOrFollower), *epoch),
         _ => (*target, *epoch),
     };
-    let asked: Vec<_> = asked.iter().map(unless_suspended).collect();
-    ask(gateway, &asked, question, errors::fetch_refusal_code).await
+    let queries: Vec<_> = queries.iter().map(unless_suspended).collect();
+    ask(gateway, &queries, message, errors::fetch_refusal_code).await
 }

@@ -1,10 +1,9 @@
-//! Produce: batches validated, handed to their partitions, answered in the request's order.
+//! Produce: validates batches, sends them to their partitions and responds in request order.
 //!
-//! Source: Kafka's `KafkaApis.handleProduceRequest`, `ReplicaManager.appendRecords`. Versions: 8
-//! adds errors of single records, 10 the current leader, 11 TRANSACTION_ABORTABLE, 12 adds partitions to
-//! the transaction by itself (KIP-890), 13 has topic ids. Nothing of a request waits
-//! before its batches are on their way, so that requests of a connection take effect in their
-//! order.
+//! Follows Kafka's `KafkaApis.handleProduceRequest` and `ReplicaManager.appendRecords`. Version 8
+//! adds record errors, 10 the current leader, 11 TRANSACTION_ABORTABLE, 12 implicit
+//! AddPartitionsToTxn (KIP-890) and 13 topic ids. The handler does not yield before the batches are
+//! sent, so the requests of a connection take effect in order.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,54 +30,58 @@ use milena_wire::protocol::produce::{
 use milena_wire::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
 use milena_wire::record::{InvalidBatch, ProduceRules, ValidBatch, validate_produce_within};
 
-/// The first version whose partitions are added to the transaction by being written to, and the first
-/// that can say TRANSACTION_ABORTABLE.
+/// The first version that adds partitions to the transaction implicitly, and the first with
+/// TRANSACTION_ABORTABLE.
 const FIRST_TO_ADD_PARTITIONS: i16 = 12;
 const FIRST_WITH_ABORTABLE: i16 = 11;
 
 /// Clients that may write to internal topics (Kafka's `AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
-/// A request whose batches are on their way.
-struct Begun {
+/// A request whose batches have been sent to the partitions.
+struct PendingProduce {
     request: ProduceRequest,
-    /// Per partition, in the request's order: refused here, or asked.
-    verdicts: Vec<Option<PartitionAnswer>>,
+    /// For each partition in request order: its validation error, or `None` if the batch was sent.
+    rejections: Vec<Option<PartitionAnswer>>,
     gathered: Gathered<AppendReply>,
 }
 
-/// Handles one request. Everything but the waiting happens before the future is first polled.
+/// Validates and sends the batches before returning. The future only awaits the replies.
 pub(super) fn handle(
     gateway: Rc<Gateway>,
     context: RequestContext,
     head: RequestHead,
 ) -> LocalBoxFuture<'static, Reply> {
-    let (correlation_id, api_version) = (head.correlation_id, head.api_version);
+    let correlation_id = head.correlation_id;
+    let api_version = head.api_version;
     let begun = ProduceRequest::decode(head.body, api_version)
         .map(|request| begin(&gateway, &context, request, api_version));
     Box::pin(async move {
         let begun = match begun {
             Ok(begun) => begun,
-            Err(error) => return Reply::Close(format!("a malformed Produce request: {error}")),
+            Err(error) => return Reply::Close(format!("malformed Produce request: {error}")),
         };
-        let (acks, request) = (begun.request.acks, begun.request);
+        let acks = begun.request.acks;
+        let request = begun.request;
         let replies = begun.gathered.all().await;
-        let answers = answers(&gateway, &request, api_version, begun.verdicts, replies);
+        let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
         if acks == 0 {
-            return without_answer(&answers);
+            return complete_without_response(&results);
         }
-        let leaders = answers.iter().filter_map(|answer| answer.current_leader);
+        let leaders = results.iter().filter_map(|result| result.current_leader);
         let endpoints = endpoints(&gateway, &context.connection.listener, leaders);
         encode(
             &gateway.data,
             correlation_id,
             api_version,
             &request,
-            &answers,
+            &results,
             &endpoints,
             context.throttle_time_ms(gateway.data.clock),
         )
-        .unwrap_or_else(|error| Reply::Close(format!("a Produce answer failed: {error}")))
+        .unwrap_or_else(|error| {
+            Reply::Close(format!("cannot encode the Produce response: {error}"))
+        })
     })
 }
 
@@ -87,7 +90,7 @@ fn begin(
     context: &RequestContext,
     mut request: ProduceRequest,
     api_version: i16,
-) -> Begun {
+) -> PendingProduce {
     let image = gateway.image.load();
     let records: Vec<_> = request.take_records().collect();
     let transaction = transaction_of(&request, context, api_version);
@@ -103,23 +106,23 @@ fn begin(
             .map_err(|error| *error),
         deadline: deadline(&gateway.data, request.timeout_ms),
     };
-    let mut verdicts = Vec::with_capacity(records.len());
+    let mut rejections = Vec::with_capacity(records.len());
     let mut valid: Vec<(PartitionKey, ValidBatch)> = Vec::with_capacity(records.len());
     let mut records = records.into_iter();
     for (key, partitions) in request.topics() {
         let topic = validation.topic(key);
         for partition in partitions {
             let batch = records.next().flatten();
-            let judged = topic
+            let validated = topic
                 .as_ref()
                 .map_err(|error| PartitionAnswer::failed(partition.index, *error, None))
-                .and_then(|topic| topic.judge(&validation, partition, batch));
-            match judged {
+                .and_then(|topic| topic.validate(&validation, partition, batch));
+            match validated {
                 Ok(batch) => {
                     valid.push(batch);
-                    verdicts.push(None);
+                    rejections.push(None);
                 }
-                Err(refused) => verdicts.push(Some(refused)),
+                Err(refused) => rejections.push(Some(refused)),
             }
         }
     }
@@ -137,14 +140,14 @@ fn begin(
         slot,
     };
     let gathered = send(gateway, valid.len(), valid.into_iter(), append);
-    Begun {
+    PendingProduce {
         request,
-        verdicts,
+        rejections,
         gathered,
     }
 }
 
-/// The transaction that a request writes in, if it names one; the error if its client may not.
+/// Returns the request's transaction, if it has a transactional id, after authorizing that id.
 fn transaction_of(
     request: &ProduceRequest,
     context: &RequestContext,
@@ -175,19 +178,19 @@ fn deadline(data: &DataPath, timeout_ms: i32) -> Moment {
     data.clock.now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
 }
 
-/// What every batch of a request is judged with.
+/// The context for validating the batches of one request.
 struct Validation<'a> {
     gateway: &'a Gateway,
     image: &'a Image,
     context: &'a RequestContext,
     acks: Option<Acks>,
     api_version: i16,
-    /// Whether the request names a transaction; the error if its client may not write in it.
+    /// Whether the request has a transactional id, or the error from authorizing it.
     in_transaction: Result<bool, ErrorCode>,
     deadline: Moment,
 }
 
-/// A topic that may be written to, and its rules.
+/// A topic that the client may write to, and its validation rules.
 struct OpenTopic<'a> {
     topic: &'a TopicImage,
     rules: ProduceRules,
@@ -220,7 +223,7 @@ impl<'a> Validation<'a> {
 }
 
 impl OpenTopic<'_> {
-    fn judge(
+    fn validate(
         &self,
         validation: &Validation<'_>,
         partition: &PartitionData,
@@ -234,7 +237,8 @@ impl OpenTopic<'_> {
             }
         })?;
         let mut scratch = validation.gateway.data.codec_scratch.borrow_mut();
-        let (batch, limit) = (batch.unwrap_or_default(), self.record_bytes_max);
+        let batch = batch.unwrap_or_default();
+        let limit = self.record_bytes_max;
         let batch = validate_produce_within(batch, &self.rules, limit, &mut scratch)
             .map_err(|invalid| refuse(index, &invalid))?;
         if batch.header.is_transactional() && validation.in_transaction != Ok(true) {
@@ -260,12 +264,12 @@ fn refuse(index: i32, invalid: &InvalidBatch) -> PartitionAnswer {
     }
 }
 
-/// Puts the answers of the partitions between those of validation.
-fn answers(
+/// Merges the partitions' replies with the validation errors, in request order.
+fn merge_results(
     gateway: &Gateway,
     request: &ProduceRequest,
     api_version: i16,
-    verdicts: Vec<Option<PartitionAnswer>>,
+    rejections: Vec<Option<PartitionAnswer>>,
     replies: Vec<Option<AppendReply>>,
 ) -> Vec<PartitionAnswer> {
     let image = gateway.data.router.newest(&gateway.image);
@@ -276,15 +280,15 @@ fn answers(
     });
     let mut replies = replies.into_iter();
     partitions
-        .zip(verdicts)
-        .map(|((key, index), verdict)| {
+        .zip(rejections)
+        .map(|((key, index), rejection)| {
             let mut reply = || replies.next().flatten();
-            verdict.unwrap_or_else(|| answer(&image, key, index, api_version, reply()))
+            rejection.unwrap_or_else(|| partition_result(&image, key, index, api_version, reply()))
         })
         .collect()
 }
 
-fn answer(
+fn partition_result(
     image: &Image,
     key: &TopicKey,
     index: i32,
@@ -316,7 +320,7 @@ fn answer(
     }
 }
 
-/// What the clients of a version understand of a transaction that does not have the partition
+/// Maps a failed transaction verification to a code that this Produce version supports
 /// (`ReplicaManager.handleProduceAppend`).
 fn unverified_code(error: &TransactionError, api_version: i16) -> ErrorCode {
     match error {
@@ -327,7 +331,7 @@ fn unverified_code(error: &TransactionError, api_version: i16) -> ErrorCode {
         TransactionError::ConcurrentTransactions if api_version >= FIRST_TO_ADD_PARTITIONS => {
             ErrorCode::ConcurrentTransactions
         }
-        // They try again, and need not look for another leader.
+        // Clients retry this code without refreshing their metadata.
         TransactionError::ConcurrentTransactions
         | TransactionError::NotCoordinator
         | TransactionError::LoadInProgress
@@ -336,9 +340,9 @@ fn unverified_code(error: &TransactionError, api_version: i16) -> ErrorCode {
     }
 }
 
-/// A producer that wants no answer learns of an error by the end of its connection, as with Kafka.
-fn without_answer(answers: &[PartitionAnswer]) -> Reply {
-    match answers.iter().find(|answer| answer.error_code.is_error()) {
+/// Completes a request with acks=0. As in Kafka, an error is signalled by closing the connection.
+fn complete_without_response(results: &[PartitionAnswer]) -> Reply {
+    match results.iter().find(|result| result.error_code.is_error()) {
         Some(failed) => Reply::Close(format!(
             "a Produce request with acks=0 failed for partition {}: {}",
             failed.index, failed.error_code
@@ -352,20 +356,24 @@ fn encode(
     correlation_id: i32,
     api_version: i16,
     request: &ProduceRequest,
-    answers: &[PartitionAnswer],
+    results: &[PartitionAnswer],
     endpoints: &[NodeEndpoint],
     throttle_time_ms: i32,
 ) -> Result<Reply, ProtocolError> {
     let mut scratch = data.scratch.borrow_mut();
-    // A topic of which nothing was asked is not answered, as in Kafka.
-    let topics = || request.topics().filter(|(_, asked)| !asked.is_empty());
+    // As in Kafka, a topic without partitions is omitted from the response.
+    let topics = || {
+        request
+            .topics()
+            .filter(|(_, partitions)| !partitions.is_empty())
+    };
     let count = topics().count();
     let mut encoder = ProduceEncoder::new(&mut scratch, correlation_id, api_version, count)?;
-    let mut answers = answers.iter();
+    let mut results = results.iter();
     for (key, partitions) in topics() {
         encoder.topic(key, partitions.len())?;
-        for answer in answers.by_ref().take(partitions.len()) {
-            encoder.partition(answer)?;
+        for result in results.by_ref().take(partitions.len()) {
+            encoder.partition(result)?;
         }
     }
     Ok(Reply::Respond(encoder.finish(throttle_time_ms, endpoints)?))

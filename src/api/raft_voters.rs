@@ -1,7 +1,7 @@
-//! AddRaftVoter and RemoveRaftVoter: who votes in the metadata quorum (KIP-853).
+//! AddRaftVoter and RemoveRaftVoter: change the voters of the metadata quorum (KIP-853).
 //!
-//! Answered on the controller listener too. A node's directory id is not looked at: a voter is known by its
-//! `node.id`, and one that lost its log is noticed by itself.
+//! Also served on the controller listener. The directory id is ignored: a voter is identified by
+//! its `node.id`, and the loss of its log is detected separately.
 
 use super::errors::ApiError;
 use super::gateway::{AskQuorum, Gateway};
@@ -14,7 +14,7 @@ use milena_wire::protocol::messages::{
     StrBytes,
 };
 
-/// Adds one.
+/// Handles AddRaftVoter on a broker listener.
 pub(super) async fn add(
     gateway: &Gateway,
     request: AddRaftVoterRequest,
@@ -25,7 +25,7 @@ pub(super) async fn add(
     add_voter(gateway.quorum.as_ref(), cluster, request).await
 }
 
-/// Removes one.
+/// Handles RemoveRaftVoter on a broker listener.
 pub(super) async fn remove(
     gateway: &Gateway,
     request: RemoveRaftVoterRequest,
@@ -40,22 +40,25 @@ fn may_alter(context: &RequestContext) -> bool {
     authorize(context, Operation::Alter, Resource::Cluster)
 }
 
-/// Adds one; without a cluster nobody may.
+/// Adds a voter. `cluster` is this node's cluster id, or `None` if the client is not authorized.
 pub(super) async fn add_voter(
     quorum: &dyn AskQuorum,
     cluster: Option<&str>,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
     let listener = request.listeners.first();
-    let address = |host: &str, port| match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    let address = |host: &str, port| {
+        if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
+        }
     };
     let change = ChangeMember::AddVoter {
         node: BrokerId(request.voter_id),
         address: listener.map_or_else(String::new, |at| address(&at.host, at.port)),
     };
-    match ask(quorum, cluster, request.cluster_id, change).await {
+    match submit(quorum, cluster, request.cluster_id, change).await {
         Ok(()) => message!(AddRaftVoterResponse {
             error_message: None
         }),
@@ -66,7 +69,7 @@ pub(super) async fn add_voter(
     }
 }
 
-/// Removes one; without a cluster nobody may.
+/// Removes a voter. `cluster` is this node's cluster id, or `None` if the client is not authorized.
 pub(super) async fn remove_voter(
     quorum: &dyn AskQuorum,
     cluster: Option<&str>,
@@ -74,7 +77,7 @@ pub(super) async fn remove_voter(
 ) -> RemoveRaftVoterResponse {
     let node = BrokerId(request.voter_id);
     let change = ChangeMember::RemoveVoter { node };
-    match ask(quorum, cluster, request.cluster_id, change).await {
+    match submit(quorum, cluster, request.cluster_id, change).await {
         Ok(()) => message!(RemoveRaftVoterResponse {
             error_message: None
         }),
@@ -85,18 +88,23 @@ pub(super) async fn remove_voter(
     }
 }
 
-async fn ask(
+async fn submit(
     quorum: &dyn AskQuorum,
     cluster: Option<&str>,
-    asked: Option<StrBytes>,
+    requested: Option<StrBytes>,
     change: ChangeMember,
 ) -> Result<(), ApiError> {
     let Some(cluster) = cluster else {
         return Err(ErrorCode::ClusterAuthorizationFailed.into());
     };
-    if let Some(asked) = asked.filter(|asked| !asked.is_empty() && **asked != *cluster) {
-        let sentence = format!("This is cluster {cluster}, and not {}.", &*asked);
-        return Err(ApiError::new(ErrorCode::InconsistentClusterId, sentence));
+    if let Some(requested) =
+        requested.filter(|requested| !requested.is_empty() && **requested != *cluster)
+    {
+        let message = format!(
+            "The cluster id is {cluster}, but the request has {}.",
+            &*requested
+        );
+        return Err(ApiError::new(ErrorCode::InconsistentClusterId, message));
     }
     quorum.change(change).await.map_err(|error| {
         let code = match &error {

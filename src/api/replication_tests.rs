@@ -1,5 +1,5 @@
-//! Partitions with three replicas, whose brokers are cut off, killed and started again while records
-//! are written. In the end all replicas are the same, and nothing is missing that was acknowledged.
+//! Replication of a partition with three replicas under network partitions, crashes and restarts.
+//! At the end, all replicas must be identical and contain every acknowledged record.
 
 mod brokers_tests;
 mod requests_tests;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use self::brokers_tests::{Authority, Broker, name_of};
+use self::brokers_tests::{Broker, TestController, name_of};
 use milena::simulation::Simulation;
 use milena_actors::fetcher::test_support::Panic;
 use milena_actors::partition::host::PartitionRouter;
@@ -28,7 +28,7 @@ use milena_wire::model::{BrokerId, Offset, Timestamp};
 use milena_wire::record::{BatchBuilder, Scratch, ValidBatch, batches, records};
 
 const BROKERS: i32 = 3;
-/// How long a producer waits.
+/// The timeout of produce and delete requests.
 const TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Records that were acknowledged with acks=all, by offset.
@@ -36,7 +36,7 @@ type Acknowledged = Rc<RefCell<BTreeMap<i64, String>>>;
 
 struct Cluster {
     simulation: Simulation,
-    authority: Rc<Authority>,
+    controller: Rc<TestController>,
     brokers: Vec<Broker>,
     key: PartitionKey,
     acknowledged: Acknowledged,
@@ -65,9 +65,10 @@ async fn look(router: &PartitionRouter, key: PartitionKey) -> Option<View> {
     gathered.all().await.pop().flatten()?.ok()
 }
 
-/// The bytes of all batches from an offset on, and the values by offset.
+/// Returns the bytes of all batches from an offset on, and the record values by offset.
 fn contents(view: &View, mut from: Offset) -> (BytesMut, BTreeMap<i64, String>) {
-    let (mut all, mut values) = (BytesMut::new(), BTreeMap::new());
+    let mut all = BytesMut::new();
+    let mut values = BTreeMap::new();
     let end = view.log.log_end_offset();
     while from < end {
         let plan = view.log.plan(from, 1 << 20, end, true).unwrap();
@@ -100,11 +101,11 @@ impl Cluster {
         replicas: i32,
         configs: &[(&str, &str)],
     ) -> Cluster {
-        let authority = Authority::new(BROKERS);
+        let controller = TestController::new(BROKERS);
         let mut brokers = Vec::new();
         for id in 1..=BROKERS {
             let mut broker = Broker::new(id, simulation.number());
-            broker.start(&simulation, &authority).await;
+            broker.start(&simulation, &controller).await;
             brokers.push(broker);
         }
         let configs = configs.iter();
@@ -118,15 +119,15 @@ impl Cluster {
                 .map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned())))
                 .collect(),
         };
-        authority.decide(Request::CreateTopics {
+        controller.decide(Request::CreateTopics {
             topics: vec![topic],
             validate_only: false,
         });
-        let key = (authority.image().topic("t").unwrap().id, 0);
+        let key = (controller.image().topic("t").unwrap().id, 0);
         simulation.pass(Duration::from_millis(500)).await;
         Cluster {
             simulation,
-            authority,
+            controller,
             brokers,
             key,
             acknowledged: Rc::default(),
@@ -135,7 +136,7 @@ impl Cluster {
     }
 
     fn partition(&self) -> PartitionImage {
-        let image = self.authority.image();
+        let image = self.controller.image();
         let topic = image.topic_by_id(&self.key.0).unwrap();
         topic.partition(0).unwrap().clone()
     }
@@ -145,7 +146,7 @@ impl Cluster {
         self.brokers.iter().find(|broker| broker.id == leader)
     }
 
-    /// Begins to write a record with acks=all.
+    /// Starts writing a record with acks=all.
     fn write(&mut self) {
         self.written += 1;
         let Some(router) = self.leader().and_then(Broker::router) else {
@@ -158,28 +159,28 @@ impl Cluster {
             transaction: None,
             acks: Acks::All,
             current_epoch: None,
-            deadline: self.authority.clock.now() + TIMEOUT,
+            deadline: self.controller.clock.now() + TIMEOUT,
             slot: slots.pop().unwrap(),
         };
         router.send(vec![(self.key, append)]);
         let acknowledged = Rc::clone(&self.acknowledged);
         actix_rt::spawn(async move {
-            if let Some(Ok(answer)) = gathered.all().await.pop().flatten() {
+            if let Some(Ok(response)) = gathered.all().await.pop().flatten() {
                 let before = acknowledged
                     .borrow_mut()
-                    .insert(answer.base_offset.0, value);
+                    .insert(response.base_offset.0, value);
                 assert_eq!(before, None, "two records have one offset");
             }
         });
     }
 
-    /// Deletes what is before an offset, if that is committed.
+    /// Sends DeleteRecords to the leader.
     async fn delete_before(&self, offset: i64) -> Option<Result<Offset, DeleteRecordsError>> {
         let router = self.leader().and_then(Broker::router)?;
         let (mut slots, gathered) = gather(1);
         let delete = DeleteRecords {
             before: Some(Offset(offset)),
-            deadline: self.authority.clock.now() + TIMEOUT,
+            deadline: self.controller.clock.now() + TIMEOUT,
             slot: slots.pop().unwrap(),
         };
         router.send(vec![(self.key, delete)]);
@@ -193,21 +194,22 @@ impl Cluster {
     async fn kill(&mut self, at: usize, loses_power: bool) {
         let broker = &mut self.brokers[at];
         broker.kill(&self.simulation, loses_power).await;
-        self.authority.fence(broker.id, true);
+        self.controller.fence(broker.id, true);
     }
 
     async fn start_all(&mut self) {
         for broker in &mut self.brokers {
             if broker.router().is_none() {
-                self.authority.register(broker.id);
-                broker.start(&self.simulation, &self.authority).await;
+                self.controller.register(broker.id);
+                broker.start(&self.simulation, &self.controller).await;
             }
         }
     }
 
-    /// Does something that happens to clusters.
-    async fn happen(&mut self, loses_power: bool) {
-        let (one, other) = (self.any(), self.any());
+    /// Injects a random fault or performs a random operation.
+    async fn random_step(&mut self, loses_power: bool) {
+        let one = self.any();
+        let other = self.any();
         let names = [one, other].map(|at| name_of(self.brokers[at].id));
         match self.simulation.below(20) {
             0 | 1 => self.simulation.network().cut(&names[0], &names[1]),
@@ -221,11 +223,11 @@ impl Cluster {
             }
             6 | 7 => self.start_all().await,
             8 => {
-                // The controller has not heard of it for a while.
-                self.authority.fence(self.brokers[one].id, true);
+                // The broker's session expires briefly.
+                self.controller.fence(self.brokers[one].id, true);
                 self.simulation.pass(Duration::from_millis(100)).await;
                 if self.brokers[one].router().is_some() {
-                    self.authority.fence(self.brokers[one].id, false);
+                    self.controller.fence(self.brokers[one].id, false);
                 }
             }
             9 => {
@@ -247,7 +249,7 @@ impl Cluster {
         views
     }
 
-    /// Waits until all replicas are in sync and know all to be committed.
+    /// Waits until all replicas are in the ISR and have the same log end offset and high watermark.
     async fn settle(&mut self) -> Vec<View> {
         self.simulation.network().heal();
         self.start_all().await;
@@ -264,18 +266,22 @@ impl Cluster {
             }
         }
         panic!(
-            "the replicas do not come together: {seen:?}, {:?}",
+            "the replicas did not converge: {seen:?}, {:?}",
             self.partition()
         );
     }
 
-    /// The replicas are the same, and have what was acknowledged. How many records that were.
+    /// Asserts that the replicas are identical and have all acknowledged records. Returns their
+    /// count.
     async fn check(&mut self) -> usize {
         let views = self.settle().await;
-        assert_eq!(self.authority.panics.load(Ordering::Relaxed), 0);
-        // Who leads now may not have heard of the last deletions.
-        let log_starts = views.iter().map(|view| view.log.log_start_offset());
-        let log_start = log_starts.max().unwrap();
+        assert_eq!(self.controller.panics.load(Ordering::Relaxed), 0);
+        // The current leader may have missed the latest deletions.
+        let log_start = views
+            .iter()
+            .map(|view| view.log.log_start_offset())
+            .max()
+            .unwrap();
         let mut contents = views.iter().map(|view| contents(view, log_start));
         let (bytes, values) = contents.next().unwrap();
         assert!(contents.all(|(other, _)| other == bytes));
@@ -288,7 +294,7 @@ impl Cluster {
 }
 
 #[test]
-fn followers_copy_what_their_leader_has_and_it_is_acknowledged_then() {
+fn records_are_acknowledged_once_the_isr_has_replicated_them() {
     Simulation::run(1, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;
         for _ in 0..100 {
@@ -296,7 +302,7 @@ fn followers_copy_what_their_leader_has_and_it_is_acknowledged_then() {
         }
         cluster.simulation.pass(TIMEOUT).await;
         assert_eq!(cluster.check().await, 100);
-        // A follower that is behind is waited for, until it is not in sync any more.
+        // A lagging follower blocks acknowledgements until it leaves the ISR.
         cluster.simulation.network().isolate("host-3");
         cluster.write();
         cluster.simulation.pass(Duration::from_secs(2)).await;
@@ -311,7 +317,7 @@ fn followers_copy_what_their_leader_has_and_it_is_acknowledged_then() {
 }
 
 #[test]
-fn a_follower_that_missed_what_is_deleted_begins_where_its_leader_does() {
+fn a_follower_behind_the_log_start_offset_restarts_from_it() {
     Simulation::run(2, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;
         (0..10).for_each(|_| cluster.write());
@@ -322,8 +328,12 @@ fn a_follower_that_missed_what_is_deleted_begins_where_its_leader_does() {
         let _ = cluster.delete_before(15).await;
         assert_eq!(cluster.check().await, 20);
         cluster.simulation.pass(Duration::from_secs(2)).await;
-        let starts = cluster.views().await.into_iter();
-        let starts: Vec<_> = starts.map(|view| view.log.log_start_offset().0).collect();
+        let starts: Vec<_> = cluster
+            .views()
+            .await
+            .into_iter()
+            .map(|view| view.log.log_start_offset().0)
+            .collect();
         assert_eq!(starts, [15, 15, 15]);
     });
 }
@@ -345,20 +355,24 @@ fn a_fetcher_that_panics_is_started_again() {
 }
 
 #[test]
-fn records_are_deleted_when_no_replica_has_them() {
+fn delete_records_completes_when_all_replicas_have_deleted() {
     Simulation::run(6, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;
         (0..10).for_each(|_| cluster.write());
         cluster.simulation.pass(TIMEOUT).await;
-        let before = cluster.authority.clock.now();
+        let before = cluster.controller.clock.now();
         let deleted = cluster.delete_before(4).await;
         assert!(matches!(deleted, Some(Ok(Offset(4)))), "{deleted:?}");
-        let took = cluster.authority.clock.now().since(before);
+        let took = cluster.controller.clock.now().since(before);
         assert!(took < Duration::from_millis(100), "{took:?}");
-        let starts = cluster.views().await.into_iter();
-        let starts: Vec<_> = starts.map(|view| view.log.log_start_offset().0).collect();
+        let starts: Vec<_> = cluster
+            .views()
+            .await
+            .into_iter()
+            .map(|view| view.log.log_start_offset().0)
+            .collect();
         assert_eq!(starts, [4, 4, 4]);
-        // One that cannot be asked keeps the caller until the time is over.
+        // An unreachable replica makes the request time out.
         cluster.simulation.network().isolate("host-3");
         let late = cluster.delete_before(7).await;
         assert!(
@@ -370,15 +384,15 @@ fn records_are_deleted_when_no_replica_has_them() {
 }
 
 #[test]
-fn followers_ask_a_new_leader_within_milliseconds() {
+fn followers_fetch_from_a_new_leader_within_milliseconds() {
     Simulation::run(12, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;
         for acknowledged in 1..=6 {
             let leader = cluster.partition().leader;
-            cluster.authority.fence(leader, true);
-            cluster.authority.fence(leader, false);
+            cluster.controller.fence(leader, true);
+            cluster.controller.fence(leader, false);
             assert_ne!(cluster.partition().leader, leader);
-            // All have heard of it by then.
+            // By then, all brokers have the new metadata.
             cluster.simulation.pass(Duration::from_millis(90)).await;
             cluster.write();
             cluster.simulation.pass(Duration::from_millis(100)).await;
@@ -390,7 +404,7 @@ fn followers_ask_a_new_leader_within_milliseconds() {
 }
 
 #[test]
-fn what_is_idle_costs_next_to_nothing_and_a_batch_one_fetch_of_each_follower() {
+fn idle_partitions_cause_little_traffic_and_a_batch_one_fetch_per_follower() {
     Simulation::run(11, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;
         let replicas: Vec<_> = (1..=BROKERS).map(BrokerId).collect();
@@ -401,7 +415,7 @@ fn what_is_idle_costs_next_to_nothing_and_a_batch_one_fetch_of_each_follower() {
             assignments: (0..200).map(|index| (index, replicas.clone())).collect(),
             configs: Vec::new(),
         };
-        cluster.authority.decide(Request::CreateTopics {
+        cluster.controller.decide(Request::CreateTopics {
             topics: vec![idle],
             validate_only: false,
         });
@@ -409,7 +423,7 @@ fn what_is_idle_costs_next_to_nothing_and_a_batch_one_fetch_of_each_follower() {
         let (_, before) = cluster.simulation.network().sent();
         cluster.simulation.pass(Duration::from_secs(10)).await;
         let (writes, after) = cluster.simulation.network().sent();
-        // Four fetchers ask twice a second; to name all partitions took 10 KB each time.
+        // Four fetchers each fetch twice a second. A full fetch request would be 10 KB.
         assert!(after - before < 20_000, "{}", after - before);
         for _ in 0..50 {
             cluster.write();
@@ -423,7 +437,7 @@ fn what_is_idle_costs_next_to_nothing_and_a_batch_one_fetch_of_each_follower() {
 }
 
 #[test]
-fn brokers_that_follow_nothing_connect_to_nobody() {
+fn brokers_without_followed_partitions_open_no_connections() {
     Simulation::run(3, async |simulation| {
         let nothing = simulation.network().fingerprint();
         let mut cluster = Cluster::with_replicas(simulation, 1, &[]).await;
@@ -435,15 +449,15 @@ fn brokers_that_follow_nothing_connect_to_nobody() {
 }
 
 #[test]
-fn a_leader_is_found_where_it_listens_now() {
+fn followers_reconnect_when_the_leaders_endpoint_changes() {
     Simulation::run(4, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;
-        cluster.authority.listens_on(BrokerId(1), "nowhere");
+        cluster.controller.listens_on(BrokerId(1), "nowhere");
         cluster.simulation.pass(Duration::from_secs(1)).await;
         cluster.write();
         cluster.simulation.pass(Duration::from_secs(1)).await;
         assert_eq!(cluster.acknowledged.borrow().len(), 0);
-        cluster.authority.listens_on(BrokerId(1), "host-1");
+        cluster.controller.listens_on(BrokerId(1), "host-1");
         cluster.simulation.pass(Duration::from_secs(1)).await;
         cluster.write();
         cluster.simulation.pass(Duration::from_secs(1)).await;
@@ -452,14 +466,14 @@ fn a_leader_is_found_where_it_listens_now() {
     });
 }
 
-/// Hours of a cluster, from one seed: how many records were acknowledged, and what was sent.
-fn live(seed: u64, loses_power: bool) -> (usize, u64) {
+/// Runs a random schedule. Returns the number of acknowledged records and the network fingerprint.
+fn run_random_schedule(seed: u64, loses_power: bool) -> (usize, u64) {
     Simulation::run(seed, async |simulation| {
         let flushed = [("flush.messages", "1")];
         let configs = if loses_power { &flushed[..] } else { &[] };
         let mut cluster = Cluster::start(simulation, configs).await;
         for _ in 0..60 {
-            cluster.happen(loses_power).await;
+            cluster.random_step(loses_power).await;
         }
         let acknowledged = cluster.check().await;
         (acknowledged, cluster.simulation.network().fingerprint())
@@ -474,24 +488,24 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn replicas_of_a_cluster_that_fails_here_and_there_are_the_same_in_the_end() {
+fn replicas_converge_after_random_faults() {
     let mut acknowledged = 0;
     for seed in seeds() {
         println!("seed {seed}");
-        acknowledged += live(seed, false).0;
+        acknowledged += run_random_schedule(seed, false).0;
     }
     assert!(acknowledged > 100, "{acknowledged}");
 }
 
 #[test]
-fn with_flushed_messages_a_loss_of_power_takes_nothing_that_was_acknowledged() {
+fn with_flush_messages_a_power_loss_loses_no_acknowledged_record() {
     for seed in seeds() {
         println!("seed {seed}");
-        live(seed, true);
+        run_random_schedule(seed, true);
     }
 }
 
 #[test]
 fn the_same_seed_gives_the_same_replication() {
-    assert_eq!(live(7, false), live(7, false));
+    assert_eq!(run_random_schedule(7, false), run_random_schedule(7, false));
 }

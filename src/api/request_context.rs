@@ -1,9 +1,9 @@
-//! Who asks: what a request knows of the connection it came on, and the one place where it is
-//! allowed or refused.
+//! The state of a client connection, the context of one request, and the authorization checks that
+//! all handlers use.
 //!
-//! The connection's shell makes a [`Connection`] when it accepts a socket; the dispatcher makes a
-//! [`RequestContext`] per request. Invariant: every request has a principal, from the first frame
-//! on.
+//! The acceptor creates a [`Connection`] for each socket, and the dispatcher a [`RequestContext`]
+//! for each request. Invariant: every request has a principal, which is anonymous until the client
+//! authenticates.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
@@ -20,7 +20,7 @@ pub use milena_security::{AclOperation as Operation, Principal};
 use milena_security::{Action, ResourceType};
 use milena_wire::protocol::messages::StrBytes;
 
-/// The program at the other end, as it introduced itself in ApiVersions v3+ (KIP-511).
+/// The client's software name and version, from ApiVersions v3+ (KIP-511).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientSoftware {
     /// For example `apache-kafka-java`.
@@ -40,14 +40,14 @@ pub(super) struct Impersonator {
     host: Arc<str>,
 }
 
-/// What stays the same from one request of a connection to the next.
+/// The state that persists across the requests of one connection.
 #[derive(Debug)]
 pub struct Connection {
-    /// The name of the listener that accepted it; Metadata answers with endpoints of this one.
+    /// The name of the accepting listener. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
-    /// The address of the other end, without its port.
+    /// The client's address, without the port.
     pub client_host: Arc<str>,
-    /// The same with a slash in front, as Kafka shows the hosts of a group's members.
+    /// `client_host` with a leading slash, as Kafka shows the hosts of group members.
     pub shown_host: Arc<str>,
     principal: RefCell<Principal>,
     impersonator: Option<Impersonator>,
@@ -60,7 +60,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A connection on which nobody has authenticated.
+    /// Creates an unauthenticated connection.
     pub fn anonymous(listener: impl Into<Arc<str>>, client_host: impl Into<Arc<str>>) -> Self {
         let client_host = client_host.into();
         Connection {
@@ -109,96 +109,90 @@ impl Connection {
             })
     }
 
-    /// Who it speaks for.
     pub fn principal(&self) -> Ref<'_, Principal> {
         self.principal.borrow()
     }
 
-    /// Somebody has shown who he is.
+    /// Sets the principal, and discards the quotas cached for the previous one.
     pub fn authenticate(&self, principal: Principal) {
         *self.principal.borrow_mut() = principal;
         self.throttle.forget();
     }
 
-    /// Somebody has logged in by SASL.
+    /// Records a successful SASL authentication.
     pub fn log_in(&self, login: &Login) {
         self.by_token.set(login.by_token);
         self.authenticate(login.principal.clone());
     }
 
-    /// Whether it speaks for somebody who has lent it a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub fn is_by_token(&self) -> bool {
         self.by_token.get()
     }
 
-    /// A request has come that waits until those before it are answered.
+    /// Signals that another request is blocked behind those in flight.
     pub(super) fn note_another(&self) {
         self.another.notify_waiters();
     }
 
-    /// Waits until one has.
+    /// Waits until another request is blocked behind those in flight.
     pub(super) async fn another_waits(&self) {
         self.another.notified().await;
     }
 
-    /// Remembers how the client calls itself; it is asked for by people alone.
+    /// Records the client id, for log messages.
     pub(super) fn note_client(&self, id: &str) {
         if *self.client_id.borrow() != id {
             *self.client_id.borrow_mut() = id.to_owned();
         }
     }
 
-    /// How the client called itself last.
+    /// The client id of the latest request.
     pub(super) fn client_id(&self) -> String {
         self.client_id.borrow().clone()
     }
 
-    /// Remembers whether it is a follower that fetches here.
+    /// Records whether the latest Fetch came from a follower.
     pub(super) fn note_follower(&self, follows: bool) {
         self.follows.set(follows);
     }
 
-    /// Whether a follower fetched here last.
+    /// Whether the latest Fetch came from a follower.
     pub(super) fn follows(&self) -> bool {
         self.follows.get()
     }
 
-    /// The client's program, once it told.
+    /// The client's software, once it has sent ApiVersions v3+.
     pub fn software(&self) -> Option<ClientSoftware> {
         self.software.borrow().clone()
     }
 
-    /// Remembers what the client's program calls itself.
+    /// Records the client's software.
     pub fn introduce(&self, software: ClientSoftware) {
         *self.software.borrow_mut() = Some(software);
     }
 }
 
-/// Who sent one request.
+/// The sender of one request, with its authorizer and quotas.
 #[derive(Debug, Clone)]
 pub struct RequestContext {
-    /// The connection it came on.
     pub connection: Rc<Connection>,
     /// The client id in the request's header.
     pub client_id: Option<StrBytes>,
-    /// The request's name.
+    /// The request name, for the authorizer log.
     pub request: &'static str,
-    /// Who says what may be done; without anybody all may do everything.
+    /// The authorizer. Without one, everything is allowed.
     pub authorization: Option<Arc<Authorization>>,
-    /// What he may use up, if that has a limit.
+    /// The client's quotas, if it has any.
     pub quotas: Option<Rc<Quotas>>,
 }
 
-/// What it is done to (`ResourcePattern`).
+/// The resource of an authorization check (`ResourcePattern`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
-    /// The cluster as a whole.
     Cluster,
-    /// A topic.
     Topic(&'a str),
-    /// A group.
     Group(&'a str),
-    /// A transactional id.
     TransactionalId(&'a str),
     /// A delegation token, by its id.
     DelegationToken(&'a str),
@@ -219,7 +213,7 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// Every operation that makes sense for a topic (`AclEntry.supportedOperations`).
+/// The operations that apply to a topic (`AclEntry.supportedOperations`).
 const TOPIC_OPERATIONS: &[Operation] = &[
     Operation::Read,
     Operation::Write,
@@ -231,7 +225,7 @@ const TOPIC_OPERATIONS: &[Operation] = &[
     Operation::AlterConfigs,
 ];
 
-/// Every operation that makes sense for a group.
+/// The operations that apply to a group.
 const GROUP_OPERATIONS: &[Operation] = &[
     Operation::Read,
     Operation::Describe,
@@ -240,7 +234,7 @@ const GROUP_OPERATIONS: &[Operation] = &[
     Operation::AlterConfigs,
 ];
 
-/// Every operation that makes sense for the cluster.
+/// The operations that apply to the cluster.
 const CLUSTER_OPERATIONS: &[Operation] = &[
     Operation::Create,
     Operation::Alter,
@@ -251,22 +245,26 @@ const CLUSTER_OPERATIONS: &[Operation] = &[
     Operation::IdempotentWrite,
 ];
 
-/// "Not asked for", in fields of authorized operations.
+/// The value of an authorized operations field that the client did not request.
 pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
 
-/// Whether `context` may do `operation` to `resource`.
-///
-/// Every handler asks here and nowhere else. What is refused stands in the log.
+/// Whether the client may perform `operation` on `resource`. A denial is logged.
 pub fn authorize(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
-    ask(context, operation, resource, Told::InTheLog)
+    check(context, operation, resource, Told::InTheLog)
 }
 
-/// The same for somebody who asked for no more than there is for him: what he may not see is left out.
+/// Like [`authorize`], but a denial is not logged. Used for filtering and for alternative
+/// permissions.
 pub fn may_see(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
-    ask(context, operation, resource, Told::Nowhere)
+    check(context, operation, resource, Told::Nowhere)
 }
 
-fn ask(context: &RequestContext, operation: Operation, resource: Resource<'_>, told: Told) -> bool {
+fn check(
+    context: &RequestContext,
+    operation: Operation,
+    resource: Resource<'_>,
+    told: Told,
+) -> bool {
     let Some(authorization) = &context.authorization else {
         return true;
     };
@@ -295,11 +293,13 @@ pub(super) fn may_use_own_tokens(context: &RequestContext) -> bool {
         resource: ResourceType::User,
         name: &context.connection.principal().to_string(),
     };
-    let authorization = context.authorization.as_ref();
-    authorization.is_some_and(|it| it.allows(&action, context.request, Told::InTheLog))
+    context
+        .authorization
+        .as_ref()
+        .is_some_and(|it| it.allows(&action, context.request, Told::InTheLog))
 }
 
-/// Whether `context` may do `operation` to some resource of the kind.
+/// Whether the client may perform `operation` on at least one resource of this type.
 pub fn authorize_somewhere(
     context: &RequestContext,
     operation: Operation,
@@ -363,7 +363,8 @@ impl TopicAuthorizer for DescribePermissions {
     }
 }
 
-/// The bits of everything `context` may do to `resource`; of the cluster none without its description.
+/// Returns the bit set of the client's permitted operations on `resource`. For the cluster it is
+/// empty without Describe permission.
 pub fn authorized_operations(context: &RequestContext, resource: Resource<'_>) -> i32 {
     let operations = match resource {
         Resource::Cluster if !authorize(context, Operation::Describe, resource) => &[],
@@ -385,7 +386,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_the_bits_a_live_kafka_answers() {
+    fn authorized_operation_bits_match_kafka() {
         let context = RequestContext {
             connection: Rc::new(Connection::anonymous("PLAINTEXT", "127.0.0.1")),
             client_id: None,

@@ -1,7 +1,8 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials: the users of SCRAM (KIP-554).
+//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554).
 //!
-//! Clients salt and hash a new password themselves, so it never comes here. Kafka 4.4 refuses a user of whom both
-//! mechanisms are changed in one request, as its own tool asks for; here each mechanism is changed once.
+//! Clients salt and hash passwords themselves, so the broker never sees them. Kafka 4.4 rejects a
+//! request that changes both mechanisms of a user, although its own tool sends such requests.
+//! Milena allows one change per user and mechanism.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ use milena_wire::protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 
-/// By which mechanisms users log in, and how often their passwords were hashed.
+/// Returns the mechanisms and iteration counts of users.
 pub(super) async fn describe(
     gateway: &Gateway,
     request: DescribeUserScramCredentialsRequest,
@@ -38,12 +39,13 @@ pub(super) async fn describe(
     }
     let image = gateway.image.load();
     let known = &image.security.scram;
-    let asked = request.users.unwrap_or_default();
-    let repeated = repeated(asked.iter().map(|user| &user.name));
+    let requested = request.users.unwrap_or_default();
+    let repeated = repeated(requested.iter().map(|user| &user.name));
     let repeated: BTreeSet<&str> = repeated.iter().map(|user| &**user).collect();
-    let users: BTreeSet<&str> = match asked.is_empty() {
-        true => known.keys().map(|(user, _)| &**user).collect(),
-        false => asked.iter().map(|user| &*user.name).collect(),
+    let users: BTreeSet<&str> = if requested.is_empty() {
+        known.keys().map(|(user, _)| &**user).collect()
+    } else {
+        requested.iter().map(|user| &*user.name).collect()
     };
     let results = users.into_iter().map(|user| {
         let credential = |mechanism: ScramMechanism| {
@@ -60,7 +62,7 @@ pub(super) async fn describe(
         let error = if repeated.contains(user) {
             ApiError::new(
                 ErrorCode::DuplicateResource,
-                format!("User {user} is asked for twice"),
+                format!("User {user} occurs more than once in the request"),
             )
         } else if found.is_empty() {
             ApiError::new(
@@ -85,17 +87,17 @@ pub(super) async fn describe(
     })
 }
 
-/// What is to happen to each user: changes, or an error for which none of them is made.
+/// For each user, the validated changes or the error that rejects all of them.
 type Users = BTreeMap<String, Result<Vec<ScramChange>, ApiError>>;
 
-/// Sets and deletes passwords.
+/// Sets and deletes credentials.
 pub(super) async fn alter(
     gateway: &Gateway,
     request: AlterUserScramCredentialsRequest,
     _version: i16,
     context: &RequestContext,
 ) -> AlterUserScramCredentialsResponse {
-    let mut users = judge(gateway, request);
+    let mut users = validate(gateway, request);
     if !authorize(context, Operation::Alter, Resource::Cluster) {
         let refused = || Err(ErrorCode::ClusterAuthorizationFailed.into());
         users.values_mut().for_each(|user| *user = refused());
@@ -113,21 +115,25 @@ pub(super) async fn alter(
     })
 }
 
-fn judge(gateway: &Gateway, request: AlterUserScramCredentialsRequest) -> Users {
-    let deletions = request.deletions.into_iter();
-    let deletions = deletions.map(|one| (one.name, one.mechanism, None));
-    let upsertions = request.upsertions.into_iter();
-    let upsertions = upsertions.map(|one| (one.name.clone(), one.mechanism, Some(one)));
+fn validate(gateway: &Gateway, request: AlterUserScramCredentialsRequest) -> Users {
+    let deletions = request
+        .deletions
+        .into_iter()
+        .map(|one| (one.name, one.mechanism, None));
+    let upsertions = request
+        .upsertions
+        .into_iter()
+        .map(|one| (one.name.clone(), one.mechanism, Some(one)));
     let mut users = Users::new();
     for (user, mechanism, upsertion) in deletions.chain(upsertions) {
         let entry = users.entry(user.to_string()).or_insert(Ok(Vec::new()));
         let Ok(changes) = entry else {
             continue;
         };
-        match judge_change(gateway, &user, mechanism, upsertion) {
+        match validate_change(gateway, &user, mechanism, upsertion) {
             Ok(change) if changes.iter().any(|one| one.mechanism == change.mechanism) => {
-                let sentence = "A user's credential is changed once in a request, not twice";
-                *entry = Err(ApiError::new(ErrorCode::DuplicateResource, sentence));
+                let message = "A user credential cannot be altered twice in the same request";
+                *entry = Err(ApiError::new(ErrorCode::DuplicateResource, message));
             }
             Ok(change) => changes.push(change),
             Err(error) => *entry = Err(error),
@@ -136,28 +142,28 @@ fn judge(gateway: &Gateway, request: AlterUserScramCredentialsRequest) -> Users 
     users
 }
 
-fn judge_change(
+fn validate_change(
     gateway: &Gateway,
     user: &str,
     mechanism: i8,
     upsertion: Option<ScramCredentialUpsertion>,
 ) -> Result<ScramChange, ApiError> {
-    let unacceptable =
-        |sentence: String| ApiError::new(ErrorCode::UnacceptableCredential, sentence);
+    let unacceptable = |message: String| ApiError::new(ErrorCode::UnacceptableCredential, message);
     if user.is_empty() {
-        return Err(unacceptable("A user's name is not empty".to_owned()));
+        return Err(unacceptable("Username must not be empty".to_owned()));
     }
     let mut known = ScramMechanism::ALL.into_iter();
-    let mechanism = known.find(|known| *known as i8 == mechanism);
-    let mechanism = mechanism.ok_or(ErrorCode::UnsupportedSaslMechanism)?;
+    let mechanism = known
+        .find(|known| *known as i8 == mechanism)
+        .ok_or(ErrorCode::UnsupportedSaslMechanism)?;
     let key = (user.to_owned(), mechanism);
     let Some(upsertion) = upsertion else {
         if !gateway.image.load().security.scram.contains_key(&key) {
-            let sentence = format!(
+            let message = format!(
                 "User {user} has no {} credential to delete",
                 mechanism.name()
             );
-            return Err(ApiError::new(ErrorCode::ResourceNotFound, sentence));
+            return Err(ApiError::new(ErrorCode::ResourceNotFound, message));
         }
         return Ok(ScramChange {
             user: key.0,
@@ -165,15 +171,16 @@ fn judge_change(
             credential: None,
         });
     };
-    let (salted, iterations) = (&upsertion.salted_password, upsertion.iterations);
+    let salted = &upsertion.salted_password;
+    let iterations = upsertion.iterations;
     if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
         return Err(unacceptable(format!(
-            "{iterations} iterations are not between {ITERATIONS_MIN} and {ITERATIONS_MAX}"
+            "The iteration count {iterations} is not between {ITERATIONS_MIN} and {ITERATIONS_MAX}"
         )));
     }
     if upsertion.salt.is_empty() || salted.len() != mechanism.hash_bytes() {
         return Err(unacceptable(format!(
-            "The salted password is not one of {}",
+            "The salt is empty, or the salted password has the wrong length for {}",
             mechanism.name()
         )));
     }
@@ -186,11 +193,12 @@ fn judge_change(
     })
 }
 
-/// Has the controller make the changes, and gives what came of each user.
+/// Sends the valid changes to the controller. Returns the result for each user.
 async fn change(gateway: &Gateway, users: Users) -> BTreeMap<String, ApiError> {
-    let (mut outcomes, mut changes) = (BTreeMap::new(), Vec::new());
-    for (user, judged) in users {
-        let error = match judged {
+    let mut outcomes = BTreeMap::new();
+    let mut changes = Vec::new();
+    for (user, validated) in users {
+        let error = match validated {
             Ok(wanted) => {
                 changes.extend(wanted);
                 ApiError::NONE

@@ -1,4 +1,4 @@
-//! Users of SCRAM, as tools set and describe them.
+//! Tests of the SCRAM credential requests.
 
 use super::*;
 use crate::testing_tests::Fixture;
@@ -31,14 +31,15 @@ fn alter(
         deletions: deletions,
         upsertions: upsertions,
     });
-    let answer: AlterUserScramCredentialsResponse = fixture.ask(0, request);
-    let results = answer.results.into_iter();
-    results
+    let response: AlterUserScramCredentialsResponse = fixture.ask(0, request);
+    response
+        .results
+        .into_iter()
         .map(|result| (result.user.to_string(), result.error_code))
         .collect()
 }
 
-/// A user with his error, and mechanisms with their iterations.
+/// A user name, its error code, and its mechanisms with their iteration counts.
 type Described = (String, i16, Vec<(i8, i32)>);
 
 fn describe(fixture: &Fixture, users: &[&str]) -> Vec<Described> {
@@ -50,12 +51,14 @@ fn describe(fixture: &Fixture, users: &[&str]) -> Vec<Described> {
     let request = message!(DescribeUserScramCredentialsRequest {
         users: Some(users.iter().map(name).collect())
     });
-    let answer: DescribeUserScramCredentialsResponse = fixture.ask(0, request);
-    assert_eq!(answer.error_code, 0);
-    let results = answer.results.into_iter();
+    let response: DescribeUserScramCredentialsResponse = fixture.ask(0, request);
+    assert_eq!(response.error_code, 0);
+    let results = response.results.into_iter();
     let result = |result: DescribeUserScramCredentialsResult| {
-        let infos = result.credential_infos.iter();
-        let infos = infos.map(|info| (info.mechanism, info.iterations));
+        let infos = result
+            .credential_infos
+            .iter()
+            .map(|info| (info.mechanism, info.iterations));
         (result.user.to_string(), result.error_code, infos.collect())
     };
     results.map(result).collect()
@@ -89,7 +92,7 @@ fn users_are_set_described_and_deleted_by_mechanism() {
 }
 
 #[test]
-fn nothing_of_a_user_is_changed_when_one_change_is_wrong() {
+fn one_invalid_change_rejects_all_changes_of_a_user() {
     let fixture = Fixture::new();
     let mut short = upsertion("short", 2, 4096);
     short.salted_password = vec![2; 32].into();
@@ -104,8 +107,11 @@ fn nothing_of_a_user_is_changed_when_one_change_is_wrong() {
         upsertion("", 1, 4096),
         short,
     ];
-    let told = alter(&fixture, vec![deletion("gone", 1)], wrong);
-    let told: Vec<(&str, i16)> = told.iter().map(|(user, code)| (&**user, *code)).collect();
+    let results = alter(&fixture, vec![deletion("gone", 1)], wrong);
+    let results: Vec<(&str, i16)> = results
+        .iter()
+        .map(|(user, code)| (&**user, *code))
+        .collect();
     let expected = [
         ("", 93),
         ("few", 93),
@@ -116,6 +122,6 @@ fn nothing_of_a_user_is_changed_when_one_change_is_wrong() {
         ("short", 93),
         ("twice", 92),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(results, expected);
     assert_eq!(describe(&fixture, &[]), []);
 }

@@ -1,8 +1,8 @@
-//! SyncGroup: a member asks for its assignment, the leader brings everybody's
+//! SyncGroup: the group leader submits the assignment, and each member receives its part
 //! (`GroupCoordinatorService.syncGroup`).
 //!
-//! Versions: 3 knows static members, 5 names the protocol and must (KIP-559). The answer waits for
-//! the leader, as long as the group allows.
+//! Version 3 adds static members, and version 5 requires the protocol type and name (KIP-559). The
+//! response waits for the leader's request, within the group's timeouts.
 
 use super::errors::group_code;
 use super::gateway::Gateway;
@@ -16,7 +16,6 @@ use milena_wire::protocol::messages::{StrBytes, SyncGroupRequest, SyncGroupRespo
 /// The first version with protocol type and name.
 const FIRST_WITH_PROTOCOL: i16 = 5;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: SyncGroupRequest,
@@ -60,8 +59,9 @@ fn sync(request: &SyncGroupRequest) -> Sync {
 
 fn assigned(synced: Synced, version: i16) -> SyncGroupResponse {
     let shown = |text: Option<std::sync::Arc<str>>| {
-        let text = text.filter(|_| version >= FIRST_WITH_PROTOCOL);
-        text.as_deref().map(StrBytes::from)
+        text.filter(|_| version >= FIRST_WITH_PROTOCOL)
+            .as_deref()
+            .map(StrBytes::from)
     };
     message!(SyncGroupResponse {
         protocol_type: shown(synced.protocol_type),

@@ -1,8 +1,8 @@
-//! The one table of what is served: request, versions, handler. ApiVersions is answered from it, so
-//! that nothing is promised that has no handler, and nothing has a handler that is not promised.
+//! The table of served requests, with their versions and handlers. ApiVersions is generated from
+//! it, so the advertised and the served requests always match.
 //!
-//! A request is added by a handler and a row here. Tests that must know every request take them from
-//! [`served_requests!`](crate::served_requests) too.
+//! To add a request, write a handler and add a row here. Tests that must cover every request also
+//! use [`served_requests!`](crate::served_requests).
 
 use std::rc::Rc;
 
@@ -15,8 +15,8 @@ use milena_telemetry::request_metrics::{FETCH, FETCH_CONSUMER, FETCH_FOLLOWER};
 use milena_wire::protocol::messages::{self, Request};
 use milena_wire::protocol::{RequestHead, api_key};
 
-/// Hands the table of requests to the macro that is named: the type in `protocol::messages`, the
-/// versions, the handler in `api`.
+/// Passes the table to the named macro. A row has the request type in `protocol::messages`, the
+/// versions and the handler.
 ///
 /// The versions are those of a stock Kafka 4.4 broker. Rows are in order of the requests' keys.
 #[macro_export]
@@ -88,51 +88,50 @@ macro_rules! served_requests {
     };
 }
 
-/// Serves one request: decodes it, handles it, encodes the answer.
+/// Decodes a request, handles it and encodes the response.
 pub type Serve = fn(Rc<Gateway>, RequestContext, RequestHead) -> LocalBoxFuture<'static, Reply>;
 
-/// One request that is served.
+/// One served request type.
 pub struct Row {
-    /// Its number.
+    /// The API key.
     pub key: i16,
-    /// Its name in Kafka's protocol, `MetadataRequest`.
+    /// The name in Kafka's protocol, such as `MetadataRequest`.
     pub name: &'static str,
-    /// The lowest version that is served.
+    /// The lowest supported version.
     pub min: i16,
-    /// The highest version that is served.
+    /// The highest supported version.
     pub max: i16,
-    /// How it is served.
     pub serve: Serve,
 }
 
-/// Tells who has used up a quota how long his connection is silent. Some answers have no place for it.
-macro_rules! tell {
-    (WriteTxnMarkersRequest, $answer:ident, $silence:ident) => {
-        tell!(nobody, $answer, $silence)
+/// Sets `throttle_time_ms` in a response, for the types that have the field.
+macro_rules! with_throttle_time {
+    (WriteTxnMarkersRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
     };
-    (DescribeQuorumRequest, $answer:ident, $silence:ident) => {
-        tell!(nobody, $answer, $silence)
+    (DescribeQuorumRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
     };
-    (SaslHandshakeRequest, $answer:ident, $silence:ident) => {
-        tell!(nobody, $answer, $silence)
+    (SaslHandshakeRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
     };
-    (SaslAuthenticateRequest, $answer:ident, $silence:ident) => {
-        tell!(nobody, $answer, $silence)
+    (SaslAuthenticateRequest, $response:ident, $throttle_ms:ident) => {
+        with_throttle_time!(omitted, $response, $throttle_ms)
     };
-    (nobody, $answer:ident, $silence:ident) => {{
-        let _: i32 = $silence;
-        $answer
+    (omitted, $response:ident, $throttle_ms:ident) => {{
+        let _: i32 = $throttle_ms;
+        $response
     }};
-    ($request:ident, $answer:ident, $silence:ident) => {{
-        let mut answer = $answer;
-        answer.throttle_time_ms = $silence;
-        answer
+    ($request:ident, $response:ident, $throttle_ms:ident) => {{
+        let mut response = $response;
+        response.throttle_time_ms = $throttle_ms;
+        response
     }};
 }
 
-/// A handler is `handle(gateway, request, version, context)` and gives the response.
+/// Adapts a handler `handle(gateway, request, version, context)` to [`Serve`].
 macro_rules! serve {
-    // These carry records, and read and write their bytes themselves.
+    // These carry records, and do their own decoding and encoding.
     (ProduceRequest, $handler:path) => {
         $handler
     };
@@ -142,15 +141,16 @@ macro_rules! serve {
     ($request:ident, $handler:path) => {
         |gateway, context, head| {
             Box::pin(async move {
-                let (correlation_id, version) = (head.correlation_id, head.api_version);
+                let correlation_id = head.correlation_id;
+                let version = head.api_version;
                 let request = match dispatch::decode::<messages::$request>(head) {
                     Ok(request) => request,
                     Err(refused) => return refused,
                 };
-                let answer = $handler(&gateway, request, version, &context).await;
-                let silence = context.throttle_time_ms(gateway.data.clock);
-                let answer = tell!($request, answer, silence);
-                dispatch::respond(correlation_id, version, &answer)
+                let response = $handler(&gateway, request, version, &context).await;
+                let throttle_ms = context.throttle_time_ms(gateway.data.clock);
+                let response = with_throttle_time!($request, response, throttle_ms);
+                dispatch::respond(correlation_id, version, &response)
             })
         }
     };
@@ -172,7 +172,7 @@ macro_rules! rows {
 const INIT_PRODUCER_ID_IN_TWO_PHASES: i16 = 6;
 
 impl Row {
-    /// The highest version that is served, where two-phase commit may be enabled or not.
+    /// The highest supported version, which for InitProducerId depends on two-phase commit.
     pub fn max_with(&self, has_two_phase_commit: bool) -> i16 {
         match self.key {
             api_key::INIT_PRODUCER_ID if has_two_phase_commit => INIT_PRODUCER_ID_IN_TWO_PHASES,
@@ -181,10 +181,10 @@ impl Row {
     }
 }
 
-/// What is served.
+/// The served requests, sorted by API key.
 pub static API_TABLE: &[Row] = served_requests!(rows);
 
-/// The row of a request, if it is served. Our own is in no table of Kafka's requests.
+/// Returns the row for an API key. This includes Explain, which is not in [`API_TABLE`].
 pub fn find(key: i16) -> Option<&'static Row> {
     if key == super::explain::ROW.key {
         return Some(&super::explain::ROW);
@@ -193,14 +193,15 @@ pub fn find(key: i16) -> Option<&'static Row> {
     API_TABLE.get(place)
 }
 
-/// Where the time is counted that each request takes.
+/// Registers a latency histogram for each request type.
 pub fn request_times(metrics: &Metrics) -> ServedTimes {
     let name = |row: &Row| match row.name.trim_end_matches("Request") {
         FETCH => FETCH_CONSUMER,
         name => name,
     };
-    let times = API_TABLE.iter();
-    let times = times.map(|row| (row.key, metrics.request_seconds(name(row))));
+    let times = API_TABLE
+        .iter()
+        .map(|row| (row.key, metrics.request_seconds(name(row))));
     ServedTimes {
         by_key: times.collect(),
         followers: metrics.request_seconds(FETCH_FOLLOWER),

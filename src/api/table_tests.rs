@@ -1,4 +1,4 @@
-//! What is promised is what a stock Kafka 4.4 broker promises, and frames that are not understood.
+//! Tests that the table matches a stock Kafka 4.4 broker, and tests of malformed frames.
 
 use bytes::Bytes;
 
@@ -40,7 +40,7 @@ fn frame(hex: &str) -> Bytes {
 }
 
 #[test]
-fn a_frame_that_is_not_understood_closes_the_connection() {
+fn a_malformed_or_unsupported_request_closes_the_connection() {
     let fixture = Fixture::new();
     for (what, hex) in [
         ("unknown request", "7fff 0000 00000001 0003 61736b"),
@@ -79,7 +79,7 @@ fn a_client_without_an_id_is_served() {
 }
 
 #[test]
-fn only_produce_may_be_taken_before_earlier_requests_are_answered() {
+fn only_produce_is_pipelined() {
     let gateway = Rc::clone(&Fixture::new().gateway);
     let fixture = Dispatcher::new(gateway, Connection::anonymous("PLAINTEXT", "127.0.0.1"));
     assert!(fixture.may_pipeline(&[0, 0, 0, 9]));
@@ -88,7 +88,7 @@ fn only_produce_may_be_taken_before_earlier_requests_are_answered() {
 }
 
 #[test]
-fn no_body_whatever_ends_the_broker() {
+fn random_request_bodies_cause_no_panic() {
     let fixture = Fixture::new();
     let mut seed = 0x9e37_79b9_u32;
     for row in API_TABLE {

@@ -1,5 +1,6 @@
-//! A broker for tests: the real controller and the real tables of keys behind the gateway, and
-//! every request encoded, dispatched and decoded as on a connection.
+//! The test fixture of the handlers: a gateway with the real controller state machine and
+//! configuration keys, and fakes for the rest. Requests are encoded, dispatched and decoded as on a
+//! connection.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -44,7 +45,8 @@ use milena_wire::protocol::messages::create_topics_request::{
 use milena_wire::protocol::messages::{Answer, CreateTopicsRequest, CreateTopicsResponse};
 use milena_wire::protocol::{decode_response, encode_request, messages};
 
-/// A controller that commits at once, counting what it is asked; or one that never answers.
+/// A controller that commits immediately and counts its requests. It fails them while `unavailable`
+/// is set.
 pub(super) struct FakeController {
     machine: RefCell<Controller>,
     image: Arc<ArcSwap<Image>>,
@@ -86,7 +88,7 @@ impl AskController for FakeController {
     }
 }
 
-/// What the test says of quorum, log directories and loggers.
+/// The quorum, log directories and loggers, as set by the test.
 #[derive(Default)]
 pub(super) struct FakeNode {
     pub(super) quorum: RefCell<QuorumDescription>,
@@ -113,13 +115,13 @@ impl AskLogDirs for FakeNode {
         &self,
         requested: Vec<RequestedDirectory>,
     ) -> LocalBoxFuture<'_, Vec<Result<(), NotMoved>>> {
-        let answer = |request: RequestedDirectory| match (request.to.to_str(), request.key) {
+        let response = |request: RequestedDirectory| match (request.to.to_str(), request.key) {
             (Some("/data"), Some(_)) => Ok(()),
             (Some("/data"), None) => Err(NotMoved::NotHere),
             _ => Err(NotMoved::UnknownDirectory),
         };
         Box::pin(std::future::ready(
-            requested.into_iter().map(answer).collect(),
+            requested.into_iter().map(response).collect(),
         ))
     }
 }
@@ -127,8 +129,7 @@ impl AskLogDirs for FakeNode {
 impl Loggers for FakeNode {
     fn levels(&self) -> BTreeMap<String, Level> {
         let levels = self.levels.borrow();
-        let root = levels.get("root").copied().flatten();
-        let root = root.unwrap_or(Level::Info);
+        let root = levels.get("root").copied().flatten().unwrap_or(Level::Info);
         levels
             .iter()
             .map(|(name, level)| (name.clone(), level.unwrap_or(root)))
@@ -140,11 +141,11 @@ impl Loggers for FakeNode {
     }
 }
 
-/// Groups that answer what the test says, and remember what they were asked.
+/// A group coordinator that returns scripted replies and records its requests.
 #[derive(Default)]
 pub(super) struct FakeGroups {
     pub(super) asked: RefCell<Vec<(String, group::Request)>>,
-    /// The next answers; `NotCoordinator` when there is none.
+    /// The next replies. If there is none, the reply is `NotCoordinator`.
     pub(super) answers: RefCell<VecDeque<group::Reply>>,
     pub(super) list: RefCell<Option<Result<Vec<Summary>, GroupError>>>,
 }
@@ -152,8 +153,8 @@ pub(super) struct FakeGroups {
 impl FakeGroups {
     fn reply(&self, group: &str, request: group::Request) -> group::Reply {
         self.asked.borrow_mut().push((group.to_owned(), request));
-        let answer = self.answers.borrow_mut().pop_front();
-        answer.unwrap_or(group::Reply::Failed(GroupError::NotCoordinator))
+        let response = self.answers.borrow_mut().pop_front();
+        response.unwrap_or(group::Reply::Failed(GroupError::NotCoordinator))
     }
 }
 
@@ -164,10 +165,11 @@ impl AskGroups for FakeGroups {
 
     fn ask_many(
         &self,
-        questions: Vec<(Arc<str>, group::Request)>,
+        requests: Vec<(Arc<str>, group::Request)>,
     ) -> LocalBoxFuture<'_, Vec<group::Reply>> {
-        let replies = questions.into_iter();
-        let replies = replies.map(|(group, request)| self.reply(&group, request));
+        let replies = requests
+            .into_iter()
+            .map(|(group, request)| self.reply(&group, request));
         Box::pin(std::future::ready(replies.collect()))
     }
 
@@ -181,8 +183,8 @@ impl AskGroups for FakeGroups {
     }
 }
 
-/// Machines of transactional ids without a log: what they decide is so at once, and every marker is
-/// written.
+/// A transaction coordinator without a log: decisions take effect immediately, and all markers
+/// count as written.
 #[derive(Default)]
 pub(super) struct FakeTransactions {
     ids: RefCell<BTreeMap<Arc<str>, transaction::Transaction>>,
@@ -192,12 +194,12 @@ impl AskTransactions for FakeTransactions {
     fn ask(
         &self,
         id: &str,
-        question: TransactionQuestion,
+        call: TransactionQuestion,
     ) -> LocalBoxFuture<'static, transaction_messages::Reply> {
         let mut ids = self.ids.borrow_mut();
         let machine = ids.entry(Arc::from(id)).or_default();
         let now = Timestamp(1_000);
-        if let transaction_messages::Request::Explain { named } = question.request {
+        if let transaction_messages::Request::Explain { named } = call.request {
             let reply = match machine.explain(id, now, &[], named) {
                 Ok(explanation) => transaction_messages::Reply::Explain {
                     explanation: Box::new(explanation),
@@ -214,7 +216,7 @@ impl AskTransactions for FakeTransactions {
             return Box::pin(std::future::ready(reply));
         }
         let reply = loop {
-            match machine.decide(&question.request, now, question.fresh) {
+            match machine.decide(&call.request, now, call.fresh) {
                 transaction::Decision::Answer(reply) => break reply,
                 transaction::Decision::Store(value, reply) => {
                     machine.replay(Some(*value));
@@ -238,13 +240,14 @@ impl AskTransactions for FakeTransactions {
         Result<Vec<transaction_messages::Summary>, transaction_messages::TransactionError>,
     > {
         let ids = self.ids.borrow();
-        let list = ids.iter();
-        let list = list.filter_map(|(id, it)| filter.summary(id, it, Timestamp(2_000)));
+        let list = ids
+            .iter()
+            .filter_map(|(id, it)| filter.summary(id, it, Timestamp(2_000)));
         Box::pin(std::future::ready(Ok(list.collect())))
     }
 }
 
-/// A data path on which nobody lives: every partition is offline.
+/// A data path without partition hosts, so that every partition is offline.
 fn no_partitions(tables: ConfigTables) -> DataPath {
     let limits = DataLimits {
         decompressed_bytes_max: 1 << 20,
@@ -276,7 +279,7 @@ impl Fixture {
         Fixture::with_file(&[])
     }
 
-    /// A broker whose file says this.
+    /// Creates a broker with these settings in its configuration file.
     pub(super) fn with_file(lines: &[(&str, &str)]) -> Fixture {
         let tables = ConfigTables {
             topic: Arc::new(keys::topic_table()),
@@ -339,7 +342,7 @@ impl Fixture {
         fixture
     }
 
-    /// The same broker, asked through another listener.
+    /// Returns a new connection to the same broker on `listener`.
     pub(super) fn through(&self, listener: &str) -> Fixture {
         Fixture {
             gateway: Rc::clone(&self.gateway),
@@ -350,7 +353,7 @@ impl Fixture {
         }
     }
 
-    /// The same broker where somebody says what may be done, asked by this user.
+    /// Returns a connection as `user` to the same broker with an authorizer.
     pub(super) fn guarded(&self, by: Authorization, user: &str) -> Fixture {
         let gateway = Gateway {
             authorization: Some(Arc::new(by)),
@@ -364,7 +367,7 @@ impl Fixture {
         fixture
     }
 
-    /// The same broker with ACLs, under which `root` may do everything.
+    /// Returns a connection as `user` to the same broker with ACLs enabled. `root` is a super user.
     pub(super) fn with_acls(&self, user: &str) -> Fixture {
         let authorizer = StandardAuthorizer {
             super_users: vec![Principal::user("root")],
@@ -402,7 +405,7 @@ impl Fixture {
         });
     }
 
-    /// Sends a frame, without its size in front.
+    /// Sends a frame, given without its size prefix.
     pub(super) fn send(&self, frame: Bytes) -> milena_net::Reply {
         let gateway = Rc::clone(&self.gateway);
         let connection = Rc::clone(&self.connection);
@@ -413,21 +416,22 @@ impl Fixture {
         runtime.block_on(dispatch(gateway, connection, frame))
     }
 
-    /// Asks as a client does.
+    /// Sends a request and decodes its response, as a client does.
     pub(super) fn ask<R: messages::Request, A: Answer>(&self, version: i16, request: R) -> A {
         let frame = encode_request(7, version, Some("test"), &request).unwrap();
         match self.send(frame.slice(4..)) {
             milena_net::Reply::Respond(response) => {
-                let answer = Bytes::from(response.read_to_bytes().unwrap());
-                let (correlation_id, answer) = decode_response(answer.slice(4..), version).unwrap();
+                let response = Bytes::from(response.read_to_bytes().unwrap());
+                let (correlation_id, response) =
+                    decode_response(response.slice(4..), version).unwrap();
                 assert_eq!(correlation_id, 7);
-                answer
+                response
             }
             other => panic!("{other:?}"),
         }
     }
 
-    /// Creates a topic with values set on it.
+    /// Creates a topic with configuration overrides.
     pub(super) fn create(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) {
         let topic = message!(CreatableTopic {
             name: name.into(),
@@ -441,14 +445,14 @@ impl Fixture {
                 }))
                 .collect(),
         });
-        let answer: CreateTopicsResponse = self.ask(
+        let response: CreateTopicsResponse = self.ask(
             7,
             message!(CreateTopicsRequest {
                 topics: vec![topic],
                 timeout_ms: 1_000,
             }),
         );
-        let result = &answer.topics[0];
+        let result = &response.topics[0];
         assert_eq!(result.error_code, 0, "{:?}", result.error_message);
     }
 }

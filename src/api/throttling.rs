@@ -1,11 +1,10 @@
-//! Quotas of clients, enforced: what a client uses up of them, and how long its connection is silent for that
-//! (KIP-13, KIP-219, KIP-599).
+//! Enforces client quotas: records usage and throttles connections (KIP-13, KIP-219, KIP-599).
 //!
-//! The dispatcher asks [`ClientQuotas`] about each request. Who has no quota goes on as if there were none. Who has
-//! one is answered at once, with the time that his connection is silent from then on: nothing more is begun on
-//! it before. Invariant: what is used up is a number in an atomic, shared by all connections of whoever the
-//! quota is for; the map of those numbers is looked at when a connection first has a quota, and when quotas
-//! change.
+//! The dispatcher looks up the client's quotas in [`ClientQuotas`] for each request. A client that
+//! exceeds a quota gets its response immediately, with a throttle time during which no further
+//! request starts on that connection. Invariant: usage is an atomic shared by all connections of
+//! the quota entity. The locked map of those atomics is accessed only when a connection resolves
+//! its quotas: at first use, and after the metadata or its identity changes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -32,10 +31,10 @@ use milena_telemetry::quota_metrics::QuotaMetrics;
 use milena_wire::model::{ErrorCode, Moment};
 use milena_wire::protocol::{RequestHead, api_key};
 
-/// So many shares are remembered before those that owe nothing and that nobody has any more are forgotten.
+/// The number of buckets at which unused ones are first removed.
 const SHARES_MIN: usize = 1_000;
 
-/// How quotas are measured.
+/// The measurement windows of quotas.
 #[derive(Debug, Clone, Copy)]
 pub struct QuotaWindows {
     /// `quota.window.size.seconds`.
@@ -43,13 +42,13 @@ pub struct QuotaWindows {
     /// `quota.window.num` samples, less one. A client may use this much of its quota in one burst, as in
     /// Kafka's `Rate`. It also bounds the size of one fetch response.
     pub all: Duration,
-    /// `controller.quota.window.size.seconds`, `controller.quota.window.num` times: so much of the quota of
-    /// changes may be used at once.
+    /// `controller.quota.window.size.seconds` times `controller.quota.window.num`: the burst window
+    /// of the controller mutation quota.
     pub changes: Duration,
 }
 
 impl QuotaWindows {
-    /// Those of a broker with this configuration file.
+    /// Reads the windows from the configuration file.
     fn new(tables: &ConfigTables) -> QuotaWindows {
         let file = EffectiveConfig::of_file(tables);
         let sample = |key| Duration::from_secs(file.read(key));
@@ -64,7 +63,7 @@ impl QuotaWindows {
     }
 }
 
-/// Those of all clients of a broker.
+/// The quota usage of all clients of a broker.
 #[derive(Debug)]
 pub struct ClientQuotas {
     windows: QuotaWindows,
@@ -74,9 +73,9 @@ pub struct ClientQuotas {
 
 #[derive(Debug)]
 struct Shares {
-    /// Each with the rate at which it is used.
+    /// The bucket of each quota entity, with its current rate.
     by_owner: HashMap<QuotaShare, (f64, Arc<TokenBucket>)>,
-    /// How many there may be until those that are not needed are looked for.
+    /// The size at which unused buckets are next removed.
     room: usize,
 }
 
@@ -97,27 +96,27 @@ pub struct Quotas {
     fetched: Option<Limit>,
     worked: Option<Limit>,
     changed: Option<Limit>,
-    /// What the request at hand has taken of its thread.
+    /// The thread time of the current request.
     work: Work,
 }
 
-/// What a connection knows of its quotas.
+/// The throttle state and the cached quotas of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    silent_until: Cell<Moment>,
-    known: RefCell<Option<Known>>,
+    throttled_until: Cell<Moment>,
+    known: RefCell<Option<CachedQuotas>>,
 }
 
 #[derive(Debug)]
-struct Known {
-    /// The version of the metadata in which they were looked up.
+struct CachedQuotas {
+    /// The metadata version for which the quotas were resolved.
     version: u64,
     client_id: String,
     quotas: Option<Rc<Quotas>>,
 }
 
 impl ClientQuotas {
-    /// Of a broker at which nobody has used anything yet.
+    /// Creates the state with no recorded usage.
     pub fn new(tables: &ConfigTables) -> ClientQuotas {
         ClientQuotas {
             metrics: QuotaMetrics::default(),
@@ -129,12 +128,12 @@ impl ClientQuotas {
         }
     }
 
-    /// The same, with what they enforce counted there.
+    /// Reports throttling to `metrics`.
     pub fn counted_in(self, metrics: QuotaMetrics) -> ClientQuotas {
         ClientQuotas { metrics, ..self }
     }
 
-    /// What a client has, if it has any.
+    /// Returns the client's quotas, if any. They are cached on the connection.
     pub(super) fn of(
         &self,
         image: &Image,
@@ -154,7 +153,7 @@ impl ClientQuotas {
         }
         let user = &connection.principal().name;
         let quotas = self.find(image, user, client_id, clock.now()).map(Rc::new);
-        *known = Some(Known {
+        *known = Some(CachedQuotas {
             version: image.version,
             client_id: client_id.to_owned(),
             quotas: quotas.clone(),
@@ -203,7 +202,8 @@ impl ClientQuotas {
         all.iter().any(|limit| limit.is_some()).then_some(quotas)
     }
 
-    /// What is used of a quota. Who owes something when it changes owes that at the new rate.
+    /// Returns the bucket of a quota entity. If the rate has changed, the outstanding debt is
+    /// converted to the new rate.
     fn bucket(&self, share: QuotaShare, per_second: f64, now: Moment) -> Arc<TokenBucket> {
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         if shares.by_owner.len() >= shares.room {
@@ -227,14 +227,11 @@ impl ClientQuotas {
     }
 }
 
-/// Says how often each address may connect.
+/// Applies the `connection_creation_rate` quota to new connections.
 #[derive(Debug)]
 pub struct Arrivals {
-    /// What was used.
     pub quotas: Arc<ClientQuotas>,
-    /// The metadata with the quotas.
     pub image: Arc<ArcSwap<Image>>,
-    /// What time it is.
     pub clock: Clock,
 }
 
@@ -246,37 +243,38 @@ impl Admission for Arrivals {
 }
 
 impl Throttle {
-    /// Somebody else speaks here now.
+    /// Discards the cached quotas after the principal has changed.
     pub(super) fn forget(&self) {
         *self.known.borrow_mut() = None;
     }
 
-    /// Whether nothing may be begun; `now` is only asked for where it matters.
-    pub(super) fn is_silent(&self, now: impl FnOnce() -> Moment) -> bool {
-        let until = self.silent_until.get();
+    /// Whether the connection is throttled. `now` is called only if it has ever been throttled.
+    pub(super) fn is_throttled(&self, now: impl FnOnce() -> Moment) -> bool {
+        let until = self.throttled_until.get();
         until != Moment(0) && until > now()
     }
 
-    /// Gives by how much the silence has grown.
-    fn silence(&self, wait: Duration, now: Moment) -> Duration {
-        // Whole milliseconds, as clients are told.
+    /// Throttles the connection for `wait`. Returns by how much that extends the throttle.
+    fn extend(&self, wait: Duration, now: Moment) -> Duration {
+        // Round up, because the throttle time is reported in whole milliseconds.
         let until = now + wait + Duration::from_millis(1);
-        let before = self.silent_until.get();
-        self.silent_until.set(before.max(until));
+        let before = self.throttled_until.get();
+        self.throttled_until.set(before.max(until));
         until.since(before.max(now))
     }
 }
 
 impl RequestContext {
-    fn silence(&self, key: QuotaKey, wait: Duration, now: Moment) {
+    fn throttle(&self, key: QuotaKey, wait: Duration, now: Moment) {
         if let Some(quotas) = self.quotas.as_ref().filter(|_| !wait.is_zero()) {
-            let longer = self.connection.throttle.silence(wait, now);
+            let longer = self.connection.throttle.extend(wait, now);
             quotas.metrics.throttled(key.name(), longer);
         }
     }
 
-    /// Uses up a part of a quota, if the client has it; its connection is silent until that is paid for.
-    fn use_up(&self, limit: impl FnOnce(&Quotas) -> &Option<Limit>, amount: f64, clock: Clock) {
+    /// Charges `amount` to a quota, if the client has it, and throttles the connection for any
+    /// excess.
+    fn charge(&self, limit: impl FnOnce(&Quotas) -> &Option<Limit>, amount: f64, clock: Clock) {
         let Some(quotas) = &self.quotas else { return };
         let now = clock.now();
         if let Some(Limit {
@@ -286,32 +284,32 @@ impl RequestContext {
         }) = limit(quotas)
         {
             let wait = bucket.take(amount, *per_second, quotas.windows.all, now);
-            self.silence(*key, wait, now);
+            self.throttle(*key, wait, now);
         }
     }
 
-    /// Records were fetched.
+    /// Charges fetched bytes to the consumer quota.
     pub(super) fn note_fetched(&self, bytes: usize, clock: Clock) {
-        self.use_up(|quotas| &quotas.fetched, bytes as f64, clock);
+        self.charge(|quotas| &quotas.fetched, bytes as f64, clock);
     }
 
-    /// The most bytes of records that one answer may have.
+    /// The maximum record bytes in one Fetch response under the consumer quota.
     pub(super) fn fetched_bytes_max(&self) -> usize {
         let quotas = self.quotas.as_ref();
         let most = quotas.and_then(|quotas| {
             let limit = quotas.fetched.as_ref()?;
             Some(limit.per_second * quotas.windows.all.as_secs_f64())
         });
-        // Too large a number becomes the largest one.
+        // The cast saturates.
         most.map_or(usize::MAX, |most| most as usize)
     }
 
-    /// So many partitions are to be created or deleted. Who knows the refusal hears it while he owes something;
-    /// others are only silenced.
+    /// Charges created or deleted partitions to the controller mutation quota. If `supports_quota_error`
+    /// is set, a client in debt gets THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
     pub(super) fn note_changes(
         &self,
         partitions: usize,
-        knows_refusal: bool,
+        supports_quota_error: bool,
         clock: Clock,
     ) -> Result<(), ApiError> {
         let quotas = self.quotas.as_ref();
@@ -329,28 +327,28 @@ impl RequestContext {
         };
         let now = clock.now();
         let debt = bucket.debt(now);
-        if knows_refusal && !debt.is_zero() {
-            self.silence(*key, debt, now);
+        if supports_quota_error && !debt.is_zero() {
+            self.throttle(*key, debt, now);
             return Err(ErrorCode::ThrottlingQuotaExceeded.into());
         }
-        // The controller refuses more at once.
+        // The controller rejects requests with more partitions than this.
         let amount = partitions.min(PARTITIONS_PER_REQUEST_MAX) as f64;
         let debt = bucket.take(amount, *per_second, windows.changes, now);
-        if !knows_refusal {
-            self.silence(*key, debt, now);
+        if !supports_quota_error {
+            self.throttle(*key, debt, now);
         }
         Ok(())
     }
 
-    /// What the request has taken until now is nobody's use: another broker asked.
+    /// Exempts the request's thread time so far from the quota. Used for follower fetches.
     pub(super) fn forget_work(&self) {
         if let Some(quotas) = &self.quotas {
             quotas.work.take();
         }
     }
 
-    /// How long the connection is silent once this request is answered, for the answer. Asked once for each
-    /// request, when all else is done.
+    /// Charges the thread time and returns the `throttle_time_ms` of the response. Call it once per
+    /// request, after all other work.
     pub(super) fn throttle_time_ms(&self, clock: Clock) -> i32 {
         let Some(quotas) = &self.quotas else {
             return 0;
@@ -364,16 +362,16 @@ impl RequestContext {
         {
             let percent = quotas.work.take().as_secs_f64() * 100.0;
             let QuotaWindows { sample, all, .. } = quotas.windows;
-            // As in Kafka never for longer than one sample; what is owed beyond it stays.
+            // As in Kafka, the throttle is capped at one sample. The remaining debt carries over.
             let wait = bucket.take(percent, *per_second, all, now).min(sample);
-            self.silence(*key, wait, now);
+            self.throttle(*key, wait, now);
         }
-        let wait = self.connection.throttle.silent_until.get().since(now);
+        let wait = self.connection.throttle.throttled_until.get().since(now);
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 }
 
-/// Serves a request of a client that has a quota, once its connection may speak again.
+/// Handles a request of a client with quotas, once the connection's throttle has ended.
 pub(super) fn serve(
     row: &'static Row,
     gateway: Rc<Gateway>,
@@ -381,10 +379,10 @@ pub(super) fn serve(
     head: RequestHead,
 ) -> LocalBoxFuture<'static, Reply> {
     let throttle = &context.connection.throttle;
-    if !throttle.is_silent(|| gateway.data.clock.now()) {
+    if !throttle.is_throttled(|| gateway.data.clock.now()) {
         return begin(row, gateway, context, head);
     }
-    let until = throttle.silent_until.get();
+    let until = throttle.throttled_until.get();
     Box::pin(async move {
         gateway.data.alarm.at(until).await;
         begin(row, gateway, context, head).await
@@ -399,7 +397,7 @@ fn begin(
 ) -> LocalBoxFuture<'static, Reply> {
     if row.key == api_key::PRODUCE {
         let bytes = head.body.len() as f64;
-        context.use_up(|quotas| &quotas.produced, bytes, gateway.data.clock);
+        context.charge(|quotas| &quotas.produced, bytes, gateway.data.clock);
     }
     let timed = context
         .quotas
@@ -409,12 +407,12 @@ fn begin(
         return (row.serve)(gateway, context, head);
     };
     quotas.work.begin();
-    let answer = (row.serve)(gateway, context, head);
+    let reply = (row.serve)(gateway, context, head);
     quotas.work.end();
-    Box::pin(Timed { answer, quotas })
+    Box::pin(Timed { reply, quotas })
 }
 
-/// The time that requests took of their thread, and that was not counted yet.
+/// The thread time that requests have used and that has not been charged yet.
 #[derive(Debug, Default)]
 struct Work {
     done: Cell<Duration>,
@@ -432,7 +430,7 @@ impl Work {
         }
     }
 
-    /// What was done until now, also by who asks.
+    /// Takes the accumulated time, including that of the running poll.
     fn take(&self) -> Duration {
         self.end();
         self.begin();
@@ -440,9 +438,9 @@ impl Work {
     }
 }
 
-/// An answer whose making is timed.
+/// A handler future that measures the time spent polling it.
 struct Timed {
-    answer: LocalBoxFuture<'static, Reply>,
+    reply: LocalBoxFuture<'static, Reply>,
     quotas: Rc<Quotas>,
 }
 
@@ -451,9 +449,9 @@ impl Future for Timed {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reply> {
         self.quotas.work.begin();
-        let answer = self.answer.as_mut().poll(cx);
+        let reply = self.reply.as_mut().poll(cx);
         self.quotas.work.end();
-        answer
+        reply
     }
 }
 

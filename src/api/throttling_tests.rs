@@ -1,4 +1,4 @@
-//! Who uses up his quota, as a client sees it. Time passes only while somebody waits.
+//! Tests of quota enforcement from the client's point of view, in paused time.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -40,18 +40,19 @@ fn frame<R: messages::Request>(client_id: &str, version: i16, request: &R) -> By
     frame.slice(4..)
 }
 
-async fn ask<R: messages::Request, A: Answer>(
+async fn send<R: messages::Request, A: Answer>(
     fixture: &Fixture,
     client_id: &str,
     version: i16,
     request: R,
 ) -> A {
-    let (gateway, connection) = (Rc::clone(&fixture.gateway), Rc::clone(&fixture.connection));
+    let gateway = Rc::clone(&fixture.gateway);
+    let connection = Rc::clone(&fixture.connection);
     let frame = frame(client_id, version, &request);
     match dispatch(gateway, connection, frame).await {
         Reply::Respond(response) => {
-            let answer = Bytes::from(response.read_to_bytes().unwrap());
-            decode_response(answer.slice(4..), version).unwrap().1
+            let response = Bytes::from(response.read_to_bytes().unwrap());
+            decode_response(response.slice(4..), version).unwrap().1
         }
         other => panic!("{other:?}"),
     }
@@ -71,32 +72,32 @@ fn produce(bytes: usize) -> ProduceRequest {
 }
 
 async fn throttled(fixture: &Fixture, client_id: &str, bytes: usize) -> i32 {
-    let answer: ProduceResponse = ask(fixture, client_id, 9, produce(bytes)).await;
-    answer.throttle_time_ms
+    let response: ProduceResponse = send(fixture, client_id, 9, produce(bytes)).await;
+    response.throttle_time_ms
 }
 
 #[actix::test]
-async fn who_has_used_more_than_his_share_is_answered_at_once_and_then_waits() {
+async fn a_client_over_its_quota_gets_its_response_immediately_and_is_then_throttled() {
     tokio::time::pause();
     let fixture = with_quota("producer_byte_rate", 1000.0);
     let begun = Instant::now();
     assert_eq!(throttled(&fixture, "free", 10_000).await, 0);
-    let silence = throttled(&fixture, "app", 20_000).await;
-    assert!((10_000..10_050).contains(&silence), "{silence}");
+    let throttle_ms = throttled(&fixture, "app", 20_000).await;
+    assert!((10_000..10_050).contains(&throttle_ms), "{throttle_ms}");
     assert_eq!(begun.elapsed(), Duration::ZERO);
 
-    // Whoever shares the quota hears of it; who does not goes on.
+    // Other connections that share the quota are throttled too. Other clients are not.
     let other = fixture.through("PLAINTEXT");
-    assert!(throttled(&other, "app", 0).await >= silence);
+    assert!(throttled(&other, "app", 0).await >= throttle_ms);
     assert_eq!(
         throttled(&fixture.through("PLAINTEXT"), "free", 10_000).await,
         0
     );
     assert_eq!(begun.elapsed(), Duration::ZERO);
 
-    let _: ApiVersionsResponse = ask(&fixture, "app", 0, ApiVersionsRequest::default()).await;
+    let _: ApiVersionsResponse = send(&fixture, "app", 0, ApiVersionsRequest::default()).await;
     let waited = i32::try_from(begun.elapsed().as_millis()).unwrap();
-    assert!((silence..silence + 5).contains(&waited), "{waited}");
+    assert!((throttle_ms..throttle_ms + 5).contains(&waited), "{waited}");
 }
 
 #[actix::test]
@@ -135,28 +136,29 @@ fn a_used_burst_is_remembered_when_idle_clients_are_forgotten() {
 }
 
 #[actix::test]
-async fn who_gets_a_larger_quota_waits_less() {
+async fn a_larger_quota_shortens_the_throttle() {
     tokio::time::pause();
     let fixture = with_quota("producer_byte_rate", 1000.0);
     assert!(throttled(&fixture, "app", 20_000).await > 9_000);
     set_quota(&fixture, "producer_byte_rate", 100_000.0);
-    let silence = throttled(&fixture.through("PLAINTEXT"), "app", 0).await;
-    assert!((90..110).contains(&silence), "{silence}");
+    let throttle_ms = throttled(&fixture.through("PLAINTEXT"), "app", 0).await;
+    assert!((90..110).contains(&throttle_ms), "{throttle_ms}");
 }
 
 #[actix::test]
-async fn a_silent_connection_begins_nothing_and_holds_no_stop_up() {
+async fn a_throttled_connection_does_not_pipeline_or_delay_shutdown() {
     tokio::time::pause();
     let fixture = with_quota("producer_byte_rate", 1000.0);
     let service = |fixture: &Fixture| {
         let connection = Connection::anonymous("PLAINTEXT", "127.0.0.1");
         Dispatcher::new(Rc::clone(&fixture.gateway), connection)
     };
-    let (service, large) = (service(&fixture), frame("app", 9, &produce(20_000)));
+    let service = service(&fixture);
+    let large = frame("app", 9, &produce(20_000));
     let may = |service: &Dispatcher| (service.may_pipeline(&large), service.may_abandon(&large));
     assert_eq!(may(&service), (true, false));
-    let answered = service.call(large.clone()).await;
-    assert!(matches!(answered, Reply::Respond(_)));
+    let reply = service.call(large.clone()).await;
+    assert!(matches!(reply, Reply::Respond(_)));
     assert_eq!(may(&service), (false, true));
     tokio::time::sleep(Duration::from_secs(11)).await;
     assert_eq!(may(&service), (true, false));
@@ -172,39 +174,39 @@ async fn create(fixture: &Fixture, version: i16, name: &str, partitions: i32) ->
         topics: vec![topic],
         timeout_ms: 1000,
     });
-    let answer: CreateTopicsResponse = ask(fixture, "app", version, request).await;
-    (answer.topics[0].error_code, answer.throttle_time_ms)
+    let response: CreateTopicsResponse = send(fixture, "app", version, request).await;
+    (response.topics[0].error_code, response.throttle_time_ms)
 }
 
 #[actix::test]
-async fn who_changes_too_many_partitions_is_refused_until_he_has_waited() {
+async fn a_client_over_its_mutation_quota_is_rejected_until_the_throttle_ends() {
     tokio::time::pause();
     let fixture = with_quota("controller_mutation_rate", 1.0);
-    // Eleven may be changed at once.
+    // The burst is eleven partitions.
     assert_eq!(create(&fixture, 7, "a", 14).await, (0, 0));
-    let (error, silence) = create(&fixture, 7, "b", 1).await;
+    let (error, throttle_ms) = create(&fixture, 7, "b", 1).await;
     assert_eq!(error, ErrorCode::ThrottlingQuotaExceeded.code());
-    assert!((2_900..3_100).contains(&silence), "{silence}");
+    assert!((2_900..3_100).contains(&throttle_ms), "{throttle_ms}");
     let image = fixture.gateway.image.load_full();
     assert!(image.topic("b").is_none());
 
-    // The next request waits until then, and may do it.
+    // The next request waits for the throttle and then succeeds.
     assert_eq!(create(&fixture, 7, "b", 1).await, (0, 0));
     let deletion = message!(DeleteTopicsRequest {
         topic_names: vec!["a".into()],
         timeout_ms: 1000,
     });
-    let answer: DeleteTopicsResponse = ask(&fixture, "app", 5, deletion).await;
-    let refused = answer.responses[0].error_code;
+    let response: DeleteTopicsResponse = send(&fixture, "app", 5, deletion).await;
+    let refused = response.responses[0].error_code;
     assert_eq!(refused, ErrorCode::ThrottlingQuotaExceeded.code());
-    // Who does not know the refusal is only silenced.
-    let (error, silence) = create(&fixture, 5, "c", 5).await;
+    // A version without THROTTLING_QUOTA_EXCEEDED is only throttled.
+    let (error, throttle_ms) = create(&fixture, 5, "c", 5).await;
     assert_eq!(error, 0);
-    assert!(silence > 4_000, "{silence}");
+    assert!(throttle_ms > 4_000, "{throttle_ms}");
 }
 
 #[test]
-fn an_address_may_connect_so_often() {
+fn the_connection_rate_of_an_address_is_limited() {
     let image = Image::default();
     let quotas = ClientQuotas::new(&Fixture::new().gateway.facts.tables);
     let address = IpAddr::from([10, 0, 0, 7]);
@@ -232,22 +234,24 @@ fn an_address_may_connect_so_often() {
 }
 
 #[actix::test]
-async fn what_brokers_ask_each_other_uses_up_nothing_and_waits_for_nothing() {
+async fn inter_broker_requests_are_neither_charged_nor_throttled() {
     tokio::time::pause();
     let fixture = with_quota("request_percentage", 1.0);
-    let (gateway, connection) = (&fixture.gateway, &fixture.connection);
-    let (image, clock) = (gateway.image.load(), gateway.data.clock);
+    let gateway = &fixture.gateway;
+    let connection = &fixture.connection;
+    let image = gateway.image.load();
+    let clock = gateway.data.clock;
     let quotas = gateway.quotas.of(&image, connection, "app", clock).unwrap();
     quotas.work.done.set(Duration::from_secs(5));
     let follower = message!(FetchRequest { replica_id: 7 });
-    let _: FetchResponse = ask(&fixture, "app", 12, follower).await;
+    let _: FetchResponse = send(&fixture, "app", 12, follower).await;
     assert_eq!(quotas.work.done.get(), Duration::ZERO);
 
     connection
         .throttle
-        .silence(Duration::from_secs(5), clock.now());
+        .extend(Duration::from_secs(5), clock.now());
     let begun = Instant::now();
     let _: WriteTxnMarkersResponse =
-        ask(&fixture, "app", 1, WriteTxnMarkersRequest::default()).await;
+        send(&fixture, "app", 1, WriteTxnMarkersRequest::default()).await;
     assert_eq!(begun.elapsed(), Duration::ZERO);
 }

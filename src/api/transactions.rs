@@ -1,5 +1,5 @@
-//! What the handlers of transactions share: how an id is asked, and how its answers are told to clients
-//! of every age.
+//! Helpers shared by the transaction handlers: coordinator requests and version-dependent error
+//! codes.
 
 use std::time::Duration;
 
@@ -9,40 +9,41 @@ use super::init_producer_id::next_producer_id;
 use milena_coordination::transaction::messages::{Reply, Request, TransactionError};
 use milena_wire::model::{ErrorCode, ProducerId};
 
-/// How long a producer's request waits for the end of the transaction before: longer than markers take,
-/// and much shorter than a client waits for an answer.
+/// How long a producer's request waits for its previous transaction to complete. It is longer than
+/// writing markers takes, and much shorter than the client's request timeout.
 pub(super) const CLIENT_WAIT: Duration = Duration::from_secs(1);
 
-/// Asks a transactional id, with a new producer id if it needs one.
+/// Sends a request to the coordinator, and repeats it with a new producer id if one is needed.
 pub(super) async fn ask(gateway: &Gateway, id: &str, request: Request, wait: Duration) -> Reply {
-    let question = |fresh| TransactionQuestion {
+    let call = |fresh| TransactionQuestion {
         request: request.clone(),
         wait,
         fresh,
     };
-    let reply = gateway.transactions.ask(id, question(None)).await;
+    let reply = gateway.transactions.ask(id, call(None)).await;
     if reply != Reply::NeedsProducerId {
         return reply;
     }
     match next_producer_id(gateway).await {
         Ok(fresh) => {
-            let question = question(Some(ProducerId(fresh)));
-            gateway.transactions.ask(id, question).await
+            let call = call(Some(ProducerId(fresh)));
+            gateway.transactions.ask(id, call).await
         }
         Err(_) => Reply::Failed(TransactionError::CoordinatorNotAvailable),
     }
 }
 
-/// What went wrong when an id gave none of the answers its question has.
+/// Returns the error of a reply that is not the variant the request expects.
 pub(super) fn failure(reply: Reply) -> TransactionError {
     match reply {
         Reply::Failed(error) => error,
-        // An id answers a question with its own answer, or with `Failed`.
+        // Unreachable: the coordinator replies with the matching variant or with `Failed`.
         _ => TransactionError::CoordinatorNotAvailable,
     }
 }
 
-/// The code of an error. Clients of versions before `first_fenced` know no PRODUCER_FENCED (KIP-588).
+/// Maps an error for a request version. Versions before `first_fenced` lack PRODUCER_FENCED
+/// (KIP-588).
 pub(super) fn code_for(error: TransactionError, version: i16, first_fenced: i16) -> ErrorCode {
     match transaction_code(error) {
         ErrorCode::ProducerFenced if version < first_fenced => ErrorCode::InvalidProducerEpoch,

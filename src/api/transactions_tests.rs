@@ -1,4 +1,4 @@
-//! Requests of transactions, as clients of every age send them.
+//! Tests of the transaction requests across versions.
 
 use super::testing_tests::Fixture;
 use milena_wire::message;
@@ -7,7 +7,7 @@ use milena_wire::protocol::messages::add_partitions_to_txn_request::{
 };
 use milena_wire::protocol::messages::*;
 
-/// The producer of a transactional id: its id and epoch, or the code.
+/// Sends InitProducerId. Returns the producer id and epoch, or the error code.
 fn begin(fixture: &Fixture, version: i16, before: (i64, i16)) -> Result<(i64, i16), i16> {
     let request = message!(InitProducerIdRequest {
         transactional_id: Some("orders".into()),
@@ -15,23 +15,25 @@ fn begin(fixture: &Fixture, version: i16, before: (i64, i16)) -> Result<(i64, i1
         producer_id: before.0,
         producer_epoch: before.1,
     });
-    let answer: InitProducerIdResponse = fixture.ask(version, request);
-    match answer.error_code {
-        0 => Ok((answer.producer_id, answer.producer_epoch)),
+    let response: InitProducerIdResponse = fixture.ask(version, request);
+    match response.error_code {
+        0 => Ok((response.producer_id, response.producer_epoch)),
         code => Err(code),
     }
 }
 
-const NOBODY: (i64, i16) = (-1, -1);
+const NO_PRODUCER: (i64, i16) = (-1, -1);
 
 fn topics(names: &[&str]) -> Vec<AddPartitionsToTxnTopic> {
-    let topics = names.iter().map(|name| {
-        message!(AddPartitionsToTxnTopic {
-            name: (*name).into(),
-            partitions: vec![0],
+    names
+        .iter()
+        .map(|name| {
+            message!(AddPartitionsToTxnTopic {
+                name: (*name).into(),
+                partitions: vec![0],
+            })
         })
-    });
-    topics.collect()
+        .collect()
 }
 
 fn add(fixture: &Fixture, version: i16, producer: (i64, i16), names: &[&str]) -> Vec<i16> {
@@ -41,9 +43,10 @@ fn add(fixture: &Fixture, version: i16, producer: (i64, i16), names: &[&str]) ->
         v3_and_below_producer_epoch: producer.1,
         v3_and_below_topics: topics(names),
     });
-    let answer: AddPartitionsToTxnResponse = fixture.ask(version, request);
-    let topics = answer.results_by_topic_v3_and_below.into_iter();
-    topics
+    let response: AddPartitionsToTxnResponse = fixture.ask(version, request);
+    response
+        .results_by_topic_v3_and_below
+        .into_iter()
         .flat_map(|topic| topic.results_by_partition)
         .map(|partition| partition.partition_error_code)
         .collect()
@@ -56,41 +59,45 @@ fn end(fixture: &Fixture, version: i16, producer: (i64, i16), committed: bool) -
         producer_epoch: producer.1,
         committed: committed,
     });
-    let answer: EndTxnResponse = fixture.ask(version, request);
-    (answer.error_code, answer.producer_id, answer.producer_epoch)
+    let response: EndTxnResponse = fixture.ask(version, request);
+    (
+        response.error_code,
+        response.producer_id,
+        response.producer_epoch,
+    )
 }
 
 #[test]
-fn a_fenced_producer_is_told_so_in_the_words_its_version_has() {
+fn the_error_for_a_fenced_producer_depends_on_the_version() {
     let fixture = Fixture::new();
     fixture.create("t", 1, &[]);
-    let zombie = begin(&fixture, 5, NOBODY).unwrap();
-    begin(&fixture, 5, NOBODY).unwrap();
+    let zombie = begin(&fixture, 5, NO_PRODUCER).unwrap();
+    begin(&fixture, 5, NO_PRODUCER).unwrap();
     assert_eq!(begin(&fixture, 3, zombie), Err(47));
     assert_eq!(begin(&fixture, 4, zombie), Err(90));
-    let told = [1, 2].map(|version| add(&fixture, version, zombie, &["t"]));
-    assert_eq!(told, [[47], [90]]);
+    let actual = [1, 2].map(|version| add(&fixture, version, zombie, &["t"]));
+    assert_eq!(actual, [[47], [90]]);
     assert_eq!(end(&fixture, 1, zombie, true).0, 47);
     assert_eq!(end(&fixture, 2, zombie, true).0, 90);
 }
 
 #[test]
-fn a_partition_that_is_not_there_keeps_all_others_out_of_the_transaction() {
+fn an_unknown_partition_prevents_adding_the_others() {
     let fixture = Fixture::new();
     fixture.create("t", 1, &[]);
-    let producer = begin(&fixture, 5, NOBODY).unwrap();
-    let told = add(&fixture, 3, producer, &["nosuch", "t"]);
-    assert_eq!(told, [3, 55]);
-    let told = add(&fixture, 3, producer, &["__consumer_offsets"]);
-    assert_eq!(told, [29], "only offsets are written there");
+    let producer = begin(&fixture, 5, NO_PRODUCER).unwrap();
+    let actual = add(&fixture, 3, producer, &["nosuch", "t"]);
+    assert_eq!(actual, [3, 55]);
+    let actual = add(&fixture, 3, producer, &["__consumer_offsets"]);
+    assert_eq!(actual, [29], "only offsets are written there");
     assert_eq!(end(&fixture, 4, producer, true).0, 48, "it is empty");
 }
 
 #[test]
-fn the_answer_to_an_end_has_the_next_epoch_from_version_5_on() {
+fn end_txn_returns_the_bumped_epoch_from_version_5() {
     let fixture = Fixture::new();
     fixture.create("t", 1, &[]);
-    let (id, epoch) = begin(&fixture, 5, NOBODY).unwrap();
+    let (id, epoch) = begin(&fixture, 5, NO_PRODUCER).unwrap();
     assert_eq!(add(&fixture, 3, (id, epoch), &["t"]), [0]);
     assert_eq!(end(&fixture, 4, (id, epoch), true), (0, -1, -1));
     assert_eq!(add(&fixture, 3, (id, epoch), &["t"]), [0]);
@@ -98,10 +105,10 @@ fn the_answer_to_an_end_has_the_next_epoch_from_version_5_on() {
 }
 
 #[test]
-fn brokers_ask_for_many_transactions_at_once() {
+fn brokers_verify_and_add_partitions_for_a_batch_of_transactions() {
     let fixture = Fixture::new();
     fixture.create("t", 1, &[]);
-    let producer = begin(&fixture, 5, NOBODY).unwrap();
+    let producer = begin(&fixture, 5, NO_PRODUCER).unwrap();
     let transaction = |id: &str, verify_only| {
         message!(AddPartitionsToTxnTransaction {
             transactional_id: id.into(),
@@ -111,40 +118,42 @@ fn brokers_ask_for_many_transactions_at_once() {
             topics: topics(&["t"]),
         })
     };
-    let ask = |transactions: Vec<_>| {
+    let send = |transactions: Vec<_>| {
         let request = message!(AddPartitionsToTxnRequest {
             transactions: transactions,
         });
-        let answer: AddPartitionsToTxnResponse = fixture.ask(5, request);
-        let results = answer.results_by_transaction.into_iter();
-        let codes = results.map(|result| {
-            let topic = &result.topic_results[0];
-            topic.results_by_partition[0].partition_error_code
-        });
-        codes.collect::<Vec<_>>()
+        let response: AddPartitionsToTxnResponse = fixture.ask(5, request);
+        response
+            .results_by_transaction
+            .into_iter()
+            .map(|result| {
+                let topic = &result.topic_results[0];
+                topic.results_by_partition[0].partition_error_code
+            })
+            .collect::<Vec<_>>()
     };
     let verify = vec![transaction("orders", true), transaction("nosuch", true)];
-    assert_eq!(ask(verify.clone()), [120, 49]);
-    assert_eq!(ask(vec![transaction("orders", false)]), [0]);
-    assert_eq!(ask(verify), [0, 49]);
+    assert_eq!(send(verify.clone()), [120, 49]);
+    assert_eq!(send(vec![transaction("orders", false)]), [0]);
+    assert_eq!(send(verify), [0, 49]);
 }
 
 #[test]
 fn offsets_belong_to_a_transaction_through_the_partition_of_their_group() {
     let fixture = Fixture::new();
-    let producer = begin(&fixture, 5, NOBODY).unwrap();
+    let producer = begin(&fixture, 5, NO_PRODUCER).unwrap();
     let request = message!(AddOffsetsToTxnRequest {
         transactional_id: "orders".into(),
         producer_id: producer.0,
         producer_epoch: producer.1,
         group_id: "group".into(),
     });
-    let answer: AddOffsetsToTxnResponse = fixture.ask(4, request);
-    assert_eq!(answer.error_code, 0);
+    let response: AddOffsetsToTxnResponse = fixture.ask(4, request);
+    assert_eq!(response.error_code, 0);
     let described = describe(&fixture, &["orders"]);
     let topic = &described[0].topics[0];
-    let told = (&*topic.topic, &*topic.partitions);
-    assert_eq!(told, ("__consumer_offsets", &[47][..]));
+    let actual = (&*topic.topic, &*topic.partitions);
+    assert_eq!(actual, ("__consumer_offsets", &[47][..]));
 }
 
 fn describe(
@@ -154,8 +163,8 @@ fn describe(
     let request = message!(DescribeTransactionsRequest {
         transactional_ids: ids.iter().map(|id| (*id).into()).collect(),
     });
-    let answer: DescribeTransactionsResponse = fixture.ask(0, request);
-    answer.transaction_states
+    let response: DescribeTransactionsResponse = fixture.ask(0, request);
+    response.transaction_states
 }
 
 #[test]
@@ -168,17 +177,21 @@ fn transactions_are_listed_and_described() {
             transactional_id_pattern: Some(pattern.into()),
             duration_filter: -1,
         });
-        let answer: ListTransactionsResponse = fixture.ask(2, request);
-        let found = answer.transaction_states.len();
-        (answer.error_code, answer.unknown_state_filters.len(), found)
+        let response: ListTransactionsResponse = fixture.ask(2, request);
+        let found = response.transaction_states.len();
+        (
+            response.error_code,
+            response.unknown_state_filters.len(),
+            found,
+        )
     };
-    let producer = begin(&fixture, 5, NOBODY).unwrap();
+    let producer = begin(&fixture, 5, NO_PRODUCER).unwrap();
     assert_eq!(list("Dead", ""), (0, 0, 0));
     assert_eq!(list("Empty", "ord.*"), (0, 0, 1));
     assert_eq!(add(&fixture, 3, producer, &["t"]), [0]);
     assert_eq!(list("Dead", "orders"), (0, 0, 1));
     assert_eq!(list("Nosuch", "a("), (128, 1, 0));
-    let told: Vec<(i16, String, i64)> = describe(&fixture, &["orders", "nosuch", ""])
+    let actual: Vec<(i16, String, i64)> = describe(&fixture, &["orders", "nosuch", ""])
         .into_iter()
         .map(|it| {
             let state = it.transaction_state.as_str().to_owned();
@@ -187,5 +200,5 @@ fn transactions_are_listed_and_described() {
         .collect();
     let nothing = |code| (code, String::new(), 0);
     let expected = [(0, "Ongoing".to_owned(), 1_000), nothing(105), nothing(42)];
-    assert_eq!(told, expected);
+    assert_eq!(actual, expected);
 }

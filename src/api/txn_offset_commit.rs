@@ -1,8 +1,8 @@
-//! TxnOffsetCommit: how far a group has read, once a producer's transaction is committed
+//! TxnOffsetCommit: stores offsets that take effect when the producer's transaction commits
 //! (`KafkaApis.handleTxnOffsetCommitRequest`).
 //!
-//! Versions: 2 has leader epochs, 3 the member, 4 can say TRANSACTION_ABORTABLE, 5 adds the group to the
-//! transaction by itself (KIP-890), 6 names topics by id (KIP-1319).
+//! Version 2 adds leader epochs, 3 the member identity, 4 TRANSACTION_ABORTABLE, 5 implicit
+//! AddOffsetsToTxn (KIP-890) and 6 topic ids (KIP-1319).
 
 use std::sync::Arc;
 
@@ -28,12 +28,11 @@ use milena_wire::protocol::messages::{
 
 /// The first version whose clients understand that a coordinator is loading (KAFKA-7296).
 const FIRST_TO_KNOW_LOADING: i16 = 2;
-/// The first version that can say TRANSACTION_ABORTABLE.
+/// The first version with TRANSACTION_ABORTABLE.
 const FIRST_WITH_ABORTABLE: i16 = 4;
 /// The first version that names topics by id.
 const FIRST_WITH_TOPIC_IDS: i16 = 6;
 
-/// Answers.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: TxnOffsetCommitRequest,
@@ -42,13 +41,13 @@ pub(super) async fn handle(
 ) -> TxnOffsetCommitResponse {
     let id = Resource::TransactionalId(&request.transactional_id);
     if !authorize(context, Operation::Write, id) {
-        return answer(&request, || ErrorCode::TransactionalIdAuthorizationFailed);
+        return build_response(&request, || ErrorCode::TransactionalIdAuthorizationFailed);
     }
     if !authorize(context, Operation::Read, Resource::Group(&request.group_id)) {
-        return answer(&request, || ErrorCode::GroupAuthorizationFailed);
+        return build_response(&request, || ErrorCode::GroupAuthorizationFailed);
     }
     let image = gateway.image.load_full();
-    // Per partition, in the request's order: the error it is refused with here.
+    // The validation error of each partition, in request order.
     let mut refused: Vec<Option<ErrorCode>> = Vec::new();
     let mut offsets = Vec::new();
     for topic in &request.topics {
@@ -56,22 +55,28 @@ pub(super) async fn handle(
         let found = find_topic(&image, &topic.name, id, context);
         for partition in &topic.partitions {
             let known = found.and_then(|topic| {
-                let exists = topic.partition(partition.partition_index);
-                exists.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+                topic
+                    .partition(partition.partition_index)
+                    .ok_or(ErrorCode::UnknownTopicOrPartition)?;
                 Ok(commit_offset(topic, partition))
             });
             refused.push(known.as_ref().err().copied());
             offsets.extend(known.ok());
         }
     }
-    let codes = match offsets.is_empty() {
-        true => Vec::new(),
-        false => ask(gateway, &request, version, offsets).await,
+    let codes = if offsets.is_empty() {
+        Vec::new()
+    } else {
+        commit_to_group(gateway, &request, version, offsets).await
     };
-    let (mut refused, mut codes) = (refused.into_iter(), codes.into_iter());
-    answer(&request, || {
-        let refused = refused.next().flatten();
-        refused.or_else(|| codes.next()).unwrap_or_default()
+    let mut refused = refused.into_iter();
+    let mut codes = codes.into_iter();
+    build_response(&request, || {
+        refused
+            .next()
+            .flatten()
+            .or_else(|| codes.next())
+            .unwrap_or_default()
     })
 }
 
@@ -86,8 +91,8 @@ fn commit_offset(topic: &TopicImage, partition: &TxnOffsetCommitRequestPartition
     }
 }
 
-/// Asks the group; one code per offset.
-async fn ask(
+/// Sends the commit to the group. Returns one error code per offset.
+async fn commit_to_group(
     gateway: &Gateway,
     request: &TxnOffsetCommitRequest,
     version: i16,
@@ -130,7 +135,7 @@ fn refusal_code(error: &GroupError, version: i16) -> ErrorCode {
             TransactionError::TransactionAbortable if version < FIRST_WITH_ABORTABLE => {
                 ErrorCode::InvalidTxnState
             }
-            // They try again, and need not look for another coordinator of the group.
+            // Clients retry this code without looking up the group coordinator again.
             TransactionError::NotCoordinator
             | TransactionError::LoadInProgress
             | TransactionError::CoordinatorNotAvailable => ErrorCode::CoordinatorLoadInProgress,
@@ -140,8 +145,8 @@ fn refusal_code(error: &GroupError, version: i16) -> ErrorCode {
     }
 }
 
-/// The answer with a code per partition, asked for in the request's order.
-fn answer(
+/// Builds the response. `code` is called once per partition, in request order.
+fn build_response(
     request: &TxnOffsetCommitRequest,
     mut code: impl FnMut() -> ErrorCode,
 ) -> TxnOffsetCommitResponse {

@@ -1,7 +1,7 @@
-//! UnregisterBroker: a broker that will not come back leaves the cluster (KIP-500).
+//! UnregisterBroker: removes a decommissioned broker from the cluster (KIP-500).
 //!
-//! This broker refuses to leave while it runs. Kafka lets it, and the broker serves nobody until it
-//! is started anew.
+//! A broker refuses to unregister itself. Kafka allows that, after which the broker serves no
+//! clients until it is restarted.
 
 use super::REQUEST_TIMEOUT;
 use super::errors::ApiError;
@@ -12,7 +12,6 @@ use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-/// Takes the broker out of the cluster.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: UnregisterBrokerRequest,
@@ -24,10 +23,10 @@ pub(super) async fn handle(
         ErrorCode::ClusterAuthorizationFailed.into()
     } else if broker == gateway.facts.broker_id {
         ApiError::invalid_request(format!(
-            "Broker {broker} is running and would serve nobody; stop it instead."
+            "Broker {broker} is running and cannot unregister itself; stop it first."
         ))
     } else {
-        ask(gateway, broker).await
+        submit(gateway, broker).await
     };
     message!(UnregisterBrokerResponse {
         error_code: error.code.code(),
@@ -35,9 +34,9 @@ pub(super) async fn handle(
     })
 }
 
-async fn ask(gateway: &Gateway, broker: BrokerId) -> ApiError {
-    let question = Request::UnregisterBroker { broker };
-    match gateway.controller.ask(question, REQUEST_TIMEOUT).await {
+async fn submit(gateway: &Gateway, broker: BrokerId) -> ApiError {
+    let request = Request::UnregisterBroker { broker };
+    match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
         Ok(Reply::UnregisterBroker(result)) => ApiError::from(result),
         Ok(_) => ErrorCode::UnknownServerError.into(),
         Err(unavailable) => unavailable.into(),

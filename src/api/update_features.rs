@@ -1,9 +1,9 @@
-//! UpdateFeatures: finalizes levels of features (KIP-584, KIP-778).
+//! UpdateFeatures: finalizes feature levels (KIP-584, KIP-778).
 //!
-//! `kafka-features upgrade --release-version` asks for the levels of all features of that release in one
-//! request, which takes effect wholly or not at all. Those that this broker does not have are then
-//! left out, or nobody could raise `metadata.version` with it; asked for without it, they are
-//! refused.
+//! `kafka-features upgrade --release-version` updates all features of a release in one atomic
+//! request. Features that Milena lacks are dropped from a request that also updates
+//! `metadata.version`; otherwise that command could never succeed. In any other request they are
+//! rejected.
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
@@ -16,15 +16,14 @@ use milena_wire::protocol::messages::update_features_request::FeatureUpdateKey;
 use milena_wire::protocol::messages::update_features_response::UpdatableFeatureResult;
 use milena_wire::protocol::messages::{StrBytes, UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-/// Since this version an upgrade type replaces the flag, and requests may only validate.
+/// The first version with `upgrade_type`, which replaces `allow_downgrade`, and `validate_only`.
 const FIRST_WITH_UPGRADE_TYPE: i16 = 1;
-/// The last version that answers each feature by itself.
+/// The last version with per-feature results.
 const LAST_WITH_RESULTS: i16 = 1;
 
-/// What Kafka 4.4 has and this broker does not.
+/// The features of Kafka 4.4 that Milena lacks.
 const UNSUPPORTED: &[&str] = &["kraft.version", "share.version", "streams.version"];
 
-/// Finalizes, or only tells what would happen.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: UpdateFeaturesRequest,
@@ -37,7 +36,7 @@ pub(super) async fn handle(
         .map(|update| update.feature.clone())
         .collect();
     let error = if authorize(context, Operation::Alter, Resource::Cluster) {
-        ask(gateway, request, version).await
+        submit(gateway, request, version).await
     } else {
         ErrorCode::ClusterAuthorizationFailed.into()
     };
@@ -59,7 +58,7 @@ pub(super) async fn handle(
     response
 }
 
-async fn ask(gateway: &Gateway, mut request: UpdateFeaturesRequest, version: i16) -> ApiError {
+async fn submit(gateway: &Gateway, mut request: UpdateFeaturesRequest, version: i16) -> ApiError {
     leave_out_unsupported(&mut request.feature_updates);
     let timeout_ms = request.timeout_ms;
     let request = Request::UpdateFeatures {
@@ -78,7 +77,7 @@ async fn ask(gateway: &Gateway, mut request: UpdateFeaturesRequest, version: i16
     }
 }
 
-/// Leaves the features of a release that this broker does not have out of an update to that release.
+/// Removes unsupported features from a request that updates `metadata.version`.
 fn leave_out_unsupported(updates: &mut Vec<FeatureUpdateKey>) {
     let of_release = updates.iter().any(|one| &*one.feature == METADATA_VERSION);
     if !of_release {
@@ -90,7 +89,7 @@ fn leave_out_unsupported(updates: &mut Vec<FeatureUpdateKey>) {
     if !left_out.is_empty() {
         let names: Vec<&str> = left_out.iter().map(|update| &*update.feature).collect();
         log::info!(
-            "an update to a release passed over features that this broker does not have: {}",
+            "UpdateFeatures skipped features that this broker does not support: {}",
             names.join(", ")
         );
     }

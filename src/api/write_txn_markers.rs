@@ -1,7 +1,8 @@
-//! WriteTxnMarkers: a transaction coordinator, or an admin who aborts a hanging transaction, ends
-//! transactions in partitions that are led here (`KafkaApis.handleWriteTxnMarkersRequest`).
+//! WriteTxnMarkers: appends commit or abort markers to partitions that this broker leads
+//! (`KafkaApis.handleWriteTxnMarkersRequest`). It is sent by transaction coordinators, and by
+//! administrators to abort a hanging transaction.
 //!
-//! Version 2 has the transaction version, by which late markers are told (KIP-1228).
+//! Version 2 adds the transaction version, which is used to detect late markers (KIP-1228).
 
 use std::time::Duration;
 
@@ -20,10 +21,9 @@ use milena_wire::protocol::messages::write_txn_markers_response::{
 };
 use milena_wire::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-/// How long a partition may take; its coordinator writes the marker again.
+/// The timeout for each partition. The coordinator retries the marker afterwards.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Handles one request.
 pub(super) async fn handle(
     gateway: &Gateway,
     request: WriteTxnMarkersRequest,
@@ -33,33 +33,35 @@ pub(super) async fn handle(
     if !may_see(context, Operation::Alter, Resource::Cluster)
         && !authorize(context, Operation::ClusterAction, Resource::Cluster)
     {
-        return answer(&request, &mut || ErrorCode::ClusterAuthorizationFailed);
+        return build_response(&request, &mut || ErrorCode::ClusterAuthorizationFailed);
     }
     let image = gateway.image.load_full();
-    let mut asked = Vec::new();
+    let mut targets = Vec::new();
     for marker in &request.markers {
         for topic in &marker.topics {
-            let found = image.topic(&topic.name);
-            let found = found.ok_or(ErrorCode::UnknownTopicOrPartition);
+            let found = image
+                .topic(&topic.name)
+                .ok_or(ErrorCode::UnknownTopicOrPartition);
             let indexes = topic.partition_indexes.iter();
-            asked.extend(indexes.map(|index| (target(found, *index), marker_of(marker))));
+            targets.extend(indexes.map(|index| (target(found, *index), marker_of(marker))));
         }
     }
-    let mut written = write(gateway, asked).await.into_iter();
-    answer(&request, &mut || {
+    let mut written = write(gateway, targets).await.into_iter();
+    build_response(&request, &mut || {
         written.next().unwrap_or(ErrorCode::UnknownServerError)
     })
 }
 
-/// Writes them. Each partition is answered for by itself, so that one that stands still does not hold up
-/// the transactions of others.
-async fn write(gateway: &Gateway, asked: Vec<(Target, Marker)>) -> Vec<ErrorCode> {
+/// Writes the markers. Each partition has its own result, so that a stalled partition does not fail
+/// the markers of other transactions.
+async fn write(gateway: &Gateway, targets: Vec<(Target, Marker)>) -> Vec<ErrorCode> {
     let deadline = gateway.data.clock.now() + PARTITION_TIMEOUT;
-    let (mut questions, mut answers) = (Vec::new(), Vec::new());
-    for (target, marker) in asked {
-        answers.push(target.map(|key| {
-            let (slots, answer) = gather(1);
-            questions.extend(slots.into_iter().map(|slot| {
+    let mut messages = Vec::new();
+    let mut pending = Vec::new();
+    for (target, marker) in targets {
+        pending.push(target.map(|key| {
+            let (slots, reply) = gather(1);
+            messages.extend(slots.into_iter().map(|slot| {
                 let write = WriteMarker {
                     marker,
                     deadline,
@@ -67,17 +69,17 @@ async fn write(gateway: &Gateway, asked: Vec<(Target, Marker)>) -> Vec<ErrorCode
                 };
                 (key, write)
             }));
-            (key, answer)
+            (key, reply)
         }));
     }
-    gateway.data.router.send(questions);
+    gateway.data.router.send(messages);
     let until = tokio::time::Instant::now() + PARTITION_TIMEOUT;
-    let mut codes = Vec::with_capacity(answers.len());
-    for answer in answers {
-        let code = match answer {
+    let mut codes = Vec::with_capacity(pending.len());
+    for reply in pending {
+        let code = match reply {
             Err(error) => error,
-            Ok(((topic, index), answer)) => {
-                match tokio::time::timeout_at(until, answer.all()).await {
+            Ok(((topic, index), reply)) => {
+                match tokio::time::timeout_at(until, reply.all()).await {
                     Err(_) => ErrorCode::RequestTimedOut,
                     Ok(mut replies) => match replies.pop().flatten() {
                         Some(Ok(_)) => ErrorCode::None,
@@ -105,8 +107,8 @@ fn marker_of(marker: &WritableTxnMarker) -> Marker {
     }
 }
 
-/// The answer with a code per partition, asked for in the request's order.
-fn answer(
+/// Builds the response. `code` is called once per partition, in request order.
+fn build_response(
     request: &WriteTxnMarkersRequest,
     code: &mut dyn FnMut() -> ErrorCode,
 ) -> WriteTxnMarkersResponse {

@@ -1,41 +1,40 @@
-//! The memory that requests may take, all connections together (Kafka's `queued.max.request.bytes`).
+//! The request memory budget of all connections (Kafka's `queued.max.request.bytes`).
 //!
-//! A request is charged for what has arrived of it, never for what it announces, and gives that
-//! back when it is answered. Before a connection reads on in a large request, or begins a whole
-//! one, it asks for room. There is room for who holds less than is free: one client can take half
-//! of the budget, three together leave a quarter of it, and who is new finds some. Everybody else
-//! waits in line. Nobody waits for ever: the first in line may exceed the budget, alone, until its
-//! request is answered, which also is how a request larger than the budget gets its turn.
+//! A request is charged for the bytes received, never for its announced size, and releases them
+//! when it completes. A connection needs admission before it reads more of a large request or
+//! starts a complete one. A request is admitted if it holds less than is free. One client can
+//! therefore take half of the budget, three together leave a quarter, and a new request still finds
+//! memory. Other requests wait in a FIFO queue. The head of the queue may exceed the budget until
+//! it completes, which prevents deadlock and admits requests larger than the budget.
 //!
-//! Invariant: the bytes held exceed the budget by one request at most, and by what one read of each
-//! thread and the first bytes of each connection take. Small requests have a part of their own, so
-//! that large ones never keep them waiting.
+//! Invariant: the budget is exceeded by at most one request, plus one read per thread and the first
+//! bytes of each connection. Small requests have a separate pool, so large ones never block them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// Frames above this are charged while they arrive, and may have to wait for room.
+/// Larger frames are charged as they arrive and may have to wait for memory.
 pub(crate) const LARGE_FRAME_BYTES: usize = 64 * 1024;
-/// The most that is kept for small requests: 256 of the largest of them.
+/// The maximum size of the pool for small requests.
 const SMALL_BYTES_MAX: usize = 256 * LARGE_FRAME_BYTES;
-/// The part of the budget that is kept for them, if it is not more than that.
+/// Small requests get 1/`SMALL_PART` of the budget, up to [`SMALL_BYTES_MAX`].
 const SMALL_PART: usize = 4;
 
-/// The budget; clones share it.
+/// The request memory budget. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Credits {
-    /// For small requests and for large ones; `None` without a limit.
+    /// The pools for small and for large requests; `None` if unlimited.
     budgets: Option<[Arc<Budget>; 2]>,
 }
 
-/// What a request holds; dropping it gives it back.
+/// The memory charged to one request. Dropping it releases the memory.
 #[derive(Debug, Default)]
 pub struct Charge {
     budget: Option<Arc<Budget>>,
     bytes: usize,
-    /// Its place in line, or in front of it.
+    /// The request's position in the wait queue.
     ticket: Option<u64>,
     has_room: bool,
 }
@@ -44,27 +43,27 @@ pub struct Charge {
 struct Budget {
     max: usize,
     held: AtomicUsize,
-    /// How many wait in line: known without its lock.
+    /// The length of the wait queue, readable without its lock.
     waiting: AtomicUsize,
-    line: Mutex<Line>,
+    queue: Mutex<WaitQueue>,
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct WaitQueue {
     tickets: u64,
-    /// Who may exceed the budget.
+    /// The ticket of the request that may exceed the budget.
     first: Option<u64>,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, Waiter>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Waiter {
     bytes: usize,
     waker: Waker,
 }
 
 impl Credits {
-    /// A budget of this many bytes.
+    /// Creates a budget of `bytes`.
     pub fn new(bytes: usize) -> Credits {
         let small = SMALL_BYTES_MAX.min(bytes / SMALL_PART);
         Credits {
@@ -72,12 +71,12 @@ impl Credits {
         }
     }
 
-    /// No budget, Kafka's default of -1.
+    /// Creates an unlimited budget, Kafka's default of -1.
     pub fn unlimited() -> Credits {
         Credits::default()
     }
 
-    /// Charges a request of `size` bytes, of which so many have arrived.
+    /// Charges the first `arrived` bytes of a request of `size` bytes.
     pub fn charge(&self, size: usize, arrived: usize) -> Charge {
         let budget = self.budgets.as_ref().map(|[small, large]| {
             let budget = if size > LARGE_FRAME_BYTES {
@@ -95,17 +94,18 @@ impl Credits {
         charge
     }
 
-    /// How many bytes are charged now; none are counted without a budget.
+    /// The bytes currently charged. Always 0 for an unlimited budget.
     pub fn held(&self) -> usize {
-        let budgets = self.budgets.iter().flatten();
-        budgets
+        self.budgets
+            .iter()
+            .flatten()
             .map(|budget| budget.held.load(Ordering::Relaxed))
             .sum()
     }
 }
 
 impl Charge {
-    /// Charges more that has arrived.
+    /// Charges additional received bytes.
     pub fn add(&mut self, bytes: usize) {
         if let Some(budget) = &self.budget {
             budget.held.fetch_add(bytes, Ordering::SeqCst);
@@ -113,31 +113,32 @@ impl Charge {
         }
     }
 
-    /// Waits until there is room to go on.
+    /// Ready when the request is admitted and may proceed.
     pub fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let room = match &self.budget {
             None => Poll::Ready(()),
             Some(budget) if self.ticket.is_none() && budget.has_room(self.bytes) => Poll::Ready(()),
-            Some(budget) => budget.poll_line(cx, &mut self.ticket, self.bytes),
+            Some(budget) => budget.poll_queue(cx, &mut self.ticket, self.bytes),
         };
         self.has_room = room.is_ready();
         room
     }
 
-    /// Whether there was room when it was asked for last.
+    /// Whether the last [`poll_room`](Charge::poll_room) admitted the request.
     pub fn has_room(&self) -> bool {
         self.has_room
     }
 
-    /// The bytes it holds.
+    /// The bytes charged.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether others wait for room.
+    /// Whether any request is waiting for memory in the same pool.
     pub fn is_needed(&self) -> bool {
-        let budget = self.budget.as_ref();
-        budget.is_some_and(|budget| budget.waiting.load(Ordering::Relaxed) > 0)
+        self.budget
+            .as_ref()
+            .is_some_and(|budget| budget.waiting.load(Ordering::Relaxed) > 0)
     }
 }
 
@@ -146,7 +147,7 @@ impl Drop for Charge {
         if let Some(budget) = &self.budget {
             budget.held.fetch_sub(self.bytes, Ordering::SeqCst);
             if self.ticket.is_some() || budget.waiting.load(Ordering::SeqCst) > 0 {
-                budget.leave_line(self.ticket);
+                budget.leave_queue(self.ticket);
             }
         }
     }
@@ -158,68 +159,73 @@ impl Budget {
             max,
             held: AtomicUsize::new(0),
             waiting: AtomicUsize::new(0),
-            line: Mutex::default(),
+            queue: Mutex::default(),
         }
     }
 
-    /// Whether somebody who holds so many of the charged bytes may go on.
+    /// Whether a request that already holds `bytes` is admitted.
     fn has_room(&self, bytes: usize) -> bool {
         self.held.load(Ordering::SeqCst).saturating_add(bytes) < self.max
     }
 
-    fn lock(&self) -> MutexGuard<'_, Line> {
-        self.line.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, WaitQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stands in line until there is room or everybody who came before has gone on.
-    fn poll_line(&self, cx: &Context<'_>, ticket: &mut Option<u64>, bytes: usize) -> Poll<()> {
-        let mut line = self.lock();
+    /// Queues the request until memory is free or it reaches the head of the queue.
+    fn poll_queue(&self, cx: &Context<'_>, ticket: &mut Option<u64>, bytes: usize) -> Poll<()> {
+        let mut queue = self.lock();
         let place = *ticket.get_or_insert_with(|| {
-            line.tickets += 1;
-            line.tickets
+            queue.tickets += 1;
+            queue.tickets
         });
-        if line.first == Some(place) {
+        if queue.first == Some(place) {
             return Poll::Ready(());
         }
         let waker = cx.waker().clone();
-        line.waiting.insert(place, Waiting { bytes, waker });
-        // Told before looking: who gives something back in between sees that somebody waits.
-        self.waiting.store(line.waiting.len(), Ordering::SeqCst);
+        queue.waiting.insert(place, Waiter { bytes, waker });
+        // Published before the check, so that a concurrent release sees the waiter.
+        self.waiting.store(queue.waiting.len(), Ordering::SeqCst);
         if self.has_room(bytes) {
-            drop(line);
-            self.leave_line(ticket.take());
-        } else if line.first.is_none() {
-            line.waiting.remove(&place);
-            line.first = Some(place);
-            self.waiting.store(line.waiting.len(), Ordering::SeqCst);
+            drop(queue);
+            self.leave_queue(ticket.take());
+        } else if queue.first.is_none() {
+            queue.waiting.remove(&place);
+            queue.first = Some(place);
+            self.waiting.store(queue.waiting.len(), Ordering::SeqCst);
         } else {
             return Poll::Pending;
         }
         Poll::Ready(())
     }
 
-    /// Takes somebody out of the line, and wakes who may go on now. It does the same when it leaves,
-    /// so that all for whom there is room are woken, one after the other.
-    fn leave_line(&self, ticket: Option<u64>) {
-        let mut line = self.lock();
+    /// Removes `ticket` from the queue, and wakes the new head and one waiter that fits. That
+    /// waiter calls this in turn, so all waiters that fit are woken in a chain.
+    fn leave_queue(&self, ticket: Option<u64>) {
+        let mut queue = self.lock();
         if let Some(ticket) = ticket {
-            line.waiting.remove(&ticket);
-            line.first.take_if(|first| *first == ticket);
+            queue.waiting.remove(&ticket);
+            queue.first.take_if(|first| *first == ticket);
         }
-        let first = match line.first {
-            None => line.waiting.pop_first(),
+        let first = match queue.first {
+            None => queue.waiting.pop_first(),
             Some(_) => None,
         };
         if let Some((ticket, _)) = &first {
-            line.first = Some(*ticket);
+            queue.first = Some(*ticket);
         }
-        self.waiting.store(line.waiting.len(), Ordering::SeqCst);
-        let mut waiting = line.waiting.values();
-        let fitting = waiting.find(|waiting| self.has_room(waiting.bytes));
-        let fitting = fitting.map(|waiting| waiting.waker.clone());
-        drop(line);
-        let first = first.map(|(_, waiting)| waiting.waker);
-        first.into_iter().chain(fitting).for_each(Waker::wake);
+        self.waiting.store(queue.waiting.len(), Ordering::SeqCst);
+        let fitting = queue
+            .waiting
+            .values()
+            .find(|waiting| self.has_room(waiting.bytes))
+            .map(|waiting| waiting.waker.clone());
+        drop(queue);
+        first
+            .map(|(_, waiting)| waiting.waker)
+            .into_iter()
+            .chain(fitting)
+            .for_each(Waker::wake);
     }
 }
 
@@ -230,73 +236,73 @@ mod tests {
     use super::*;
 
     const KIB: usize = 1024;
-    /// Of it, 1000 KiB are for large requests.
+    /// Large requests get 1000 KiB of this budget.
     const BUDGET: usize = 1000 * KIB * SMALL_PART / (SMALL_PART - 1);
 
     fn large(credits: &Credits, arrived: usize) -> Charge {
         credits.charge(LARGE_FRAME_BYTES + 1, arrived)
     }
 
-    async fn may_go_on(charge: &mut Charge) -> bool {
+    async fn is_admitted(charge: &mut Charge) -> bool {
         poll_fn(|cx| Poll::Ready(charge.poll_room(cx).is_ready())).await
     }
 
-    /// Somebody who may exceed the budget, so that nobody else may.
-    async fn first_in_line(credits: &Credits) -> Charge {
+    /// Occupies the head of the queue, so that no other request may exceed the budget.
+    async fn queue_head(credits: &Credits) -> Charge {
         let everything = large(credits, BUDGET);
         let mut first = large(credits, 0);
-        assert!(may_go_on(&mut first).await);
+        assert!(is_admitted(&mut first).await);
         drop(everything);
         first
     }
 
     #[tokio::test]
-    async fn nobody_holds_more_than_is_left_to_others_and_who_is_new_finds_room() {
+    async fn no_request_holds_more_than_is_free_and_a_new_request_is_admitted() {
         for (clients, share) in [(1, 500), (3, 250), (9, 100)] {
             let credits = Credits::new(BUDGET);
-            let _first = first_in_line(&credits).await;
+            let _first = queue_head(&credits).await;
             let mut clients: Vec<Charge> = (0..clients).map(|_| large(&credits, 0)).collect();
             for _ in 0..1000 {
                 for client in &mut clients {
-                    if may_go_on(client).await {
+                    if is_admitted(client).await {
                         client.add(KIB);
                     }
                 }
             }
             let held: Vec<usize> = clients.iter().map(|client| client.bytes() / KIB).collect();
             assert_eq!(held, vec![share; clients.len()]);
-            assert!(may_go_on(&mut large(&credits, KIB)).await);
+            assert!(is_admitted(&mut large(&credits, KIB)).await);
         }
     }
 
     #[tokio::test]
-    async fn requests_that_fill_the_budget_half_received_finish_one_after_the_other() {
+    async fn partial_requests_that_exhaust_the_budget_complete_in_order() {
         let credits = Credits::new(BUDGET);
-        // Each larger than the budget, and all of them begun.
+        // All requests are partially received, and each will grow beyond the budget.
         let mut all: Vec<Charge> = (0..5).map(|_| large(&credits, 300 * KIB)).collect();
         while !all.is_empty() {
             let mut able = Vec::new();
             for (place, charge) in all.iter_mut().enumerate() {
-                if may_go_on(charge).await {
+                if is_admitted(charge).await {
                     able.push(place);
                 }
             }
-            assert_eq!(able.first(), Some(&0), "in the order in which they came");
+            assert_eq!(able.first(), Some(&0), "admission is in arrival order");
             let first = &mut all[0];
             first.add(2000 * KIB);
-            assert!(may_go_on(first).await, "it is not stopped again");
+            assert!(is_admitted(first).await, "the head stays admitted");
             all.remove(0);
         }
         assert_eq!(credits.held(), 0);
     }
 
     #[tokio::test]
-    async fn who_waits_is_woken_when_there_is_room_and_who_leaves_leaves_no_debt() {
+    async fn waiters_are_woken_when_memory_is_released_and_dropped_waiters_leak_nothing() {
         let credits = Credits::new(BUDGET);
-        let _first = first_in_line(&credits).await;
+        let _first = queue_head(&credits).await;
         let everything = large(&credits, 1000 * KIB);
         let [mut gone, mut one, mut two] = [0, KIB, KIB].map(|arrived| large(&credits, arrived));
-        assert!(!may_go_on(&mut gone).await && everything.is_needed());
+        assert!(!is_admitted(&mut gone).await && everything.is_needed());
         let waiting = tokio::spawn(async move {
             poll_fn(|cx| one.poll_room(cx)).await;
             one
@@ -308,7 +314,8 @@ mod tests {
         tokio::task::yield_now().await;
         drop(gone);
         drop(everything);
-        let (one, two) = (waiting.await.expect("room"), next.await.expect("room"));
+        let one = waiting.await.expect("admitted");
+        let two = next.await.expect("admitted");
         assert!(!one.is_needed());
         drop((one, two));
         assert_eq!(credits.held(), 0);
@@ -319,9 +326,9 @@ mod tests {
         let credits = Credits::new(1 << 20);
         let _large = large(&credits, 2 << 20);
         let mut small = credits.charge(LARGE_FRAME_BYTES, LARGE_FRAME_BYTES);
-        assert!(may_go_on(&mut small).await);
+        assert!(is_admitted(&mut small).await);
         assert!(!small.is_needed());
         let mut unlimited = Credits::unlimited().charge(usize::MAX, usize::MAX);
-        assert!(may_go_on(&mut unlimited).await);
+        assert!(is_admitted(&mut unlimited).await);
     }
 }

@@ -1,34 +1,34 @@
-//! What can go wrong before there is a connection.
+//! Errors from opening a listener.
 
 use std::io;
 use std::net::SocketAddr;
 
 use super::tls::TlsError;
 
-/// Why a listener could not be opened; the broker ends with one sentence about it.
+/// Why a listener could not be opened. The broker reports it and fails to start.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
-    /// Somebody else listens there.
+    /// Another socket is listening on the address.
     #[error("{address} is in use by another process")]
     AddressInUse {
-        /// Where it was tried.
+        /// The requested address.
         address: SocketAddr,
     },
     /// No network interface has that address.
-    #[error("{address} is no address of this machine")]
+    #[error("{address} is not an address of this machine")]
     NotOurs {
-        /// Where it was tried.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// It is to have TLS, and its settings or files cannot be used.
+    /// The listener's TLS settings or files are invalid.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The operating system refuses for another reason.
+    /// Any other operating system error.
     #[error("cannot listen on {address}: {source}")]
     Bind {
-        /// Where it was tried.
+        /// The requested address.
         address: SocketAddr,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
 }

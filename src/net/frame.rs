@@ -1,10 +1,10 @@
-//! Cutting a stream of bytes into frames: a size of four bytes, then that many bytes.
+//! Splits a byte stream into frames: a four-byte size followed by that many bytes.
 //!
-//! Owned by a connection. A size is believed only as far as bytes arrive: frames up to 64 KiB are
-//! read into buffers that follow what the client usually sends; larger ones get their memory in
-//! growing steps, are charged for what has arrived, and are read on only while there is room
-//! ([`Credits`]). Frames are slices of the buffer, several small ones of the same; an idle
-//! connection has no buffer at all.
+//! Each connection owns a [`FrameReader`]. Memory is allocated as bytes arrive, not according to
+//! the size prefix. Frames up to 64 KiB are read into a buffer that adapts to the client's usual
+//! read size. Larger frames grow in steps, are charged for the bytes received, and are read only
+//! while [`Credits`] admits them. Frames are slices of the buffer, so small frames share one
+//! allocation. An idle connection holds no buffer.
 
 use std::io;
 use std::task::{Context, Poll, ready};
@@ -14,32 +14,32 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::credits::{Charge, Credits, LARGE_FRAME_BYTES};
 use super::transport::Transport;
 
-/// The size in front of a frame.
+/// The length of the size prefix.
 const SIZE_BYTES: usize = 4;
-/// The smallest and the largest buffer for frames that are not large. The largest takes a producer's
-/// requests in flight at once: they are then stored together, and few are cut in two and moved.
+/// The bounds of the buffer for small frames. The maximum holds all in-flight requests of a
+/// producer, so that they are appended together and few are split across buffers and copied.
 const BUFFER_BYTES_MIN: usize = 512;
 const BUFFER_BYTES_MAX: usize = 2 * LARGE_FRAME_BYTES;
-/// The buffer in which the beginning of a large frame is met, when large ones are usual.
+/// The buffer size after a large frame, when the next one is probably large too.
 const BUFFER_BYTES_BEFORE_LARGE: usize = 4096;
-/// The memory a large frame is given at first, as far as its size demands it; four times what has
-/// arrived after that, so that moving it costs a fraction of reading it.
+/// The initial allocation for a large frame, capped at its size. The buffer then grows to four
+/// times the bytes received, so that copying costs a fraction of reading.
 const LARGE_STEP_BYTES: usize = 1024 * 1024;
 
-/// Whether what should be a size is how a handshake or an alert of TLS begins.
+/// Whether a size prefix is really the start of a TLS handshake or alert record.
 pub(crate) fn is_tls(claimed: i32) -> bool {
     let [kind, version, ..] = claimed.to_be_bytes();
     matches!(kind, 0x15 | 0x16) && version == 3
 }
 
-/// What the bytes at hand amount to.
+/// The result of looking for a frame in the buffer.
 #[derive(Debug)]
 pub(crate) enum Cut {
-    /// A whole frame, without its size, and what it is charged.
+    /// A complete frame without its size prefix, and its memory charge.
     Frame(Bytes, Charge),
     /// More bytes must be read.
     Incomplete,
-    /// This size is impossible or too large; the connection cannot be read any further.
+    /// The size prefix is negative or too large. The stream cannot be read any further.
     Refused(i32),
 }
 
@@ -49,9 +49,9 @@ pub(crate) struct FrameReader {
     buffer: BytesMut,
     frame_bytes_max: usize,
     credits: Credits,
-    /// How large the next buffer is made: what the client sent at once lately.
+    /// The size of the next buffer, estimated from recent reads.
     usual_bytes: usize,
-    /// What has arrived of the large frame at hand.
+    /// The charge for the large frame that is being received.
     charge: Option<Charge>,
 }
 
@@ -66,28 +66,28 @@ impl FrameReader {
         }
     }
 
-    /// Takes no larger frames from now on.
+    /// Sets the maximum frame size.
     pub(crate) fn limit(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }
 
-    /// Whether a frame was begun and not finished.
+    /// Whether the buffer holds the start of another frame.
     pub(crate) fn has_begun(&self) -> bool {
         !self.buffer.is_empty()
     }
 
-    /// The memory held for frames that are not cut yet.
+    /// The capacity of the buffer.
     #[cfg(test)]
     pub(crate) fn capacity(&self) -> usize {
         self.buffer.capacity()
     }
 
-    /// What has arrived of a large frame that is not whole yet.
+    /// The charge for a partially received large frame.
     pub(crate) fn large(&self) -> Option<&Charge> {
         self.charge.as_ref()
     }
 
-    /// Waits until there is room to read on; small frames need none.
+    /// Ready when the memory budget allows reading more. Small frames never wait.
     pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match &mut self.charge {
             Some(charge) => charge.poll_room(cx),
@@ -95,27 +95,27 @@ impl FrameReader {
         }
     }
 
-    /// Gives up what was read and not cut: nothing more is read.
+    /// Discards the buffered bytes after the connection has stopped reading.
     pub(crate) fn forget(&mut self) {
         self.buffer = BytesMut::new();
         self.charge = None;
     }
 
-    /// The size in front of the frame at hand, as the client claims it.
+    /// The unvalidated size prefix of the current frame.
     fn claimed(&self) -> Option<i32> {
         self.buffer
             .first_chunk::<SIZE_BYTES>()
             .map(|size| i32::from_be_bytes(*size))
     }
 
-    /// How much has arrived of the frame at hand, and how large it says it is.
+    /// Returns the received bytes and the announced size of the current frame.
     pub(crate) fn progress(&self) -> (usize, usize) {
         let claimed = self.claimed().and_then(|size| usize::try_from(size).ok());
         let arrived = self.buffer.len().saturating_sub(SIZE_BYTES);
         (arrived, claimed.unwrap_or(0))
     }
 
-    /// Cuts the next frame off, if it is there.
+    /// Takes the next frame from the buffer if it is complete.
     pub(crate) fn cut(&mut self) -> Cut {
         let Some(claimed) = self.claimed() else {
             return Cut::Incomplete;
@@ -132,8 +132,10 @@ impl FrameReader {
             } else {
                 self.buffer.split_to(size)
             };
-            let charge = self.charge.take();
-            let charge = charge.unwrap_or_else(|| self.credits.charge(size, size));
+            let charge = self
+                .charge
+                .take()
+                .unwrap_or_else(|| self.credits.charge(size, size));
             return Cut::Frame(frame.freeze(), charge);
         }
         if size > LARGE_FRAME_BYTES && self.charge.is_none() {
@@ -142,7 +144,7 @@ impl FrameReader {
         Cut::Incomplete
     }
 
-    /// Reads what there is, as far as the buffer has room; 0 is the end of the stream.
+    /// Reads once into the buffer and returns the byte count; 0 means end of stream.
     pub(crate) fn poll_fill(
         &mut self,
         cx: &mut Context<'_>,
@@ -152,7 +154,7 @@ impl FrameReader {
             self.buffer = BytesMut::new();
             return Poll::Pending;
         }
-        self.make_room();
+        self.reserve();
         let room = self.buffer.capacity() - self.buffer.len();
         let read = transport.poll_read(cx, &mut self.buffer);
         if read.is_pending() && self.buffer.is_empty() {
@@ -162,18 +164,18 @@ impl FrameReader {
         if let Some(charge) = &mut self.charge {
             charge.add(read);
         }
-        self.learn(read, room);
+        self.adapt_buffer_size(read, room);
         Poll::Ready(Ok(read))
     }
 
-    /// Gives the buffer room for what is expected: the rest of the frame at hand, or what the
-    /// client usually sends.
-    fn make_room(&mut self) {
+    /// Grows the buffer for the rest of the current frame, or to the usual read size.
+    fn reserve(&mut self) {
         let total = self
             .claimed()
             .and_then(|size| usize::try_from(size).ok())
             .map_or(0, |size| size.saturating_add(SIZE_BYTES));
-        let (length, capacity) = (self.buffer.len(), self.buffer.capacity());
+        let length = self.buffer.len();
+        let capacity = self.buffer.capacity();
         let (enough, wanted) = if self.charge.is_some() {
             let first_step = total.min(LARGE_STEP_BYTES);
             let next_step = total.min(LARGE_STEP_BYTES.max(length.saturating_mul(4)));
@@ -190,8 +192,8 @@ impl FrameReader {
         self.buffer = larger;
     }
 
-    /// Follows what the client sends at once, so that the next read takes it in one call.
-    fn learn(&mut self, read: usize, room: usize) {
+    /// Adapts the buffer size to the last read, so that the next burst needs only one system call.
+    fn adapt_buffer_size(&mut self, read: usize, room: usize) {
         if self.charge.is_some() {
             self.usual_bytes = BUFFER_BYTES_BEFORE_LARGE;
         } else if read == room {
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_come_out_as_they_went_in_whatever_the_pieces() {
+    async fn frames_are_reassembled_from_reads_of_any_size() {
         for piece in [1, 3, 700, 100_000] {
             let (client, server) = tokio::io::duplex(piece);
             let mut transport = Transport::Pipe(server);
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_claimed_size_alone_gets_no_memory_and_is_not_charged() {
+    async fn a_size_prefix_alone_is_neither_allocated_nor_charged() {
         let (mut client, server) = tokio::io::duplex(1 << 20);
         let mut transport = Transport::Pipe(server);
         let credits = Credits::new(1 << 30);
@@ -278,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_sizes_are_refused() {
+    fn invalid_sizes_are_rejected() {
         for size in [-1i32, 101] {
             let mut reader = FrameReader::new(100, Credits::unlimited());
             reader.buffer.extend_from_slice(&size.to_be_bytes());

@@ -1,8 +1,8 @@
-//! A small responder for HTTP/1.1: GET and HEAD, one request on each connection.
+//! A minimal HTTP/1.1 server for monitoring endpoints: GET and HEAD, one request per connection.
 //!
-//! For people and programs that watch a broker. [`serve`] accepts, reads the head of a request and writes
-//! the [`Page`] that a [`Site`] has for it. Invariants: a request, its answer and the number of
-//! connections have limits with a name; a page that comes in pieces is made no faster than it is read.
+//! [`serve`] accepts connections, parses the request head and writes the [`Page`] that the [`Site`]
+//! returns. Invariants: the request size, the time for a request and its response, and the number
+//! of connections are limited. A streamed body is produced no faster than the client reads it.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -25,50 +25,49 @@ use super::transport::Transport;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 
-/// The largest head of a request, and how many lines it may have.
+/// The maximum size of a request head, and the maximum number of headers.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 const HEAD_LINES_MAX: usize = 64;
-/// How long a request may take to arrive.
+/// The timeout for receiving the request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an answer may take to be made and read.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long what a client still sends is read, so that it gets to see its answer.
-const REST_TIMEOUT: Duration = Duration::from_millis(500);
-/// Connections from one address, and of all. Further ones are closed.
+/// The timeout for producing and writing the response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long remaining input is drained before closing, so that the client receives the response.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// The connection limits per address and in total. Further connections are closed.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 16;
 const CONNECTIONS_MAX: usize = 64;
 
-/// What somebody wants to see.
+/// The parts of an HTTP request that a [`Site`] needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Asked {
-    /// The path, without what stands behind a question mark.
+    /// The path without the query string.
     pub path: String,
     /// The `Accept` header.
     pub accept: String,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Page {
-    /// The status: 200 when all is well.
+    /// The status code.
     pub status: u16,
-    /// The type of the body.
+    /// The `Content-Type` header.
     pub content_type: &'static str,
-    /// The body.
     pub body: Body,
 }
 
-/// What stands in an answer.
+/// The body of a response.
 #[derive(Debug)]
 pub enum Body {
-    /// A text.
+    /// A complete text.
     Whole(String),
-    /// A text that is still being written. It ends when its writer is gone.
+    /// A streamed text, which ends when the sender is dropped.
     Pieces(mpsc::Receiver<String>),
 }
 
 impl Page {
-    /// A page of one text.
+    /// Creates a `text/plain` response.
     pub fn text(status: u16, text: impl Into<String>) -> Page {
         Page {
             status,
@@ -78,38 +77,41 @@ impl Page {
     }
 }
 
-/// Who has the pages.
+/// An HTTP request handler.
 pub trait Site: 'static {
-    /// The page that is asked for.
-    fn page(&self, asked: Asked) -> LocalBoxFuture<'static, Page>;
+    /// Returns the response to a request.
+    fn page(&self, request: Asked) -> LocalBoxFuture<'static, Page>;
 }
 
-/// Answers whoever connects, until the broker stops. Needs a `LocalSet`, or an arbiter.
+/// Serves `site` until shutdown. Must run in a `LocalSet` or on an arbiter.
 pub async fn serve(listener: Listener, site: Rc<dyn Site>, shutdown: Shutdown) {
     let limits = QuotaLimits {
         total: usize::MAX,
         per_address: CONNECTIONS_PER_ADDRESS_MAX,
         overrides: Default::default(),
     };
-    // They are none of a client's, and are not counted as such.
+    // HTTP connections are not counted in the metrics of Kafka connections.
     let quota = ConnectionQuota::new(limits, ConnectionMetrics::default());
     let warnings = RateLimitedWarnings::new("milena::net", Duration::from_secs(60));
     let exchanges = Rc::new(RefCell::new(JoinSet::new()));
-    let (open, running, stopping) = (quota.clone(), Rc::clone(&exchanges), shutdown.clone());
+    let open = quota.clone();
+    let running = Rc::clone(&exchanges);
+    let stopping = shutdown.clone();
     let begin = move |accepted: Accepted| {
         let mut running = running.borrow_mut();
         while running.try_join_next().is_some() {}
         if open.open() > CONNECTIONS_MAX {
             return;
         }
-        let (site, stopping) = (Rc::clone(&site), stopping.clone());
+        let site = Rc::clone(&site);
+        let stopping = stopping.clone();
         running.spawn_local(async move {
             tokio::select! {
                 biased;
                 () = stopping.begun() => {}
-                answered = converse(accepted, &*site) => {
-                    if let Err(error) = answered {
-                        log::debug!("a request over HTTP was not answered: {error}");
+                result = handle_connection(accepted, &*site) => {
+                    if let Err(error) = result {
+                        log::debug!("HTTP request failed: {error}");
                     }
                 }
             }
@@ -122,50 +124,50 @@ pub async fn serve(listener: Listener, site: Rc<dyn Site>, shutdown: Shutdown) {
     while left.join_next().await.is_some() {}
 }
 
-/// A request, and its answer.
-async fn converse(accepted: Accepted, site: &dyn Site) -> io::Result<()> {
+/// Reads one request and writes its response.
+async fn handle_connection(accepted: Accepted, site: &dyn Site) -> io::Result<()> {
     let Accepted { stream, slot, .. } = accepted;
     let mut connection = stream.into_transport()?;
-    let (asked, options) = match timeout(HEAD_TIMEOUT, read_head(&mut connection)).await {
+    let (request, options) = match timeout(HEAD_TIMEOUT, read_head(&mut connection)).await {
         Err(_) => return Err(io::ErrorKind::TimedOut.into()),
-        Ok(asked) => match asked? {
-            Ok((asked, options)) => (Ok(asked), options),
+        Ok(head) => match head? {
+            Ok((request, options)) => (Ok(request), options),
             Err(refused) => (Err(refused), Options::default()),
         },
     };
-    let answer = async {
-        let page = match asked {
-            Ok(asked) => site.page(asked).await,
+    let respond = async {
+        let page = match request {
+            Ok(request) => site.page(request).await,
             Err(refused) => refused,
         };
         write_page(&mut connection, page, options).await?;
         poll_fn(|cx| connection.poll_shutdown(cx)).await
     };
-    timeout(ANSWER_TIMEOUT, answer).await??;
-    let _ = timeout(REST_TIMEOUT, read_rest(&mut connection)).await;
+    timeout(RESPONSE_TIMEOUT, respond).await??;
+    let _ = timeout(DRAIN_TIMEOUT, drain(&mut connection)).await;
     drop(slot);
     Ok(())
 }
 
-/// What the head says of the answer's form.
+/// The response format that the request selects.
 #[derive(Debug, Clone, Copy)]
 struct Options {
-    /// The client wants to know how the page is, not to have it.
+    /// The method is HEAD.
     head_only: bool,
-    /// It understands a body in pieces (HTTP/1.1).
-    takes_pieces: bool,
+    /// The client supports chunked encoding (HTTP/1.1).
+    supports_chunked: bool,
 }
 
 impl Default for Options {
     fn default() -> Options {
         Options {
             head_only: false,
-            takes_pieces: true,
+            supports_chunked: true,
         }
     }
 }
 
-/// Reads the head of a request; or gives the page that refuses it.
+/// Reads the request head. The inner error is the response to an invalid request.
 async fn read_head(connection: &mut Transport) -> io::Result<Result<(Asked, Options), Page>> {
     let mut head = BytesMut::with_capacity(1024);
     loop {
@@ -173,46 +175,44 @@ async fn read_head(connection: &mut Transport) -> io::Result<Result<(Asked, Opti
         if poll_fn(|cx| connection.poll_read(cx, &mut head)).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if let Some(understood) = understand(&head) {
-            return Ok(understood);
+        if let Some(parsed) = parse_head(&head) {
+            return Ok(parsed);
         }
         if head.len() >= HEAD_BYTES_MAX {
-            return Ok(Err(Page::text(
-                431,
-                "the head of the request is too large\n",
-            )));
+            return Ok(Err(Page::text(431, "the request head is too large\n")));
         }
     }
 }
 
-/// What a head asks for, when it is whole.
-fn understand(head: &[u8]) -> Option<Result<(Asked, Options), Page>> {
+/// Parses a request head. Returns `None` if it is incomplete.
+fn parse_head(head: &[u8]) -> Option<Result<(Asked, Options), Page>> {
     let mut lines = [httparse::EMPTY_HEADER; HEAD_LINES_MAX];
     let mut request = httparse::Request::new(&mut lines);
     match request.parse(head) {
         Ok(Status::Complete(_)) => {}
         Ok(Status::Partial) => return None,
-        Err(error) => return Some(Err(Page::text(400, format!("no request: {error}\n")))),
+        Err(error) => return Some(Err(Page::text(400, format!("invalid request: {error}\n")))),
     }
     let method = request.method.unwrap_or_default();
     if !["GET", "HEAD"].contains(&method) {
-        return Some(Err(Page::text(405, "only GET and HEAD are answered\n")));
+        return Some(Err(Page::text(405, "only GET and HEAD are supported\n")));
     }
-    let accept = request.headers.iter();
-    let accept = accept.filter(|line| line.name.eq_ignore_ascii_case("accept"));
-    let accept: Vec<_> = accept
+    let accept: Vec<_> = request
+        .headers
+        .iter()
+        .filter(|line| line.name.eq_ignore_ascii_case("accept"))
         .map(|line| String::from_utf8_lossy(line.value))
         .collect();
     let path = request.path.unwrap_or_default().split('?').next();
-    let asked = Asked {
+    let parsed = Asked {
         path: path.unwrap_or_default().to_owned(),
         accept: accept.join(","),
     };
     let options = Options {
         head_only: method == "HEAD",
-        takes_pieces: request.version == Some(1),
+        supports_chunked: request.version == Some(1),
     };
-    Some(Ok((asked, options)))
+    Some(Ok((parsed, options)))
 }
 
 fn reason(status: u16) -> &'static str {
@@ -230,7 +230,7 @@ fn reason(status: u16) -> &'static str {
 async fn write_page(connection: &mut Transport, page: Page, options: Options) -> io::Result<()> {
     let length = match &page.body {
         Body::Whole(text) => format!("Content-Length: {}\r\n", text.len()),
-        Body::Pieces(_) if options.takes_pieces => "Transfer-Encoding: chunked\r\n".to_owned(),
+        Body::Pieces(_) if options.supports_chunked => "Transfer-Encoding: chunked\r\n".to_owned(),
         Body::Pieces(_) => String::new(),
     };
     let head = format!(
@@ -246,20 +246,20 @@ async fn write_page(connection: &mut Transport, page: Page, options: Options) ->
     };
     write(connection, &[&head]).await?;
     while let Some(piece) = pieces.recv().await {
-        if !options.takes_pieces {
+        if !options.supports_chunked {
             write(connection, &[&piece]).await?;
         } else if !piece.is_empty() {
             let size = format!("{:x}\r\n", piece.len());
             write(connection, &[&size, &piece, "\r\n"]).await?;
         }
     }
-    match options.takes_pieces {
-        true => write(connection, &["0\r\n\r\n"]).await,
-        false => Ok(()),
+    if options.supports_chunked {
+        write(connection, &["0\r\n\r\n"]).await?;
     }
+    Ok(())
 }
 
-/// Writes texts one behind the other.
+/// Writes all of `texts` with vectored writes.
 async fn write(connection: &mut Transport, texts: &[&str]) -> io::Result<()> {
     let mut slices: Vec<IoSlice<'_>> = texts.iter().map(|it| IoSlice::new(it.as_bytes())).collect();
     let mut left = slices.as_mut_slice();
@@ -274,8 +274,8 @@ async fn write(connection: &mut Transport, texts: &[&str]) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads and forgets what else is sent.
-async fn read_rest(connection: &mut Transport) -> io::Result<()> {
+/// Discards input until end of stream.
+async fn drain(connection: &mut Transport) -> io::Result<()> {
     let mut rest = BytesMut::with_capacity(4096);
     while poll_fn(|cx| connection.poll_read(cx, &mut rest)).await? > 0 {
         rest.clear();

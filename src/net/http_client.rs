@@ -75,8 +75,10 @@ impl Url {
             Some("https") => (true, 443),
             _ => return Err(HttpError::InvalidUrl),
         };
-        let host = uri.host().filter(|host| !host.is_empty());
-        let host = host.ok_or(HttpError::InvalidUrl)?;
+        let host = uri
+            .host()
+            .filter(|host| !host.is_empty())
+            .ok_or(HttpError::InvalidUrl)?;
         let authority = uri.authority().map_or("", |authority| authority.as_str());
         let (user, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
         let port = if authority == host {
@@ -138,9 +140,10 @@ fn percent_decode(text: &str) -> Vec<u8> {
     let mut parts = text.split('%');
     let mut decoded = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
-        let escape = part.split_at_checked(2);
-        let escape = escape.and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
-        let (byte, rest) = escape.unwrap_or((b'%', part));
+        let (byte, rest) = part
+            .split_at_checked(2)
+            .and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)))
+            .unwrap_or((b'%', part));
         decoded.push(byte);
         decoded.extend_from_slice(rest.as_bytes());
     }

@@ -7,14 +7,14 @@ use tokio::task::LocalSet;
 use super::*;
 use crate::listener::ListenOptions;
 
-/// Says what was asked, in one piece or in several.
+/// Echoes the path and the `Accept` header, or streams a body for `/pieces`.
 struct Echo;
 
 impl Site for Echo {
-    fn page(&self, asked: Asked) -> LocalBoxFuture<'static, Page> {
+    fn page(&self, request: Asked) -> LocalBoxFuture<'static, Page> {
         Box::pin(async move {
-            if asked.path != "/pieces" {
-                return Page::text(200, format!("{} {}", asked.path, asked.accept));
+            if request.path != "/pieces" {
+                return Page::text(200, format!("{} {}", request.path, request.accept));
             }
             let (give, pieces) = mpsc::channel(1);
             tokio::task::spawn_local(async move {
@@ -33,23 +33,24 @@ impl Site for Echo {
     }
 }
 
-/// What comes back for these bytes, until the other side closes.
-async fn answer(address: SocketAddr, request: &[u8]) -> String {
+/// Sends `request` and reads until the server closes the connection.
+async fn fetch(address: SocketAddr, request: &[u8]) -> String {
     let mut connection = TcpStream::connect(address).await.unwrap();
     connection.write_all(request).await.unwrap();
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await.unwrap();
+    response
 }
 
-/// Runs a test beside a site, and sees that it ends when it is told to.
-async fn beside_a_site<T>(test: impl AsyncFnOnce(SocketAddr) -> T) -> T {
+/// Runs a test against a server, then checks that the server stops on shutdown.
+async fn with_server<T>(test: impl AsyncFnOnce(SocketAddr) -> T) -> T {
     let local = LocalSet::new();
     local
         .run_until(async {
             let any = (Ipv4Addr::LOCALHOST, 0).into();
             let listener = Listener::bind(any, &ListenOptions::default()).unwrap();
-            let (address, shutdown) = (listener.address(), Shutdown::new());
+            let address = listener.address();
+            let shutdown = Shutdown::new();
             let served = serve(listener, Rc::new(Echo), shutdown.clone());
             let served = tokio::task::spawn_local(served);
             let outcome = test(address).await;
@@ -61,14 +62,14 @@ async fn beside_a_site<T>(test: impl AsyncFnOnce(SocketAddr) -> T) -> T {
 }
 
 #[tokio::test]
-async fn pages_are_given_whole_or_in_pieces_and_the_connection_is_closed() {
-    beside_a_site(async |address| {
+async fn fixed_and_streamed_bodies_are_sent_and_the_connection_is_closed() {
+    with_server(async |address| {
         let request = b"GET /a?b=c HTTP/1.1\r\nHost: h\r\nAccept: x\r\naccept: y\r\n\r\n";
-        let whole = answer(address, request).await;
+        let whole = fetch(address, request).await;
         assert!(whole.starts_with("HTTP/1.1 200 OK\r\n"), "{whole}");
         assert!(whole.contains("\r\nContent-Length: 6\r\n"), "{whole}");
         assert!(whole.ends_with("\r\n\r\n/a x,y"), "{whole}");
-        let pieces = answer(address, b"GET /pieces HTTP/1.1\r\n\r\n").await;
+        let pieces = fetch(address, b"GET /pieces HTTP/1.1\r\n\r\n").await;
         assert!(
             pieces.contains("\r\nTransfer-Encoding: chunked\r\n"),
             "{pieces}"
@@ -77,17 +78,17 @@ async fn pages_are_given_whole_or_in_pieces_and_the_connection_is_closed() {
             pieces.ends_with("\r\n\r\n4\r\none \r\n3\r\ntwo\r\n0\r\n\r\n"),
             "{pieces}"
         );
-        let old = answer(address, b"GET /pieces HTTP/1.0\r\n\r\n").await;
+        let old = fetch(address, b"GET /pieces HTTP/1.0\r\n\r\n").await;
         assert!(old.ends_with("\r\n\r\none two"), "{old}");
-        let head = answer(address, b"HEAD /a HTTP/1.1\r\n\r\n").await;
+        let head = fetch(address, b"HEAD /a HTTP/1.1\r\n\r\n").await;
         assert!(head.ends_with("\r\n\r\n"), "{head}");
     })
     .await;
 }
 
 #[tokio::test]
-async fn what_is_no_request_is_refused_with_a_sentence() {
-    beside_a_site(async |address| {
+async fn invalid_requests_get_an_error_status() {
+    with_server(async |address| {
         let long = [b"GET /".as_slice(), &vec![b'a'; 2 * HEAD_BYTES_MAX]].concat();
         let posted = b"POST / HTTP/1.1\r\nContent-Length: 3\r\n\r\nabc";
         let requests: [(&[u8], &str); 4] = [
@@ -97,7 +98,7 @@ async fn what_is_no_request_is_refused_with_a_sentence() {
             (&b"GET / HTTP/1.1\r\n".repeat(2), "400 Bad Request"),
         ];
         for (request, status) in requests {
-            let refused = answer(address, request).await;
+            let refused = fetch(address, request).await;
             assert!(
                 refused.starts_with(&format!("HTTP/1.1 {status}\r\n")),
                 "{refused}"
@@ -108,28 +109,28 @@ async fn what_is_no_request_is_refused_with_a_sentence() {
 }
 
 #[tokio::test]
-async fn who_has_too_many_connections_gets_no_more_and_nobody_holds_up_the_end() {
-    beside_a_site(async |address| {
+async fn connections_per_address_are_limited_and_idle_ones_do_not_delay_shutdown() {
+    with_server(async |address| {
         let mut idle = Vec::new();
         for _ in 0..CONNECTIONS_PER_ADDRESS_MAX {
             idle.push(TcpStream::connect(address).await.unwrap());
         }
         let mut refused = TcpStream::connect(address).await.unwrap();
         assert_eq!(refused.read(&mut [0; 1]).await.unwrap(), 0);
-        // One that leaves makes room again.
+        // Closing one connection frees a slot.
         drop(idle.pop());
         let request = b"GET /a HTTP/1.1\r\n\r\n";
-        while !matches!(try_answer(address, request).await, Ok(answer) if answer.ends_with("/a ")) {
+        while !matches!(try_fetch(address, request).await, Ok(response) if response.ends_with("/a ")) {
         }
         idle
     })
     .await;
 }
 
-async fn try_answer(address: SocketAddr, request: &[u8]) -> io::Result<String> {
+async fn try_fetch(address: SocketAddr, request: &[u8]) -> io::Result<String> {
     let mut connection = TcpStream::connect(address).await?;
     connection.write_all(request).await?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await?;
+    Ok(response)
 }

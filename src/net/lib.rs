@@ -1,13 +1,16 @@
-//! Connections: sockets, frames, limits. Knows sizes and order, and of Kafka's requests only
-//! those with which a connection begins: ApiVersions, SaslHandshake and SaslAuthenticate.
+//! Networking: listeners, connections, framing, TLS and connection limits.
 //!
-//! A [`Network`] opens ports and connections, [`listener`] accepts, and [`tls`] protects either. [`connection::serve`] is one
-//! future per connection, which reads frames ([`frame`]), asks a [`Service`] about each and writes the
-//! answers in the order of the requests. Called by the broker's start and by tests, which hand in an
-//! in-memory pipe instead of a socket.
-//! Its invariant: what one connection can hold in memory has a limit with a name
-//! ([`ConnectionLimits`]), and what all of them can hold has one too ([`Credits`] for requests that
-//! arrive or are answered, [`WaitingBytes`] for what waits).
+//! The only Kafka requests that this crate understands are those that set up a connection:
+//! ApiVersions, SaslHandshake and SaslAuthenticate.
+//!
+//! A [`Network`] opens listeners and outgoing connections, [`listener`] accepts connections, and
+//! [`tls`] encrypts both kinds. [`connection::serve`] runs one future per accepted connection,
+//! which reads frames, passes each to a [`Service`] and writes the responses in request order.
+//! [`connector`] is the client side. Tests use in-memory pipes in place of sockets.
+//!
+//! Invariant: memory is bounded for each connection ([`ConnectionLimits`]) and for all of them
+//! together ([`Credits`] for requests that are being received or handled, [`WaitingBytes`] for
+//! unsent responses and long polls).
 
 mod access_token;
 pub mod connection;
@@ -54,70 +57,70 @@ pub use transport::{Stream, Transport};
 pub use turn::in_turns;
 pub use waiting_bytes::WaitingBytes;
 
-/// A boxed future that stays on its thread.
+/// A boxed future that is not `Send`.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// Who answers the frames of one connection.
+/// The request handler of one connection.
 ///
-/// A frame for which [`may_pipeline`](Service::may_pipeline) says no is given to
-/// [`call`](Service::call) only when everything before it has been answered; those for which it
-/// says yes may be in flight together. So requests take effect in the order in which they came, as
-/// with Kafka, which reads the next one only after the answer.
+/// Frames for which [`may_pipeline`](Service::may_pipeline) is `true` may be in flight together.
+/// Any other frame is passed to [`call`](Service::call) only after all earlier requests have
+/// completed. Requests therefore take effect in arrival order, as in Kafka, which reads the next
+/// request only after sending the response.
 pub trait Service: 'static {
-    /// Whether the frame may be begun while earlier ones of its kind are still in flight.
+    /// Whether the request may start while earlier pipelined requests are in flight.
     fn may_pipeline(&self, frame: &[u8]) -> bool;
 
-    /// Whether a request that waits changes nothing and may be forgotten when the broker stops: a
-    /// long poll, which would hold the stop up.
+    /// Whether the request is a long poll without side effects, which may be dropped so that it
+    /// does not delay shutdown.
     fn may_abandon(&self, _frame: &[u8]) -> bool {
         false
     }
 
-    /// Another request has come that is not begun before those in flight are answered. Said again whenever
-    /// the connection wakes while that is so.
+    /// Signals that another request is blocked behind those in flight. Called on every poll of the
+    /// connection while that is the case.
     fn note_another(&self) {}
 
-    /// Whether nobody waits for the answer any more once the client has stopped sending. Clients of
-    /// Kafka may do that and still read what they asked for.
+    /// Whether the request is dropped when the client closes its sending side. The default is
+    /// `false`, because Kafka clients may half-close and still read their responses.
     fn ends_with_client(&self, _frame: &[u8]) -> bool {
         false
     }
 
-    /// Where the time until the frame is answered is counted.
+    /// Returns the histogram that records the latency of the request.
     fn times(&self, _frame: &[u8]) -> Option<RequestTimes> {
         None
     }
 
-    /// How the client calls itself, for people.
+    /// The client id, for log messages.
     fn client(&self) -> String {
         String::new()
     }
 
-    /// The largest frame that is taken at this moment, where that is less than the connection's limit.
+    /// The current maximum frame size. [`ConnectionLimits::frame_bytes_max`] applies as well.
     fn frame_bytes_max(&self) -> usize {
         usize::MAX
     }
 
-    /// Whether the client has yet to say who it is, for which it has [`ConnectionLimits::login`].
+    /// Whether the client still has to authenticate, within [`ConnectionLimits::login`].
     fn awaits_login(&self) -> bool {
         false
     }
 
-    /// Begins to answer a frame (without its size). The future is polled once before the next
-    /// frame is looked at, so what it does before its first wait is done in order. It is dropped
-    /// unfinished if the connection breaks.
+    /// Handles a frame, given without its size prefix. The future is polled once before the next
+    /// frame is examined, so the work before its first `await` happens in request order. The future
+    /// is dropped if the connection fails.
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply>;
 }
 
-/// What becomes of a request.
+/// The outcome of a request.
 #[derive(Debug)]
 pub enum Reply {
-    /// An answer.
+    /// Sends a response.
     Respond(Response),
-    /// No answer: a produce with acks=0.
+    /// Sends no response, as for Produce with acks=0.
     Silent,
-    /// The connection is closed once earlier answers are written; the reason is logged.
+    /// Closes the connection after writing earlier responses, and logs the reason.
     Close(String),
-    /// The same after this answer.
+    /// Sends a response, then closes the connection and logs the reason.
     RespondAndClose(Response, String),
 }

@@ -1,45 +1,44 @@
-//! The limits of one connection, each with its name and its default.
+//! The per-connection limits and their defaults.
 
 use std::time::Duration;
 
 use super::turn::TURN;
 
-/// What one connection may take. Shared by all connections of a listener.
+/// The limits that apply to each connection of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// The largest frame, `socket.request.max.bytes`. A larger one closes the connection.
+    /// The maximum frame size: `socket.request.max.bytes`. A larger frame closes the connection.
     pub frame_bytes_max: usize,
-    /// Requests being answered at once. Further ones wait in the socket.
+    /// The maximum number of requests in flight. Further requests stay in the socket.
     pub requests_in_flight_max: usize,
-    /// Bytes of the requests being answered at once; one request may exceed it.
+    /// The maximum total size of the requests in flight. One request may exceed it.
     pub bytes_in_flight_max: usize,
-    /// Answers in memory that the client has not taken; no request is begun above it. Ranges of
-    /// files hold no memory and do not count.
+    /// No request starts while this many response bytes are unsent. File ranges take no memory and
+    /// do not count.
     pub pending_write_bytes_max: usize,
-    /// How long a connection may say nothing, `connections.max.idle.ms`.
+    /// The idle timeout: `connections.max.idle.ms`.
     pub idle: Duration,
-    /// How long a request that was begun may take to arrive, `milena.frame.stall.ms`, beside the
-    /// time its bytes take at the rate below.
+    /// The timeout for receiving the rest of a partial request: `milena.frame.stall.ms`. Received
+    /// bytes extend it according to `frame_bytes_per_second_min`.
     pub frame_stall: Duration,
-    /// The slowest rate at which a request may arrive for as long as its size demands.
+    /// The lowest sustained rate at which a request arrives without timing out.
     pub frame_bytes_per_second_min: u64,
-    /// How long a client may take to accept another 16 KiB of its answers or their end,
+    /// The time in which a client must read another 16 KiB of its responses, or all of them:
     /// `milena.write.stall.ms`.
     pub write_stall: Duration,
-    /// The same while the broker stops.
+    /// The value of `write_stall` during shutdown.
     pub stopping_write_stall: Duration,
-    /// How long a client may take to move another eighth of the memory it occupies, be it a request
-    /// half sent or answers not read, while others need that memory.
+    /// The time in which a client must transfer an eighth of the memory it holds, in a partial
+    /// request or in unread responses, while other connections wait for that memory.
     pub needed_stall: Duration,
-    /// How long a client may take to say who it is, where it has to: `milena.authentication.timeout.ms`.
+    /// The authentication timeout: `milena.authentication.timeout.ms`.
     pub login: Duration,
-    /// How long requests in flight are waited for once the client has closed its side, or the
-    /// broker is stopping.
+    /// How long requests in flight may run after the client has half-closed or shutdown has begun.
     pub shutdown_grace: Duration,
-    /// How long a connection works before others of its thread have their turn. One request may
-    /// take longer.
+    /// How long a connection runs before it yields to the others on its thread. A single request
+    /// may take longer.
     pub turn: Duration,
-    /// From how long on a request is named in the log, `milena.slow.request.ms`.
+    /// The latency at which a request is logged as slow: `milena.slow.request.ms`.
     pub slow_request: Duration,
 }
 

@@ -1,7 +1,8 @@
-//! Listening: opens a port, counts connections, hands them over.
+//! Binds a port, accepts connections and applies the connection quotas.
 //!
-//! Called by the broker's start, once per listener; what a simulated network opens is served alike. Accepting never spins: when the process is out
-//! of descriptors it pauses, and when `max.connections` is reached it waits until one leaves.
+//! The broker runs one [`Listener`] per configured listener, on a real or a simulated network. The
+//! accept loop never spins: it pauses when the process is out of file descriptors, and waits for a
+//! connection to close when `max.connections` is reached.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,13 +18,13 @@ use super::shutdown::Shutdown;
 use super::transport::{Stream, Transport};
 use milena_telemetry::warnings::RateLimitedWarnings;
 
-/// How long accepting pauses when it fails for want of descriptors or memory.
+/// The pause after `accept` fails for lack of file descriptors or memory.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How the sockets of a listener are made.
+/// The socket options of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenOptions {
-    /// How many connections the kernel keeps for us, `socket.listen.backlog.size`.
+    /// The length of the kernel's accept queue: `socket.listen.backlog.size`.
     pub backlog: u32,
     /// `socket.send.buffer.bytes`; `None` leaves it to the operating system.
     pub send_buffer_bytes: Option<u32>,
@@ -41,35 +42,36 @@ impl Default for ListenOptions {
     }
 }
 
-/// An open port.
+/// A listening port.
 #[derive(Debug)]
 pub struct Listener {
     port: Port,
     address: SocketAddr,
 }
 
-/// Where connections come from.
+/// The source of incoming connections.
 #[derive(Debug)]
 enum Port {
     Socket(TcpListener),
-    /// What a network that is not this machine's has connected.
+    /// Connections delivered by a simulated network.
     Arriving(mpsc::Receiver<Box<dyn Stream>>),
 }
 
-/// One end of a connection, not yet bound to the runtime of the thread that will serve it.
+/// An accepted stream that is not yet registered with the runtime of the thread that will serve it.
 #[derive(Debug)]
 pub enum AcceptedStream {
-    /// A socket without blocking.
+    /// A non-blocking TCP socket.
     Tcp(std::net::TcpStream),
-    /// Anything else.
+    /// A stream of a custom [`Network`](crate::Network).
     Other(Box<dyn Stream>),
 }
 
 impl AcceptedStream {
-    /// Takes the connection over, on the thread that serves it.
+    /// Registers the stream with the current runtime. Call it on the thread that serves the
+    /// connection.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// If the socket cannot be configured or registered.
     pub fn into_transport(self) -> io::Result<Transport> {
         match self {
             AcceptedStream::Tcp(stream) => Transport::from_accepted(stream),
@@ -81,19 +83,19 @@ impl AcceptedStream {
 /// A connection that was accepted and counted. May be sent to another thread.
 #[derive(Debug)]
 pub struct Accepted {
-    /// Our end of it.
+    /// The server's end of the connection.
     pub stream: AcceptedStream,
-    /// Who connected.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// Its place among the connections; drop it when the connection ends.
+    /// The connection's slot in the quota. Drop it when the connection closes.
     pub slot: ConnectionSlot,
 }
 
 impl Listener {
-    /// Opens a port; port 0 lets the operating system choose one. Needs a tokio runtime.
+    /// Binds `address`; port 0 lets the operating system choose. Requires a tokio runtime.
     ///
     /// # Errors
-    /// [`NetError::AddressInUse`] if somebody listens there already.
+    /// [`NetError::AddressInUse`] if another socket is listening there.
     pub fn bind(address: SocketAddr, options: &ListenOptions) -> Result<Listener, NetError> {
         let open = || -> io::Result<(TcpListener, SocketAddr)> {
             let socket = match address {
@@ -127,8 +129,8 @@ impl Listener {
         }
     }
 
-    /// A port of a network that is not this machine's, which sends what was connected to it. Dropping
-    /// the listener closes the channel, and with it the port.
+    /// Creates a listener for a simulated network, which delivers connections through the channel.
+    /// Dropping the listener closes the channel and thereby the port.
     pub fn arriving(address: SocketAddr, connections: mpsc::Receiver<Box<dyn Stream>>) -> Listener {
         Listener {
             port: Port::Arriving(connections),
@@ -136,14 +138,14 @@ impl Listener {
         }
     }
 
-    /// Where it listens, with the port that was chosen.
+    /// The bound address, including the port that was chosen for port 0.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Accepts connections until the broker stops, and hands each to `hand_over`, which must not
-    /// wait. Connections beyond the quota of their address are closed; beyond the quota of all
-    /// they stay in the kernel's queue.
+    /// Accepts connections until shutdown and passes each to `hand_over`, which must not block.
+    /// Connections above the per-address limit are closed. Connections above the total limit stay
+    /// in the kernel's accept queue.
     pub async fn run(
         mut self,
         quota: ConnectionQuota,
@@ -171,7 +173,7 @@ impl Listener {
     ) -> Option<Accepted> {
         if quota.is_full() {
             warnings.warn(format_args!(
-                "{} connections are open, which is max.connections: further ones wait",
+                "max.connections is reached with {} open connections; new connections wait until one closes",
                 quota.open()
             ));
         }
@@ -186,13 +188,13 @@ impl Listener {
                 return None;
             }
         };
-        // A listener for both families shows addresses of the older one as those of the newer.
+        // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
         peer.set_ip(peer.ip().to_canonical());
         // A limit may have been lowered, or reached by another listener, while this one waited.
         quota.room().await;
         let Some(slot) = quota.enter(peer.ip()) else {
             warnings.warn(format_args!(
-                "closed a connection from {}: too many from this address, or too often",
+                "closed a connection from {}: the address exceeds max.connections.per.ip or its connection_creation_rate quota",
                 peer.ip()
             ));
             return None;
@@ -214,14 +216,14 @@ impl Port {
                     let peer = stream.peer_address();
                     Ok((AcceptedStream::Other(stream), peer))
                 }
-                // The network is gone: nobody will come.
+                // The network was dropped, so no further connection can arrive.
                 None => std::future::pending().await,
             },
         }
     }
 }
 
-/// Errors about a connection that was gone before it was accepted: the next one may be fine.
+/// Whether an `accept` error affects only one connection, so that the next call may succeed.
 fn concerns_one_client(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_in_use_is_told_as_such() {
+    async fn binding_a_used_port_returns_address_in_use() {
         let first = Listener::bind(loopback(), &ListenOptions::default()).expect("a free port");
         assert_ne!(first.address().port(), 0);
         let second = Listener::bind(first.address(), &ListenOptions::default());
@@ -282,7 +284,7 @@ mod tests {
         assert_eq!(quota.open(), 0);
         assert_eq!((metrics.opened.get(), metrics.open.get()), (1, 0));
         let _third = TcpStream::connect(address).expect("accepted");
-        accepted.recv().await.expect("its place is free again");
+        accepted.recv().await.expect("the slot is free again");
         shutdown.begin();
         run.await.expect("the listener returns");
     }

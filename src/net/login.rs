@@ -1,8 +1,8 @@
-//! A network on which every new connection logs in by SASL before anybody gets it.
+//! Client-side SASL: a [`Network`] wrapper that authenticates every new connection.
 //!
-//! Lies over the one that makes connections, with TLS or without. Used between brokers, towards controllers and by clients in
-//! Rust. Invariant: what comes out of [`connect`](Network::connect) is authenticated, and so is the broker where
-//! the mechanism has that.
+//! It wraps a plaintext or TLS network, and is used between brokers, towards controllers and by the
+//! Rust clients. Invariant: a connection returned by [`connect`](Network::connect) is
+//! authenticated, mutually if the mechanism supports it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,12 +24,13 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{decode_response, encode_request};
 
-/// The versions in which it speaks: every broker since Kafka 2.2 knows them, and tells how long a login holds.
+/// The version of both SASL requests. Kafka supports it since 2.2, and it returns the session
+/// lifetime.
 const VERSION: i16 = 1;
-/// How we call ourselves meanwhile.
+/// The client id in SASL requests.
 const CLIENT_ID: &str = "milena";
 
-/// See the module.
+/// A [`Network`] whose outgoing connections are authenticated with SASL.
 pub struct LoggingIn {
     network: Arc<dyn Network>,
     login: Arc<ClientLogin>,
@@ -58,11 +59,11 @@ impl From<String> for LoginError {
     }
 }
 
-/// How long each peer let the last connection be used.
+/// The session lifetime that each peer granted to the last connection.
 type Lifetimes = BTreeMap<(String, u16), Duration>;
 
 impl LoggingIn {
-    /// Logs in on each connection of this network.
+    /// Wraps `network`.
     pub fn over(network: Arc<dyn Network>, login: ClientLogin, random: Random) -> LoggingIn {
         LoggingIn {
             issuer_network: Arc::clone(&network),
@@ -85,9 +86,11 @@ impl LoggingIn {
 
     /// Returns the message with which a peer rejected the last connection attempt, if it did.
     pub fn rejection(&self, host: &str, port: u16) -> Option<String> {
-        let rejections = self.rejections.lock();
-        let rejections = rejections.unwrap_or_else(PoisonError::into_inner);
-        rejections.get(&(host.to_owned(), port)).cloned()
+        self.rejections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&(host.to_owned(), port))
+            .cloned()
     }
 }
 
@@ -102,8 +105,10 @@ impl Network for LoggingIn {
 
     fn connect(&self, host: &str, port: u16) -> Connecting {
         let connecting = self.network.connect(host, port);
-        let (login, random) = (Arc::clone(&self.login), (self.random)());
-        let (lifetimes, peer) = (Arc::clone(&self.lifetimes), (host.to_owned(), port));
+        let login = Arc::clone(&self.login);
+        let random = (self.random)();
+        let lifetimes = Arc::clone(&self.lifetimes);
+        let peer = (host.to_owned(), port);
         let issuer_network = Arc::clone(&self.issuer_network);
         let tokens = Arc::clone(&self.tokens);
         let rejections = Arc::clone(&self.rejections);
@@ -154,46 +159,48 @@ impl Network for LoggingIn {
     }
 
     fn lifetime(&self, host: &str, port: u16) -> Option<Duration> {
-        let lifetimes = self.lifetimes.lock();
-        let lifetimes = lifetimes.unwrap_or_else(PoisonError::into_inner);
-        lifetimes.get(&(host.to_owned(), port)).copied()
+        self.lifetimes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&(host.to_owned(), port))
+            .copied()
     }
 }
 
-/// Logs in, and gives how long that holds; `None` is for ever.
+/// Runs the SASL exchange. Returns the session lifetime, or `None` if it is unlimited.
 async fn log_in(
     transport: &mut Transport,
     login: &ClientLogin,
-    (mut client, mut said): (ClientExchange, Vec<u8>),
+    (mut client, mut message): (ClientExchange, Vec<u8>),
 ) -> Result<Option<Duration>, LoginError> {
     let mechanism = login.mechanism.name();
     let handshake = message!(SaslHandshakeRequest {
         mechanism: StrBytes::from(mechanism),
     });
-    let answer = exchange(transport, handshake).await?;
-    if answer.error_code != 0 {
-        let enabled: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
+    let response = exchange(transport, handshake).await?;
+    if response.error_code != 0 {
+        let enabled: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
         let enabled = enabled.join(", ");
         return Err(LoginError::Rejected(format!(
-            "the broker has only {enabled}"
+            "the broker does not enable {mechanism}; its mechanisms are {enabled}"
         )));
     }
     loop {
         let token = message!(SaslAuthenticateRequest {
-            auth_bytes: said.into(),
+            auth_bytes: message.into(),
         });
-        let answer = exchange(transport, token).await?;
-        if answer.error_code != 0 {
-            let reason = answer.error_message;
+        let response = exchange(transport, token).await?;
+        if response.error_code != 0 {
+            let reason = response.error_message;
             return Err(LoginError::Rejected(reason.map_or_else(
-                || format!("error {}", answer.error_code),
+                || format!("error {}", response.error_code),
                 |reason| reason.to_string(),
             )));
         }
-        match client.answer(&answer.auth_bytes)? {
-            Some(next) => said = next,
+        match client.answer(&response.auth_bytes)? {
+            Some(next) => message = next,
             None => {
-                let lifetime = u64::try_from(answer.session_lifetime_ms).unwrap_or(0);
+                let lifetime = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
                 return Ok((lifetime > 0).then(|| Duration::from_millis(lifetime)));
             }
         }
@@ -204,11 +211,11 @@ async fn exchange<R>(transport: &mut Transport, request: R) -> Result<R::Respons
 where
     R: Request + RequestResponsePair,
 {
-    let request = encode_request(0, VERSION, Some(CLIENT_ID), &request);
-    let frame = ask(transport, request.map_err(|error| error.to_string())?).await?;
-    let answer = decode_response::<R::Response>(frame, VERSION);
-    answer
-        .map(|(_, answer)| answer)
+    let request =
+        encode_request(0, VERSION, Some(CLIENT_ID), &request).map_err(|error| error.to_string())?;
+    let frame = ask(transport, request).await?;
+    decode_response::<R::Response>(frame, VERSION)
+        .map(|(_, response)| response)
         .map_err(|error| error.to_string())
 }
 
@@ -225,16 +232,16 @@ mod tests {
     };
     use milena_wire::protocol::{decode_body, encode_response, parse_request};
 
-    /// One connection, to the test.
+    /// A network with a single connection, which leads to the test.
     struct Pipe(Mutex<Option<DuplexStream>>);
 
     impl Network for Pipe {
         fn resolve(&self, _: &str, _: u16) -> io::Result<SocketAddr> {
-            unreachable!("nobody listens")
+            unreachable!("the client does not listen")
         }
 
         fn listen(&self, _: SocketAddr, _: &ListenOptions) -> Result<Listener, NetError> {
-            unreachable!("nobody listens")
+            unreachable!("the client does not listen")
         }
 
         fn connect(&self, _: &str, _: u16) -> Connecting {
@@ -243,21 +250,21 @@ mod tests {
         }
     }
 
-    async fn answer<R: Request>(pipe: &mut DuplexStream, answer: impl Answer) -> R {
+    async fn respond<R: Request>(pipe: &mut DuplexStream, response: impl Answer) -> R {
         let size = pipe.read_u32().await.unwrap();
         let mut frame = vec![0; size as usize];
         pipe.read_exact(&mut frame).await.unwrap();
         let head = parse_request(frame.into()).unwrap();
-        let bytes = encode_response(head.correlation_id, head.api_version, &answer).unwrap();
+        let bytes = encode_response(head.correlation_id, head.api_version, &response).unwrap();
         pipe.write_all(&bytes.read_to_bytes().unwrap())
             .await
             .unwrap();
         decode_body(head.body, head.api_version).unwrap()
     }
 
-    /// What comes of a connection to a broker that answers this way, and how long it may be used.
+    /// Connects to a broker that sends this response. Returns the result and the session lifetime.
     async fn connect(
-        answered: SaslAuthenticateResponse,
+        response_to_send: SaslAuthenticateResponse,
     ) -> (io::Result<Transport>, Option<Duration>) {
         let (ours, mut theirs) = tokio::io::duplex(4096);
         let login = ClientLogin::new(Mechanism::Plain, "alice", "secret", false);
@@ -265,9 +272,9 @@ mod tests {
         let network = LoggingIn::over(network, login, Arc::new(|| [1; 16]));
         let serving = async {
             let request: SaslHandshakeRequest =
-                answer(&mut theirs, SaslHandshakeResponse::default()).await;
+                respond(&mut theirs, SaslHandshakeResponse::default()).await;
             assert_eq!(&*request.mechanism, "PLAIN");
-            let request: SaslAuthenticateRequest = answer(&mut theirs, answered).await;
+            let request: SaslAuthenticateRequest = respond(&mut theirs, response_to_send).await;
             assert_eq!(request.auth_bytes, Bytes::from_static(b"\0alice\0secret"));
         };
         let (connected, ()) = tokio::join!(network.connect("peer", 9092), serving);
@@ -276,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_is_handed_out_when_its_login_is_done() {
+    async fn connect_returns_after_authentication_and_records_the_session_lifetime() {
         let lifetime = message!(SaslAuthenticateResponse {
             session_lifetime_ms: 9000
         });
@@ -286,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_login_that_fails_is_told_without_the_password() {
+    async fn an_authentication_error_does_not_contain_the_password() {
         let refused = message!(SaslAuthenticateResponse {
             error_code: 58,
             error_message: Some("no".into()),

@@ -1,7 +1,7 @@
-//! The network as a broker sees it: names, ports to listen on, hosts to connect to.
+//! The network abstraction: name resolution, listening and connecting.
 //!
-//! Handed in, like the disk: [`SystemNetwork`] is the one of this machine, and a simulated one knows
-//! its own hosts and delivers when its seed says so. Nothing else in the library opens a socket.
+//! The network is injected, like the disk. [`SystemNetwork`] uses the operating system; the
+//! simulation provides a deterministic one. Nothing else in the library opens a socket.
 
 use std::future::Future;
 use std::io;
@@ -15,44 +15,44 @@ use super::error::NetError;
 use super::listener::{ListenOptions, Listener};
 use super::transport::Transport;
 
-/// A connection that is being made.
+/// A connection attempt in progress.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Transport>> + Send>>;
 
-/// See the module.
+/// Resolves names, opens listeners and makes outgoing connections.
 pub trait Network: Send + Sync {
-    /// The address to listen on for a name or an address of this host. Looks it up in place, so it is
-    /// for the start and for people's orders.
+    /// Resolves a local host name or address to a bind address. It blocks, so it is meant for
+    /// startup and administrative operations.
     ///
     /// # Errors
-    /// If nobody knows the name.
+    /// If the name cannot be resolved.
     fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr>;
 
-    /// Opens a port; port 0 lets the network choose one. Needs a tokio runtime.
+    /// Opens a listener; port 0 lets the network choose. Requires a tokio runtime.
     ///
     /// # Errors
-    /// [`NetError::AddressInUse`] if somebody listens there already.
+    /// [`NetError::AddressInUse`] if the address already has a listener.
     fn listen(&self, address: SocketAddr, options: &ListenOptions) -> Result<Listener, NetError>;
 
-    /// Connects to a port of another host, or of this one. There is no deadline: whoever waits sets
-    /// one. Needs a tokio runtime.
+    /// Connects to `host:port`. The caller applies the timeout. Requires a tokio runtime.
     fn connect(&self, host: &str, port: u16) -> Connecting;
 
-    /// How long the last connection to this port may be used (KIP-368); `None` is for ever.
+    /// The SASL session lifetime of the last connection to this address (KIP-368), or `None` if
+    /// unlimited.
     fn lifetime(&self, _host: &str, _port: u16) -> Option<Duration> {
         None
     }
 }
 
-/// The sockets and the names of this machine.
+/// The operating system's sockets and resolver.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemNetwork;
 
 impl Network for SystemNetwork {
     fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
-        let mut addresses = (host, port).to_socket_addrs()?;
-        addresses
+        (host, port)
+            .to_socket_addrs()?
             .next()
-            .ok_or_else(|| io::Error::other("it has no address"))
+            .ok_or_else(|| io::Error::other("the name resolves to no address"))
     }
 
     fn listen(&self, address: SocketAddr, options: &ListenOptions) -> Result<Listener, NetError> {
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn this_machine_listens_and_connects_by_name() {
+    async fn the_system_network_resolves_and_connects_by_name() {
         let network = SystemNetwork;
         let address = network
             .resolve("localhost", 0)
@@ -84,7 +84,7 @@ mod tests {
         let listener = std::net::TcpListener::bind(address).expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         let connected = network.connect("localhost", port).await;
-        let (accepted, _) = listener.accept().expect("somebody connected");
+        let (accepted, _) = listener.accept().expect("a connection");
         let (Ok(Transport::Tcp(mut ours)), Ok(Transport::Tcp(mut theirs))) =
             (connected, Transport::from_accepted(accepted))
         else {
@@ -92,8 +92,8 @@ mod tests {
         };
         ours.write_all(b"hello").await.expect("open");
         drop(ours);
-        let mut heard = String::new();
-        theirs.read_to_string(&mut heard).await.expect("text");
-        assert_eq!(heard, "hello");
+        let mut received = String::new();
+        theirs.read_to_string(&mut received).await.expect("text");
+        assert_eq!(received, "hello");
     }
 }

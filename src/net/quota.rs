@@ -13,14 +13,15 @@ use milena_security::TokenBucket;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_wire::model::Moment;
 
-/// The limits; they may be changed while connections are open, which closes none.
+/// The limits on open connections. Lowering them closes no connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuotaLimits {
-    /// Of all addresses together. Above it nobody is accepted until one leaves.
+    /// The limit for all addresses together. At the limit, accepting pauses until a connection
+    /// closes.
     pub total: usize,
-    /// Of one address. Above it a connection is closed at once.
+    /// The limit per address. Further connections are closed immediately.
     pub per_address: usize,
-    /// Of particular addresses.
+    /// Overrides of `per_address`.
     pub overrides: HashMap<IpAddr, usize>,
 }
 
@@ -39,13 +40,13 @@ pub struct ListenerLimits {
     pub burst: Duration,
 }
 
-/// Who says how often each address may connect.
+/// A rate limit on new connections per client address.
 pub trait Admission: std::fmt::Debug + Send + Sync {
-    /// Whether this one may once more, now; then that is counted.
+    /// Returns whether the address may open a connection now, and counts it if so.
     fn admits(&self, address: IpAddr) -> bool;
 }
 
-/// Counts the connections of all listeners; clones count together.
+/// Counts the connections of all listeners. Clones share the counts.
 #[derive(Debug, Clone)]
 pub struct ConnectionQuota {
     shared: Arc<Shared>,
@@ -99,17 +100,17 @@ impl State {
     }
 }
 
-/// One counted connection; dropping it gives the place back.
+/// A counted connection. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct ConnectionSlot {
     shared: Arc<Shared>,
-    /// None for a connection from inside this process.
+    /// `None` for an in-process connection.
     address: Option<IpAddr>,
     listener: Arc<str>,
 }
 
 impl ConnectionQuota {
-    /// Counts from zero, and shows it.
+    /// Creates a quota with no connections, which reports to `metrics`.
     pub fn new(limits: QuotaLimits, metrics: ConnectionMetrics) -> ConnectionQuota {
         ConnectionQuota {
             shared: Arc::new(Shared {
@@ -152,23 +153,23 @@ impl ConnectionQuota {
         }
     }
 
-    /// Lets somebody say how often each address may connect. Whoever is named first stays.
+    /// Installs the per-address rate limit. Later calls have no effect.
     pub fn be_admitted_by(&self, admission: impl Admission + 'static) {
         self.shared.admission.get_or_init(|| Box::new(admission));
     }
 
-    /// Changes the limits from now on.
+    /// Replaces the limits.
     pub fn set_limits(&self, limits: QuotaLimits) {
         self.shared.lock().limits = limits;
         self.shared.changed.notify_waiters();
     }
 
-    /// Waits until there is room for one more connection of anybody.
+    /// Waits until the total and listener limits allow another connection.
     pub async fn room(&self) {
         loop {
             let changed = self.shared.changed.notified();
             tokio::pin!(changed);
-            // Registered before looking, so that a connection that leaves in between is noticed.
+            // Registered before the check, so that a concurrent close is not missed.
             changed.as_mut().enable();
             if !self.is_full() {
                 return;
@@ -177,12 +178,13 @@ impl ConnectionQuota {
         }
     }
 
-    /// Whether nobody is accepted until one leaves.
+    /// Whether the total or the listener limit is reached.
     pub fn is_full(&self) -> bool {
         self.shared.lock().is_full(&self.listener)
     }
 
-    /// Counts a connection from this address, unless it has too many, comes too often or there is no room.
+    /// Takes a slot for a connection from `address`. Returns `None` if a count or rate limit is
+    /// reached.
     pub fn enter(&self, address: IpAddr) -> Option<ConnectionSlot> {
         let mut state = self.shared.lock();
         let limit = state
@@ -208,7 +210,7 @@ impl ConnectionQuota {
         Some(self.slot(&mut state, Some(address)))
     }
 
-    /// Counts a connection from inside this process, unless there is no room.
+    /// Takes a slot for an in-process connection. Returns `None` if the quota is full.
     pub fn enter_from_inside(&self) -> Option<ConnectionSlot> {
         let mut state = self.shared.lock();
         if state.is_full(&self.listener) {
@@ -232,7 +234,7 @@ impl ConnectionQuota {
         }
     }
 
-    /// Waits until no connection is counted.
+    /// Waits until all connections have closed.
     pub async fn empty(&self) {
         loop {
             let changed = self.shared.changed.notified();
@@ -245,7 +247,7 @@ impl ConnectionQuota {
         }
     }
 
-    /// How many connections are counted now.
+    /// The number of open connections.
     pub fn open(&self) -> usize {
         self.shared.lock().total
     }
@@ -326,16 +328,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_has_its_limit_and_all_together_have_theirs() {
+    async fn per_address_and_total_limits_are_enforced() {
         let quota = ConnectionQuota::new(limits(3, 2), Default::default());
-        let (a, b) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 9]));
+        let a = IpAddr::from([10, 0, 0, 1]);
+        let b = IpAddr::from([10, 0, 0, 9]);
         let first = quota.enter(a).expect("room");
         let second = quota.enter(a).expect("room");
         assert!(quota.enter(a).is_none(), "two are allowed");
         let third = quota.enter(b).expect("room");
         drop(second);
         assert!(quota.enter(b).is_none(), "one is allowed by its override");
-        let again = quota.enter(a).expect("a place came back");
+        let again = quota.enter(a).expect("a slot was freed");
         assert_eq!(quota.open(), 3);
         let waiter = tokio::spawn({
             let quota = quota.clone();
@@ -355,7 +358,7 @@ mod tests {
         tokio::task::yield_now().await;
         assert!(!waiter.is_finished());
         drop(inside);
-        waiter.await.expect("everybody left");
+        waiter.await.expect("all connections closed");
         assert_eq!(quota.open(), 0);
         assert!(quota.shared.lock().by_address.is_empty());
     }

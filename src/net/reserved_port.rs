@@ -1,32 +1,32 @@
-//! Ports that are kept for somebody who will listen there later, or again.
+//! Reserves a port for a listener that starts, or restarts, later.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use tokio::net::TcpSocket;
 
-/// A port of this machine that the system gives to nobody else, and to which nobody connects, until
-/// somebody asks for it by its number. It is free when this is dropped.
+/// A bound port that is not listening. The operating system does not assign it to other sockets,
+/// but a listener can bind it explicitly. Dropping the value releases the port.
 #[derive(Debug)]
 pub struct ReservedPort(TcpSocket);
 
 impl ReservedPort {
-    /// Any free port for connections from this machine.
+    /// Reserves a free loopback port.
     ///
     /// # Errors
-    /// When there is none.
+    /// If no port is free.
     pub fn on_loopback() -> io::Result<ReservedPort> {
         let socket = TcpSocket::new_v4()?;
-        // As those who will listen there have it: several may be bound, and one may listen.
+        // Listeners also set SO_REUSEADDR, which lets several sockets bind while one listens.
         socket.set_reuseaddr(true)?;
         socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
         Ok(ReservedPort(socket))
     }
 
-    /// Its address.
+    /// The reserved address.
     ///
     /// # Errors
-    /// What the system says.
+    /// If the operating system cannot report the socket's address.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
@@ -40,7 +40,7 @@ mod tests {
     use crate::listener::{ListenOptions, Listener};
 
     #[tokio::test]
-    async fn who_asks_for_a_reserved_port_listens_there_as_often_as_it_likes() {
+    async fn a_reserved_port_can_be_listened_on_repeatedly() {
         let port = ReservedPort::on_loopback().unwrap();
         let address = port.address().unwrap();
         for _ in 0..2 {

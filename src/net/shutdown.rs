@@ -1,13 +1,14 @@
-//! The signal that the broker stops, heard by every listener and connection.
+//! The broker's shutdown signal, observed by every listener and connection.
 //!
-//! Asked on every wake of every connection, so asking is one load; waiting is registered once.
+//! Each connection checks it on every poll, so a check is an atomic load and a waker is registered
+//! only once.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// The signal; clones are the same signal.
+/// The shutdown signal. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown {
     shared: Arc<Shared>,
@@ -22,11 +23,11 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Waiting {
     next: u64,
-    /// Woken in the order in which they began to wait.
+    /// Woken in registration order.
     wakers: BTreeMap<u64, Waker>,
 }
 
-/// One listener of the signal; dropping it ends the listening.
+/// A subscription to the signal. Dropping it deregisters the waker.
 #[derive(Debug)]
 pub(crate) struct Watch {
     shared: Arc<Shared>,
@@ -34,24 +35,24 @@ pub(crate) struct Watch {
 }
 
 impl Shutdown {
-    /// A signal that has not been given.
+    /// Creates a signal that has not been triggered.
     pub fn new() -> Shutdown {
         Shutdown::default()
     }
 
-    /// Gives the signal: no request is begun any more, those in flight are finished.
+    /// Triggers shutdown: no new request starts, and requests in flight complete.
     pub fn begin(&self) {
         self.shared.begun.store(true, Ordering::SeqCst);
         let wakers = std::mem::take(&mut self.shared.lock().wakers);
         wakers.into_values().for_each(Waker::wake);
     }
 
-    /// Whether it was given.
+    /// Whether shutdown has been triggered.
     pub fn is_begun(&self) -> bool {
         self.shared.begun.load(Ordering::SeqCst)
     }
 
-    /// Waits until it is given.
+    /// Waits until shutdown is triggered.
     pub async fn begun(&self) {
         let mut watch = self.watch();
         std::future::poll_fn(|cx| watch.poll(cx)).await;
@@ -80,7 +81,7 @@ impl Watch {
             Some((_, waker)) if waker.will_wake(cx.waker()) => return Poll::Pending,
             _ => self.register(cx.waker()),
         }
-        // The signal may have been given while we registered.
+        // Shutdown may have been triggered during registration.
         if self.shared.begun.load(Ordering::SeqCst) {
             return Poll::Ready(());
         }
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn everybody_who_waits_hears_the_signal_and_who_left_is_forgotten() {
+    async fn all_waiters_are_woken_and_dropped_watches_are_deregistered() {
         let shutdown = Shutdown::new();
         let other = shutdown.clone();
         let waiter = tokio::spawn(async move { other.begun().await });

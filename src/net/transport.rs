@@ -1,9 +1,8 @@
-//! The two ends of a connection: a TCP socket, a pipe in memory for embedding and for tests, or a
-//! stream that a network brings with it.
+//! The byte stream of a connection: a TCP socket, an in-memory pipe for embedding and tests, or a
+//! custom stream.
 //!
-//! Only a plain socket can take bytes from a file by itself (sendfile(2)); elsewhere files are
-//! read. Reading grows the given buffer only once there are bytes to read, so that an idle
-//! connection holds none.
+//! Only a plain socket supports sendfile(2); on other transports, file ranges are read into memory.
+//! Readiness can be polled without a buffer, so that an idle connection holds none.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -24,44 +23,45 @@ use tokio::net::TcpStream;
 pub enum Transport {
     /// A TCP socket.
     Tcp(TcpStream),
-    /// One end of a pipe in memory.
+    /// One end of an in-memory pipe.
     Pipe(DuplexStream),
-    /// One end of anything else, such as a connection of a simulated network.
+    /// Any other stream, such as a TLS stream or a simulated connection.
     Stream(Box<dyn Stream>),
 }
 
-/// A stream of bytes between two addresses that is no socket of this machine.
+/// A byte stream between two addresses that is not a plain socket.
 pub trait Stream: AsyncRead + AsyncWrite + Debug + Send + Unpin {
-    /// Who is at the other end.
+    /// The remote address.
     fn peer_address(&self) -> SocketAddr;
 
-    /// Which of our addresses the other end is connected to.
+    /// The local address.
     fn local_address(&self) -> SocketAddr;
 
-    /// Whether there may be something to read. One that cannot say says yes.
+    /// Ready when a read may succeed. The default is always ready.
     fn poll_readable(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    /// How many bytes the other end has sent that were not read. One that cannot say says very many.
+    /// The number of received bytes that have not been read. The default, `usize::MAX`, means
+    /// unknown.
     fn unread_bytes(&self) -> usize {
         usize::MAX
     }
 }
 
 impl Transport {
-    /// Takes over a socket that was accepted, perhaps on another thread. Small answers leave at
-    /// once (TCP_NODELAY), as Kafka's do.
+    /// Registers an accepted socket, possibly from another thread, with the current runtime. Sets
+    /// TCP_NODELAY, as Kafka does.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// If the socket cannot be configured or registered.
     pub fn from_accepted(stream: std::net::TcpStream) -> io::Result<Transport> {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
         Ok(Transport::Tcp(TcpStream::from_std(stream)?))
     }
 
-    /// Who is at the other end; a pipe has no address.
+    /// The remote address; `None` for a pipe.
     pub fn peer_address(&self) -> Option<SocketAddr> {
         match self {
             Transport::Tcp(stream) => stream.peer_addr().ok(),
@@ -70,7 +70,7 @@ impl Transport {
         }
     }
 
-    /// Which of our addresses the other end is connected to.
+    /// The local address; `None` for a pipe.
     pub fn local_address(&self) -> Option<SocketAddr> {
         match self {
             Transport::Tcp(stream) => stream.local_addr().ok(),
@@ -79,7 +79,7 @@ impl Transport {
         }
     }
 
-    /// Whether there may be something to read. A pipe cannot say, and says yes.
+    /// Ready when a read may succeed. A pipe is always ready.
     pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Tcp(stream) => stream.poll_read_ready(cx),
@@ -88,7 +88,7 @@ impl Transport {
         }
     }
 
-    /// How many bytes the other end has sent that were not read; a pipe cannot say, and says very many.
+    /// The number of received bytes that have not been read, or `usize::MAX` if it is unknown.
     pub(crate) fn unread_bytes(&self) -> usize {
         let unread = match self {
             Transport::Tcp(stream) => rustix::io::ioctl_fionread(stream).ok(),
@@ -100,7 +100,8 @@ impl Transport {
         })
     }
 
-    /// Reads into the spare room of `buffer`, which must have some; 0 is the end.
+    /// Reads into the spare capacity of `buffer`, which must not be zero. Returns 0 at end of
+    /// stream.
     pub(crate) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
@@ -113,8 +114,8 @@ impl Transport {
         }
     }
 
-    /// Writes some of the slices. `more` says that a file follows at once, so that the head of an
-    /// answer does not leave in a packet of its own.
+    /// Writes a prefix of `slices`. `more` indicates that a file range follows, so that the
+    /// response header is not sent in a packet of its own.
     pub(crate) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -132,12 +133,12 @@ impl Transport {
         }
     }
 
-    /// Whether ranges of files can be sent without reading them.
+    /// Whether the transport supports sendfile(2).
     pub(crate) fn sends_files(&self) -> bool {
         matches!(self, Transport::Tcp(_))
     }
 
-    /// Sends some bytes of a file; 0 means that the file ends there.
+    /// Sends part of a file range with sendfile(2). Returns 0 at end of file.
     pub(crate) fn poll_send_file(
         &mut self,
         cx: &mut Context<'_>,
@@ -161,12 +162,12 @@ impl Transport {
         }
     }
 
-    /// Whether what was written may still be here, until it is flushed.
+    /// Whether the transport buffers writes and needs a flush.
     pub(crate) fn keeps_bytes(&self) -> bool {
         matches!(self, Transport::Stream(_))
     }
 
-    /// Sends what was written and is still here.
+    /// Flushes buffered writes.
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Tcp(_) | Transport::Pipe(_) => Poll::Ready(Ok(())),
@@ -174,7 +175,7 @@ impl Transport {
         }
     }
 
-    /// Tells the other end that nothing more will come.
+    /// Closes the sending side.
     pub(crate) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
@@ -184,7 +185,7 @@ impl Transport {
     }
 }
 
-/// For whoever puts something around a connection, such as TLS.
+/// Allows wrapping a transport in another layer, such as TLS.
 impl AsyncRead for Transport {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -239,7 +240,7 @@ fn retry(mut call: impl FnMut() -> rustix::io::Result<usize>) -> io::Result<usiz
     }
 }
 
-/// Sends with MSG_MORE: the kernel waits for what follows before it fills a packet.
+/// Sends with MSG_MORE, so that the kernel combines these bytes with the next write.
 fn poll_send_more(
     stream: &TcpStream,
     cx: &mut Context<'_>,

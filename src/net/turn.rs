@@ -1,11 +1,13 @@
-//! The time a connection works before others of its thread have theirs.
+//! Cooperative time slicing between the connections of a thread.
 //!
-//! A connection takes a turn for the requests it begins and the answers it writes, and a handler that
-//! makes a long list takes as many as it needs ([`in_turns`]). Counted in time, because a request may
-//! cost a microsecond or a second, and in the bytes of requests, because partitions of the same thread
-//! work on them after the connection has. Invariant: after its turn a connection does nothing, whoever
-//! wakes it, until the thread has looked at its sockets; else a client that always has something to
-//! ask, and partitions that answer it, would keep each other awake while nobody else is heard.
+//! A connection starts requests and writes responses within a [`Turn`]. A handler that builds a
+//! long list yields between turns with [`in_turns`]. A turn is limited in time, because a request
+//! may cost a microsecond or a second. It is also limited in request bytes, because partitions on
+//! the same thread process those bytes afterwards.
+//!
+//! Invariant: after its turn, a connection ignores all wake-ups until the runtime has polled for
+//! I/O. Otherwise a client that always has another request, and the partitions that respond to it,
+//! would keep waking each other and starve the other sockets.
 
 use std::future::Future;
 use std::pin::pin;
@@ -16,21 +18,21 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Long enough for some forty small requests, which are then stored together.
+/// Long enough for about forty small requests, which are then appended together.
 pub(super) const TURN: Duration = Duration::from_micros(500);
 
-/// The bytes of requests begun in one turn; what one write of a log is worth.
+/// The maximum request bytes per turn, about the size of one efficient log write.
 const TURN_BYTES: usize = 256 * 1024;
 
-/// The turns of one connection, one after the other.
+/// The time slice of one connection.
 #[derive(Debug)]
 pub(super) struct Turn {
     length: Duration,
-    /// Since when the connection is at work.
+    /// When the connection last resumed running.
     resumed: Instant,
-    /// What it worked in this turn before that.
+    /// The time used in this turn before `resumed`.
     worked: Duration,
-    /// Of the requests it began in this turn.
+    /// The size of the requests started in this turn.
     bytes: usize,
     rest: Option<Arc<Rest>>,
 }
@@ -46,7 +48,7 @@ impl Turn {
         }
     }
 
-    /// Ready when the connection may work: in the turn it has, or in a new one after a rest.
+    /// Ready when the connection may run: in its current turn, or in a new one after yielding.
     pub(super) fn poll_resume(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
         match &self.rest {
             Some(rest) if !rest.is_over() => return Poll::Pending,
@@ -60,17 +62,19 @@ impl Turn {
         Poll::Ready(())
     }
 
-    /// The connection waits for answers, and goes on with this turn when they come.
+    /// Suspends the turn while the connection waits for its request handlers.
     pub(super) fn pause(&mut self) {
         self.worked += self.resumed.elapsed();
     }
 
-    /// The connection waits for its client: the thread looks at its sockets before it is woken.
+    /// Resets the turn when the connection waits for its client, whose next request needs an I/O
+    /// poll.
     pub(super) fn end(&mut self) {
-        (self.worked, self.bytes) = (Duration::ZERO, 0);
+        self.worked = Duration::ZERO;
+        self.bytes = 0;
     }
 
-    /// A request of this length was begun.
+    /// Counts a started request of `bytes`.
     pub(super) fn count(&mut self, bytes: usize) {
         self.bytes += bytes;
     }
@@ -83,8 +87,8 @@ impl Turn {
         worked >= self.length || self.bytes >= TURN_BYTES
     }
 
-    /// Begins a rest. The task is polled again once everybody else had a turn: not only those who
-    /// are ready, which is all that waking it would do, but also those whose sockets have news.
+    /// Yields until the runtime has polled for I/O. A plain self-wake would let only the tasks that
+    /// are already runnable go first.
     pub(super) fn give_way(&mut self, cx: &mut Context<'_>) {
         if self.rest.is_some() {
             return;
@@ -94,13 +98,13 @@ impl Turn {
             connection: cx.waker().clone(),
         });
         let waker = Waker::from(Arc::clone(&rest));
-        // The first poll hands the waker to the scheduler, and always waits.
+        // The first poll passes the waker to the scheduler and always returns `Pending`.
         let _ = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker));
         self.rest = Some(rest);
     }
 }
 
-/// Over when the scheduler says so, and not when anybody else wakes the connection.
+/// A yield that only the scheduler can end. Other wake-ups of the connection do not end it.
 #[derive(Debug)]
 struct Rest {
     is_over: AtomicBool,
@@ -120,7 +124,7 @@ impl Wake for Rest {
     }
 }
 
-/// Collects what a request asks for, however much that is, and lets others have their turn meanwhile.
+/// Collects an iterator of any length, yielding to other tasks after each time slice.
 pub async fn in_turns<T>(items: impl Iterator<Item = T>) -> Vec<T> {
     collect(items, TURN).await
 }
@@ -145,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    /// Woken by itself, as a connection is by answers that come from the same thread.
+    /// Wakes itself repeatedly, as responses from the same thread wake a connection.
     async fn rest(mut turn: Turn) {
         let mut polls = 0;
         poll_fn(|cx| {
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_used_up_a_turn_rests_whoever_else_wakes_it() {
+    async fn an_exhausted_turn_yields_despite_other_wake_ups() {
         let mut turn = Turn::new(Duration::MAX, Instant::now());
         turn.count(TURN_BYTES - 1);
         assert!(!turn.is_over());
@@ -171,11 +175,11 @@ mod tests {
         let thread = tokio::task::LocalSet::new();
         let resting = thread.spawn_local(rest(turn));
         thread.await;
-        resting.await.expect("it rested");
+        resting.await.expect("it yielded");
     }
 
     #[tokio::test]
-    async fn others_have_their_turn_while_a_long_list_is_made() {
+    async fn other_tasks_run_while_a_long_list_is_collected() {
         let others = Cell::new(0);
         let other = async {
             loop {

@@ -1,22 +1,21 @@
-//! How much memory all connections hold while nothing moves: answers their clients have not read, and
-//! requests that wait for news.
+//! Tracks the memory that all connections hold in unread responses and pending long polls.
 //!
-//! A small request can have a large answer, and a long poll lasts minutes, so the credits for
-//! requests do not bound it. Every connection tells here what it holds beyond what each may; above
-//! the limit of all together those who hold much are closed unless it goes down soon. Invariant:
-//! what is counted is the sum of what the open connections told last.
+//! The request memory budget does not cover it: a small request can have a large response, and a
+//! long poll releases its charge. Each connection that exceeds its own allowance reports its bytes
+//! here. While the total is above the limit, those connections are closed unless they make
+//! progress. Invariant: the total is the sum of the last reports of the open connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The count; clones share it.
+/// The total of all connections. Clones share it.
 #[derive(Debug, Clone)]
 pub struct WaitingBytes {
     held: Arc<AtomicUsize>,
     max: usize,
 }
 
-/// What one connection holds; dropping it holds nothing.
+/// One connection's share of the total. Dropping it removes the share.
 #[derive(Debug)]
 pub(crate) struct Held {
     all: WaitingBytes,
@@ -24,7 +23,7 @@ pub(crate) struct Held {
 }
 
 impl WaitingBytes {
-    /// A count that should stay below so many bytes.
+    /// Creates a total with a soft limit of `max` bytes.
     pub fn new(max: usize) -> WaitingBytes {
         WaitingBytes {
             held: Arc::default(),
@@ -32,7 +31,7 @@ impl WaitingBytes {
         }
     }
 
-    /// How many bytes are held now.
+    /// The current total.
     pub fn bytes(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
@@ -46,23 +45,22 @@ impl WaitingBytes {
 }
 
 impl Held {
-    /// Tells what the connection holds now; free when it is what it was.
+    /// Updates the connection's share. Does not touch the shared counter if it is unchanged.
     pub(crate) fn set(&mut self, bytes: usize) {
         if bytes == self.bytes {
             return;
         }
-        // Added first: the sum is never below what is held.
+        // Add before subtracting, so that the total never understates the memory held.
         self.all.held.fetch_add(bytes, Ordering::Relaxed);
         self.all.held.fetch_sub(self.bytes, Ordering::Relaxed);
         self.bytes = bytes;
     }
 
-    /// What the connection told last.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether this connection is among those that must give way.
+    /// Whether the total exceeds the limit and this connection contributes to it.
     pub(crate) fn is_too_much(&self) -> bool {
         self.bytes > 0 && self.all.bytes() > self.all.max
     }
@@ -79,9 +77,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sum_is_what_all_hold_and_only_who_holds_something_gives_way() {
+    fn only_contributing_connections_are_over_the_limit() {
         let all = WaitingBytes::new(100);
-        let (mut a, mut b, c) = (all.nothing(), all.nothing(), all.nothing());
+        let mut a = all.nothing();
+        let mut b = all.nothing();
+        let c = all.nothing();
         a.set(60);
         assert!(!a.is_too_much());
         b.set(50);

@@ -1,4 +1,4 @@
-//! What a connection sends on its way out, in pieces: answers, or requests to another broker.
+//! The write queue of a connection, for responses and for requests to other brokers.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -10,11 +10,11 @@ use super::transport::Transport;
 use super::turn::Turn;
 use milena_wire::protocol::{FileRange, Response, Segment};
 
-/// Pieces given to one writev(2).
+/// The maximum number of slices in one writev(2).
 const SLICES_MAX: usize = 32;
-/// Bytes of a file given to one sendfile(2).
+/// The maximum length of one sendfile(2).
 const SEND_FILE_BYTES: usize = 1024 * 1024;
-/// Bytes of a file read at once, where sendfile is not to be had.
+/// The size of one file read where sendfile(2) is unavailable.
 const READ_BYTES: usize = 256 * 1024;
 
 /// The writing half of a connection.
@@ -23,12 +23,12 @@ pub(super) struct Writer {
     queue: VecDeque<Segment>,
     memory_bytes: usize,
     written: u64,
-    /// Something that was written may not have left.
+    /// The transport may hold written bytes that need a flush.
     is_kept: bool,
 }
 
 impl Writer {
-    /// Whether all has left.
+    /// Whether everything has been written and flushed.
     pub(super) fn is_empty(&self) -> bool {
         self.queue.is_empty() && !self.is_kept
     }
@@ -43,14 +43,14 @@ impl Writer {
         self.written
     }
 
-    /// Queues an answer.
+    /// Queues a response.
     pub(super) fn push(&mut self, response: Response) {
         response
             .into_segments()
             .for_each(|piece| self.push_piece(piece));
     }
 
-    /// Queues a part of something.
+    /// Queues one segment of a message.
     pub(super) fn push_piece(&mut self, piece: Segment) {
         if piece.is_empty() {
             return;
@@ -61,8 +61,8 @@ impl Writer {
         self.queue.push_back(piece);
     }
 
-    /// Writes until all is written, the socket takes no more, or the turn is over: then it goes on in
-    /// the next. Something is written in every turn.
+    /// Writes until the queue is empty, the transport blocks or the turn ends. The turn is checked
+    /// only after some bytes have been written, so every turn makes progress.
     pub(super) fn poll_flush(
         &mut self,
         cx: &mut Context<'_>,
@@ -92,7 +92,7 @@ impl Writer {
         Poll::Ready(Ok(()))
     }
 
-    /// Writes pieces from memory, as many as stand in front, in one call.
+    /// Writes the leading in-memory segments with one system call.
     fn poll_write_bytes(
         &mut self,
         cx: &mut Context<'_>,
@@ -125,7 +125,7 @@ impl Writer {
         Poll::Ready(Ok(()))
     }
 
-    /// Takes this many bytes of pieces in memory off the front.
+    /// Removes `written` bytes of in-memory segments from the front of the queue.
     fn drop_front(&mut self, mut written: usize) {
         while let Some(Segment::Bytes(bytes)) = self.queue.front_mut() {
             if written < bytes.len() {
@@ -140,7 +140,7 @@ impl Writer {
         }
     }
 
-    /// Sends a piece of the file in front without reading it.
+    /// Sends part of the leading file range with sendfile(2).
     fn poll_write_file(
         &mut self,
         cx: &mut Context<'_>,
@@ -156,7 +156,7 @@ impl Writer {
         let sent = match ready!(transport.poll_send_file(cx, file, range.position, length)) {
             Ok(0) => return Poll::Ready(Err(cut_short(range))),
             Ok(sent) => sent,
-            // Some file systems cannot do it; then the bytes are read.
+            // Some file systems do not support sendfile(2), so fall back to reading.
             Err(error) if is_unsupported(&error) => return Poll::Ready(self.read_front()),
             Err(error) => return Poll::Ready(Err(error)),
         };
@@ -169,7 +169,7 @@ impl Writer {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads a piece of the file in front into memory and puts it before what is left.
+    /// Replaces the start of the leading file range with its bytes.
     fn read_front(&mut self) -> io::Result<()> {
         let Some(Segment::File(range)) = self.queue.front_mut() else {
             return Ok(());
@@ -188,7 +188,7 @@ impl Writer {
     }
 }
 
-/// The file is shorter than the answer that was promised.
+/// The error for a file that is shorter than the range in the response.
 fn cut_short(range: &FileRange) -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,

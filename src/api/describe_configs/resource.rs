@@ -1,4 +1,4 @@
-//! The keys of one resource with their values: what DescribeConfigs shows of it.
+//! Resolves the keys, values and synonyms of one resource for DescribeConfigs.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ const SOURCE_LOGGER: i8 = 6;
 /// `ConfigType.UNKNOWN` on the wire.
 const TYPE_UNKNOWN: i8 = 0;
 
-/// One key of a resource.
+/// The description of one key.
 #[derive(Debug)]
 pub(super) struct Described {
     pub(super) name: String,
@@ -50,7 +50,7 @@ impl From<ConfigSynonym> for Synonym {
     }
 }
 
-/// Every key of a resource, in order of name.
+/// Describes all keys of a resource, ordered by name.
 pub(super) fn describe_resource(
     gateway: &Gateway,
     resource_type: i8,
@@ -59,7 +59,7 @@ pub(super) fn describe_resource(
 ) -> Result<Vec<Described>, ApiError> {
     let resource_type =
         ResourceType::parse(resource_type).ok_or(ApiError::from(ErrorCode::InvalidRequest))?;
-    permit(resource_type, name, context)?;
+    check_access(resource_type, name, context)?;
     let image = gateway.image.load();
     match resource_type {
         ResourceType::Topic => describe_topic(gateway, &image, name),
@@ -83,7 +83,7 @@ pub(super) fn describe_resource(
     }
 }
 
-fn permit(
+fn check_access(
     resource_type: ResourceType,
     name: &str,
     context: &RequestContext,
@@ -125,7 +125,7 @@ fn describe_topic(
     Ok(layers.described_topic_keys().map(describe).collect())
 }
 
-/// What stands before the key's own name in the list is dropped, as Kafka does.
+/// Drops the synonyms that precede the key's primary name, as Kafka does.
 fn from_primary(
     synonyms: Vec<ConfigSynonym>,
     primary: &str,
@@ -149,14 +149,16 @@ fn describe_broker(
     let describe = |key: &'static ConfigKey| {
         let all = layers.broker_value(key).synonyms;
         let synonyms: Vec<_> = from_primary(all, key.name).collect();
-        let value = synonyms.first().map(|first| first.value.clone());
-        let value = value.or_else(|| key.default.map(str::to_owned));
+        let value = synonyms
+            .first()
+            .map(|first| first.value.clone())
+            .or_else(|| key.default.map(str::to_owned));
         // Kafka does not mark a key as read-only if it can change for one listener.
         let read_only = key.update_mode.is_fixed() && key.update_mode != UpdateMode::PerListener;
         described(key, value, synonyms, read_only)
     };
     let mut entries: Vec<Described> = tables.broker.iter().map(describe).collect();
-    // Keys that no file may hold are described when they are set, as Kafka does.
+    // As in Kafka, keys outside the static table are described only if they are set.
     let dynamic = [name, ""].map(|name| image.config(ResourceKind::Broker, name));
     let file = tables.static_broker.load();
     let others: BTreeSet<&String> = dynamic
@@ -196,7 +198,7 @@ fn for_listener(name: &str, layers: &ConfigLayers<'_>, general: Described) -> De
     }
 }
 
-/// The values set for all brokers: only those that are set.
+/// Describes the cluster-wide broker defaults. Only keys that are set are included.
 fn describe_all_brokers(gateway: &Gateway, image: &Image) -> Vec<Described> {
     let Some(values) = image.config(ResourceKind::Broker, "") else {
         return Vec::new();
@@ -244,7 +246,7 @@ fn describe_loggers(gateway: &Gateway, name: &str) -> Result<Vec<Described>, Api
         .collect())
 }
 
-/// A group's keys: what is set on it, above what the broker has for all groups.
+/// Describes a group's keys. Its own values override the broker's group defaults.
 fn describe_group(gateway: &Gateway, image: &Image, name: &str) -> Vec<Described> {
     let tables = &gateway.facts.tables;
     let layers = ConfigLayers::of_broker(image, tables, gateway.facts.broker_id);
@@ -274,7 +276,7 @@ fn describe_group(gateway: &Gateway, image: &Image, name: &str) -> Vec<Described
     tables.group.iter().map(describe).collect()
 }
 
-/// Resources whose values have no layers below them but the defaults.
+/// Describes a resource whose values fall back directly to the defaults.
 fn describe_flat(
     table: &ConfigTable,
     values: Option<&ConfigValues>,
@@ -316,7 +318,8 @@ fn described(
     }
 }
 
-/// A key that is set and that this broker does not know: it might be a secret, so it is not shown.
+/// Describes a key that is set but unknown to this broker. Its value is hidden, because it might be
+/// a secret.
 fn unknown_key(name: &str) -> Described {
     Described {
         name: name.to_owned(),

@@ -1,8 +1,6 @@
-//! One fetch session: its partitions in the order in which they are served, and what the client
-//! was last told of each.
+//! One fetch session: its partitions in read order, and the offsets last sent to the client.
 //!
-//! Owned by the cache in `fetch_session`. Invariant: `places` and `entries` hold the same
-//! partitions.
+//! Owned by the session cache. Invariant: `places` and `entries` hold the same partitions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -10,66 +8,59 @@ use milena_actors::partition::replica_watch::ReplicaWatch;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Moment, Offset, TopicId};
 use milena_wire::protocol::TopicKey;
 
-/// A partition as the request names it: its topic by name before Fetch v13, by id since.
+/// A partition as the request identifies it: by topic name before Fetch v13, by topic id from then
+/// on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PartitionKey {
-    /// The topic.
     pub topic: TopicKey,
-    /// The partition's index.
     pub partition: i32,
 }
 
 impl PartitionKey {
-    /// A partition of a topic that is named by its id.
     pub(super) fn of_id(topic: TopicId, partition: i32) -> PartitionKey {
         let topic = TopicKey::Id(topic);
         PartitionKey { topic, partition }
     }
 }
 
-/// What is asked of one partition.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionAsk {
-    /// The leader epoch the client believes in; `LeaderEpoch::NONE` when it does not say.
+    /// The leader epoch known to the client, or `LeaderEpoch::NONE`.
     pub current_leader_epoch: LeaderEpoch,
-    /// Where to read from. Unchecked: it may be negative.
+    /// The offset to read from. It is not validated and may be negative.
     pub fetch_offset: Offset,
-    /// The epoch of the last record the client has; `LeaderEpoch::NONE` when it does not say.
+    /// The epoch of the client's last record, or `LeaderEpoch::NONE`.
     pub last_fetched_epoch: LeaderEpoch,
     /// A follower's log start offset; `Offset::NONE` from consumers.
     pub log_start_offset: Offset,
-    /// The most bytes wanted of this partition.
     pub max_bytes: i32,
 }
 
-/// What came of reading one partition.
+/// The result of reading one partition, as far as the session needs it.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionOutcome {
-    /// How many bytes of records the answer carries.
+    /// The size of the records in the response.
     pub records_bytes: usize,
-    /// The answer's high watermark.
     pub high_watermark: Offset,
-    /// The answer's log start offset.
     pub log_start_offset: Offset,
-    /// The answer's error.
     pub error: ErrorCode,
-    /// Whether the answer must be sent whatever else: it names a preferred replica or a diverging
-    /// epoch.
+    /// Whether the result has a preferred read replica or a diverging epoch, and so must be sent.
     pub redirects: bool,
-    /// The partition tells when there is more: it need not be read before.
+    /// The partition will notify the session of changes, and need not be read until then.
     pub is_watched: bool,
 }
 
 #[derive(Debug)]
 struct Entry {
     key: PartitionKey,
-    ask: PartitionAsk,
-    /// What the client was told last; `Offset::NONE` makes the next answer differ.
+    params: PartitionAsk,
+    /// The value last sent to the client. `Offset::NONE` forces the partition into the next
+    /// response.
     high_watermark: Offset,
     log_start_offset: Offset,
 }
 
-/// One session.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) privileged: bool,
@@ -78,13 +69,13 @@ pub(super) struct Session {
     pub(super) used: Moment,
     /// The epoch the next request must carry.
     pub(super) epoch: i32,
-    /// By place in the order of service.
+    /// The partitions, keyed by position in the read order.
     entries: BTreeMap<u64, Entry>,
     places: HashMap<PartitionKey, u64>,
     next_place: u64,
-    /// Through it partitions tell of news, if the session is a follower's.
+    /// For a follower's session: the channel through which partitions report changes.
     pub(super) watch: Option<ReplicaWatch>,
-    /// With a watch: the places of those that are to be read.
+    /// With a watch: the positions of the partitions that must be read.
     due: BTreeSet<u64>,
 }
 
@@ -108,39 +99,42 @@ impl Session {
         self.entries.len()
     }
 
-    /// What to read, in the order of service.
-    pub(super) fn asks(&self) -> Vec<(PartitionKey, PartitionAsk)> {
-        let ask = |entry: &Entry| (entry.key.clone(), entry.ask);
+    /// Returns the partitions to read, in read order.
+    pub(super) fn to_read(&self) -> Vec<(PartitionKey, PartitionAsk)> {
+        let params = |entry: &Entry| (entry.key.clone(), entry.params);
         match &self.watch {
-            None => self.entries.values().map(ask).collect(),
-            Some(_) => {
-                let due = self.due.iter().filter_map(|place| self.entries.get(place));
-                due.map(ask).collect()
-            }
+            None => self.entries.values().map(params).collect(),
+            Some(_) => self
+                .due
+                .iter()
+                .filter_map(|place| self.entries.get(place))
+                .map(params)
+                .collect(),
         }
     }
 
-    /// A partition has news: what to read of it, unless it is to be read anyway.
+    /// Marks a partition as changed. Returns its fetch parameters unless it was already due.
     pub(super) fn note_news(&mut self, key: PartitionKey) -> Option<(PartitionKey, PartitionAsk)> {
         let place = self.places.get(&key)?;
         let entry = self.entries.get(place)?;
-        self.due.insert(*place).then_some((key, entry.ask))
+        self.due.insert(*place).then_some((key, entry.params))
     }
 
-    /// Changes what is asked, adds partitions at the end, forgets others.
+    /// Applies an incremental request: updates partitions, appends new ones and removes forgotten
+    /// ones.
     pub(super) fn update(
         &mut self,
-        asks: &[(PartitionKey, PartitionAsk)],
+        updates: &[(PartitionKey, PartitionAsk)],
         forgotten: &[PartitionKey],
     ) {
-        for (key, ask) in asks {
+        for (key, params) in updates {
             let place = self.places.get(key).copied();
             match place.and_then(|place| Some((place, self.entries.get_mut(&place)?))) {
                 Some((place, entry)) => {
-                    entry.ask = *ask;
+                    entry.params = *params;
                     self.note_due(place, true);
                 }
-                None => self.add(key.clone(), *ask, None),
+                None => self.add(key.clone(), *params, None),
             }
         }
         for key in forgotten {
@@ -155,34 +149,36 @@ impl Session {
         if self.watch.is_none() {
             return;
         }
-        match is_due {
-            true => self.due.insert(place),
-            false => self.due.remove(&place),
-        };
+        if is_due {
+            self.due.insert(place);
+        } else {
+            self.due.remove(&place);
+        }
     }
 
-    /// Adds a partition that the session does not have yet, and what its client was told of it.
+    /// Appends a new partition. `sent` is the result that the client has already received, if any.
     pub(super) fn add(
         &mut self,
         key: PartitionKey,
-        ask: PartitionAsk,
-        told: Option<&PartitionOutcome>,
+        params: PartitionAsk,
+        sent: Option<&PartitionOutcome>,
     ) {
         let key = detached(key);
         let entry = Entry {
             key: key.clone(),
-            ask,
-            high_watermark: told.map_or(Offset::NONE, |outcome| outcome.high_watermark),
-            log_start_offset: told.map_or(Offset::NONE, |outcome| outcome.log_start_offset),
+            params,
+            high_watermark: sent.map_or(Offset::NONE, |outcome| outcome.high_watermark),
+            log_start_offset: sent.map_or(Offset::NONE, |outcome| outcome.log_start_offset),
         };
         let place = self.take_place();
         self.places.insert(key, place);
         self.entries.insert(place, entry);
-        self.note_due(place, told.is_none_or(|outcome| !outcome.is_watched));
+        self.note_due(place, sent.is_none_or(|outcome| !outcome.is_watched));
     }
 
-    /// Notes what came of reading a partition; tells whether its client must hear of it. Who got
-    /// data goes to the end, so that small limits serve everybody in turn.
+    /// Records the result of a read, and returns whether the response must include the partition. A
+    /// partition that returned data moves to the end, so that all partitions get a turn under a
+    /// small limit.
     pub(super) fn finish(&mut self, key: &PartitionKey, outcome: &PartitionOutcome) -> bool {
         let Some(place) = self.places.get(key).copied() else {
             return false;
@@ -191,12 +187,12 @@ impl Session {
             return false;
         };
         let failed = outcome.error != ErrorCode::None;
-        let news = outcome.records_bytes > 0
+        let changed = outcome.records_bytes > 0
             || outcome.redirects
             || failed
             || entry.high_watermark != outcome.high_watermark
             || entry.log_start_offset != outcome.log_start_offset;
-        // After an error the client must hear of the partition again once it is well.
+        // After an error, the partition must be included again when it recovers.
         entry.high_watermark = if failed {
             Offset::NONE
         } else {
@@ -207,7 +203,7 @@ impl Session {
         if outcome.records_bytes > 0 {
             self.move_to_end(place);
         }
-        news
+        changed
     }
 
     fn move_to_end(&mut self, place: u64) {
@@ -228,7 +224,7 @@ impl Session {
     }
 }
 
-/// A name is a slice of the request's frame; kept as it is it would keep all of the frame.
+/// Copies the topic name, because a slice would keep the whole request frame alive.
 fn detached(key: PartitionKey) -> PartitionKey {
     match key.topic {
         TopicKey::Id(_) => key,

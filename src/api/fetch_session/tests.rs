@@ -1,4 +1,4 @@
-//! What a client of fetch sessions sees, step by step.
+//! Tests of fetch sessions from the client's point of view.
 
 use super::*;
 use milena_wire::model::{LeaderEpoch, Offset};
@@ -11,7 +11,7 @@ fn key(topic: &str, partition: i32) -> PartitionKey {
     }
 }
 
-fn ask(offset: i64) -> PartitionAsk {
+fn params(offset: i64) -> PartitionAsk {
     PartitionAsk {
         current_leader_epoch: LeaderEpoch::NONE,
         fetch_offset: Offset(offset),
@@ -31,7 +31,7 @@ fn request(session_id: i32, epoch: i32, partitions: &[(&str, i32, i64)]) -> Sess
         serves_consumers: false,
         partitions: partitions
             .iter()
-            .map(|(topic, partition, offset)| (key(topic, *partition), ask(*offset)))
+            .map(|(topic, partition, offset)| (key(topic, *partition), params(*offset)))
             .collect(),
         forgotten: Vec::new(),
     }
@@ -80,11 +80,11 @@ impl Fixture {
         })
     }
 
-    /// Opens a session of `size` partitions and tells its id, 0 if there is no room.
+    /// Opens a session of `size` partitions and returns its id, or 0 if the cache is full.
     fn open(&mut self, size: i32, from_follower: bool) -> i32 {
         let mut full = request(0, 0, &[]);
         full.from_follower = from_follower;
-        full.partitions = (0..size).map(|p| (key("t", p), ask(0))).collect();
+        full.partitions = (0..size).map(|p| (key("t", p), params(0))).collect();
         let context = self.begin(full).unwrap();
         let outcomes = vec![outcome(0, 0); context.partitions.len()];
         self.finish(&context, &outcomes).session_id
@@ -99,37 +99,40 @@ fn names(context: &FetchContext) -> Vec<String> {
     context
         .partitions
         .iter()
-        .map(|(key, ask)| match &key.topic {
-            TopicKey::Name(name) => format!("{name}-{}@{}", key.partition, ask.fetch_offset),
-            TopicKey::Id(id) => format!("{id}-{}@{}", key.partition, ask.fetch_offset),
+        .map(|(key, params)| match &key.topic {
+            TopicKey::Name(name) => format!("{name}-{}@{}", key.partition, params.fetch_offset),
+            TopicKey::Id(id) => format!("{id}-{}@{}", key.partition, params.fetch_offset),
         })
         .collect()
 }
 
 #[test]
-fn a_follower_reads_again_only_what_nobody_watches_for_it() {
+fn a_follower_rereads_only_unwatched_and_updated_partitions() {
     let mut fixture = Fixture::new(10);
     let key = |partition| PartitionKey::of_id(milena_wire::model::TopicId::ZERO, partition);
-    let ask_of = |id, epoch, partitions: &[i32]| SessionRequest {
+    let follower_request = |id, epoch, partitions: &[i32]| SessionRequest {
         uses_topic_ids: true,
         from_follower: true,
         is_watching: true,
-        partitions: partitions.iter().map(|p| (key(*p), ask(5))).collect(),
+        partitions: partitions.iter().map(|p| (key(*p), params(5))).collect(),
         ..request(id, epoch, &[])
     };
     let watched = |is_watched| PartitionOutcome {
         is_watched,
         ..outcome(0, 5)
     };
-    let full = fixture.begin(ask_of(0, 0, &[0, 1, 2])).unwrap();
+    let full = fixture.begin(follower_request(0, 0, &[0, 1, 2])).unwrap();
     let id = fixture
         .finish(&full, &[watched(true), watched(false), watched(true)])
         .session_id;
     let mut read = |epoch, named: &[i32], outcomes: &[PartitionOutcome]| {
-        let context = fixture.begin(ask_of(id, epoch, named)).unwrap();
+        let context = fixture.begin(follower_request(id, epoch, named)).unwrap();
         fixture.finish(&context, outcomes);
-        let read = context.partitions.iter();
-        read.map(|(key, _)| key.partition).collect::<Vec<_>>()
+        context
+            .partitions
+            .iter()
+            .map(|(key, _)| key.partition)
+            .collect::<Vec<_>>()
     };
     assert_eq!(read(1, &[], &[watched(true)]), [1]);
     assert_eq!(read(2, &[], &[]), [0; 0]);
@@ -138,22 +141,28 @@ fn a_follower_reads_again_only_what_nobody_watches_for_it() {
 }
 
 #[test]
-fn an_incremental_fetch_reads_everything_and_answers_only_what_changed() {
+fn an_incremental_fetch_reads_everything_and_returns_only_changes() {
     let mut fixture = Fixture::new(10);
     let full = fixture
         .begin(request(0, 0, &[("a", 0, 0), ("a", 1, 0)]))
         .unwrap();
-    let answer = fixture.finish(&full, &[outcome(100, 4), outcome(0, 0)]);
-    assert_eq!((answer.session_id, answer.include), (1, vec![true, true]));
+    let finished = fixture.finish(&full, &[outcome(100, 4), outcome(0, 0)]);
+    assert_eq!(
+        (finished.session_id, finished.include),
+        (1, vec![true, true])
+    );
 
     let next = fixture.begin(request(1, 1, &[("a", 0, 4)])).unwrap();
     assert_eq!(names(&next), ["a-0@4", "a-1@0"]);
-    let answer = fixture.finish(&next, &[outcome(0, 4), outcome(0, 0)]);
-    assert_eq!((answer.session_id, answer.include), (1, vec![false, false]));
+    let finished = fixture.finish(&next, &[outcome(0, 4), outcome(0, 0)]);
+    assert_eq!(
+        (finished.session_id, finished.include),
+        (1, vec![false, false])
+    );
 
     let next = fixture.begin(request(1, 2, &[])).unwrap();
-    let answer = fixture.finish(&next, &[outcome(0, 5), outcome(70, 1)]);
-    assert_eq!(answer.include, [true, true]);
+    let finished = fixture.finish(&next, &[outcome(0, 5), outcome(70, 1)]);
+    assert_eq!(finished.include, [true, true]);
 }
 
 #[test]
@@ -170,7 +179,7 @@ fn a_partition_that_got_data_is_served_last_the_next_time() {
 }
 
 #[test]
-fn an_error_is_answered_each_time_and_its_end_once() {
+fn an_error_is_returned_every_time_and_the_recovery_once() {
     let mut fixture = Fixture::new(10);
     let full = fixture.begin(request(0, 0, &[("a", 0, 0)])).unwrap();
     fixture.finish(&full, &[outcome(0, 3)]);
@@ -178,19 +187,23 @@ fn an_error_is_answered_each_time_and_its_end_once() {
         error: ErrorCode::NotLeaderOrFollower,
         ..outcome(0, -1)
     };
-    for (epoch, result, told) in [
+    for (epoch, result, included) in [
         (1, failed, true),
         (2, failed, true),
         (3, outcome(0, 3), true),
         (4, outcome(0, 3), false),
     ] {
         let next = fixture.begin(request(1, epoch, &[])).unwrap();
-        assert_eq!(fixture.finish(&next, &[result]).include, [told], "{epoch}");
+        assert_eq!(
+            fixture.finish(&next, &[result]).include,
+            [included],
+            "{epoch}"
+        );
     }
 }
 
 #[test]
-fn a_redirection_and_a_new_log_start_are_answered() {
+fn a_redirect_and_a_new_log_start_offset_are_returned() {
     let mut fixture = Fixture::new(10);
     let full = fixture.begin(request(0, 0, &[("a", 0, 0)])).unwrap();
     fixture.finish(&full, &[outcome(0, 3)]);
@@ -202,9 +215,14 @@ fn a_redirection_and_a_new_log_start_are_answered() {
         log_start_offset: Offset(2),
         ..outcome(0, 3)
     };
-    for (epoch, result, told) in [(1, redirect, true), (2, trimmed, true), (3, trimmed, false)] {
+    for (epoch, result, included) in [(1, redirect, true), (2, trimmed, true), (3, trimmed, false)]
+    {
         let next = fixture.begin(request(1, epoch, &[])).unwrap();
-        assert_eq!(fixture.finish(&next, &[result]).include, [told], "{epoch}");
+        assert_eq!(
+            fixture.finish(&next, &[result]).include,
+            [included],
+            "{epoch}"
+        );
     }
 }
 
@@ -228,7 +246,7 @@ fn forgotten_partitions_are_no_longer_read_and_an_empty_session_closes() {
 }
 
 #[test]
-fn epochs_ids_and_ways_of_naming_topics_are_held_to() {
+fn a_wrong_epoch_session_id_or_topic_id_mode_is_rejected() {
     let mut fixture = Fixture::new(10);
     let full = fixture.begin(request(0, 0, &[("a", 0, 0)])).unwrap();
     fixture.finish(&full, &[outcome(0, 0)]);
@@ -259,13 +277,13 @@ fn a_final_epoch_closes_the_session_and_opens_none() {
     let mut fixture = Fixture::new(10);
     let id = fixture.open(3, false);
     let last = fixture.begin(request(id, -1, &[("a", 0, 0)])).unwrap();
-    let answer = fixture.finish(&last, &[outcome(5, 5)]);
-    assert_eq!((answer.session_id, answer.include), (0, vec![true]));
+    let finished = fixture.finish(&last, &[outcome(5, 5)]);
+    assert_eq!((finished.session_id, finished.include), (0, vec![true]));
     assert!(!fixture.is_known(id));
 }
 
 #[test]
-fn a_session_that_is_closed_while_its_partitions_are_read_is_not_answered() {
+fn a_fetch_fails_if_its_session_changes_while_it_reads() {
     let mut fixture = Fixture::new(10);
     let id = fixture.open(1, false);
     let parked = fixture.begin(request(id, 1, &[])).unwrap();
@@ -275,9 +293,9 @@ fn a_session_that_is_closed_while_its_partitions_are_read_is_not_answered() {
         ErrorCode::InvalidFetchSessionEpoch
     );
     fixture.begin(request(id, -1, &[])).unwrap();
-    let answer = fixture.finish(&overtaking, &[outcome(1, 1)]);
-    assert_eq!(answer.error, ErrorCode::FetchSessionIdNotFound);
-    assert_eq!(answer.include, [false]);
+    let finished = fixture.finish(&overtaking, &[outcome(1, 1)]);
+    assert_eq!(finished.error, ErrorCode::FetchSessionIdNotFound);
+    assert_eq!(finished.include, [false]);
 }
 
 #[test]
@@ -290,9 +308,10 @@ fn a_partition_named_twice_is_read_once_with_its_last_offset() {
 }
 
 #[test]
-fn young_sessions_are_safe_from_consumers_and_give_way_to_followers() {
+fn only_followers_evict_young_consumer_sessions() {
     let mut fixture = Fixture::new(2);
-    let (small, big) = (fixture.open(1, false), fixture.open(5, false));
+    let small = fixture.open(1, false);
+    let big = fixture.open(5, false);
     assert_eq!(fixture.open(9, false), 0, "no room among the young");
     let follower = fixture.open(1, true);
     assert!(follower != 0 && !fixture.is_known(small) && fixture.is_known(big));
@@ -306,7 +325,7 @@ fn young_sessions_are_safe_from_consumers_and_give_way_to_followers() {
 }
 
 #[test]
-fn an_old_session_gives_way_to_a_bigger_one_and_an_unused_one_to_anybody() {
+fn an_old_session_is_evicted_for_a_bigger_one_and_an_idle_one_for_any() {
     let mut fixture = Fixture::new(1);
     let old = fixture.open(3, false);
     fixture.wait(121);
@@ -315,17 +334,17 @@ fn an_old_session_gives_way_to_a_bigger_one_and_an_unused_one_to_anybody() {
     let bigger = fixture.open(4, false);
     assert!(bigger != 0 && !fixture.is_known(old));
     fixture.wait(121);
-    assert!(fixture.open(1, false) != 0, "nobody used it for long");
+    assert!(fixture.open(1, false) != 0, "the session was idle");
 }
 
 #[test]
-fn what_sessions_remember_is_bounded() {
+fn the_number_of_cached_partitions_is_bounded() {
     let mut fixture = Fixture::new(1_000);
     assert_eq!(fixture.open(1_001, false), 0);
     let id = fixture.open(900, false);
     assert_eq!(fixture.open(101, false), 0);
     let mut growing = request(id, 1, &[]);
-    growing.partitions = (0..101).map(|p| (key("more", p), ask(0))).collect();
+    growing.partitions = (0..101).map(|p| (key("more", p), params(0))).collect();
     assert_eq!(
         fixture.begin(growing).unwrap_err(),
         SessionError::UnknownSession

@@ -1,4 +1,4 @@
-//! How handlers ask the controller for a change.
+//! The handlers' interface to the controller.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use milena_actors::quorum::controller::{AskController as Ask, ControllerUnavaila
 use milena_metadata::controller::{Reply, Request};
 use milena_net::LocalBoxFuture;
 
-/// Asks the controller to change something.
+/// Submits metadata changes to the controller.
 pub trait AskController {
-    /// Sends a request and waits for its reply: until the change is committed and published in
-    /// this broker's image, at most `timeout`. Without one it is undecided.
+    /// Sends a request and waits until the change is committed and published in this broker's
+    /// image. After `timeout`, the outcome is unknown.
     fn ask(
         &self,
         request: Request,
@@ -19,7 +19,7 @@ pub trait AskController {
     ) -> LocalBoxFuture<'_, Result<Reply, ControllerUnavailable>>;
 }
 
-/// The controller, or who knows the way to it, asked through a mailbox.
+/// The mailbox of the controller, or of the actor that forwards to it.
 pub struct Controller(pub Recipient<Ask>);
 
 impl AskController for Controller {
@@ -30,7 +30,7 @@ impl AskController for Controller {
     ) -> LocalBoxFuture<'_, Result<Reply, ControllerUnavailable>> {
         Box::pin(async move {
             if timeout.is_zero() {
-                // Kafka's controller drops what is overdue when it would begin it.
+                // Kafka's controller also drops a request whose deadline has already passed.
                 return Err(ControllerUnavailable::Undecided);
             }
             match tokio::time::timeout(timeout, self.0.send(Ask(request))).await {

@@ -1,4 +1,4 @@
-//! How handlers ask the groups this broker coordinates.
+//! The handlers' interface to the group coordinator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,69 +15,68 @@ use milena_metadata::Image;
 use milena_net::LocalBoxFuture;
 use milena_wire::model::{CONSUMER_OFFSETS, Uuid};
 
-/// How long a question that a group answers at once may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout of group requests other than JoinGroup and SyncGroup.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How many groups one request asks at the same time.
-const QUESTIONS_AT_ONCE: usize = 1_000;
+/// The maximum number of concurrent group requests for one client request.
+const CONCURRENT_REQUESTS_MAX: usize = 1_000;
 
-/// Asks the groups this broker coordinates.
+/// Sends requests to the groups that this broker coordinates.
 ///
-/// Who cannot be asked answers [`group::Reply::Failed`] too: `NotCoordinator` when this broker is
-/// not the group's coordinator, `CoordinatorNotAvailable` when no answer comes in time.
+/// Delivery failures are returned as [`group::Reply::Failed`]: `NotCoordinator` if this broker is
+/// not the group's coordinator, and `CoordinatorNotAvailable` on timeout.
 pub trait AskGroups {
-    /// Asks one group, and waits for the answer: of a join and a sync as long as the group lets its
-    /// members wait, of all else as long as a question to a partition may take.
+    /// Sends a request to one group and waits for the reply. A join or sync waits as long as the
+    /// group's own timeouts allow.
     fn ask(&self, group: &str, request: group::Request) -> LocalBoxFuture<'_, group::Reply>;
 
-    /// Asks many at once; the answers are in the order of the questions.
+    /// Sends requests to several groups concurrently. The replies are in request order.
     fn ask_many(
         &self,
-        questions: Vec<(Arc<str>, group::Request)>,
+        requests: Vec<(Arc<str>, group::Request)>,
     ) -> LocalBoxFuture<'_, Vec<group::Reply>>;
 
-    /// Every group there is; the first failure of a part of them is that of all.
+    /// Lists all groups. Fails if any shard fails.
     fn list(&self) -> LocalBoxFuture<'_, Result<Vec<Summary>, GroupError>>;
 
-    /// Randomness for a member's id.
+    /// Returns a random UUID for a new member id.
     fn fresh_id(&self) -> Uuid;
 }
 
-/// The groups this broker coordinates, asked through their shards.
+/// Reaches groups through the shards of the group coordinator.
 pub struct Groups {
-    /// The way to the shards.
     pub router: GroupRouter,
-    /// The metadata, which says how many shards there are.
+    /// The metadata image, which determines the number of shards.
     pub image: Arc<ArcSwap<Image>>,
     /// Requests for a shard whose partition it suspends fail with NOT_COORDINATOR.
     pub lease: Arc<LeaderLease>,
-    /// For ids of members.
+    /// The source of member ids.
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
 }
 
 impl Groups {
-    /// Sends questions; who is not coordinated here drops his slot.
+    /// Sends the requests. The slot of a group that is not coordinated here is dropped.
     fn send(
         &self,
-        questions: impl ExactSizeIterator<Item = (Arc<str>, Request)>,
+        requests: impl ExactSizeIterator<Item = (Arc<str>, Request)>,
     ) -> Gathered<Reply> {
         let image = self.image.load();
         let topic = image.topic(CONSUMER_OFFSETS);
         let partitions = topic.map_or(0, |topic| topic.partitions.len());
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
-        let (slots, gathered) = gather(questions.len());
-        for ((group, request), slot) in questions.zip(slots) {
+        let (slots, gathered) = gather(requests.len());
+        for ((group, request), slot) in requests.zip(slots) {
             if let Some(partition) = partition_of(&group, partitions)
                 && !self
                     .lease
                     .suspends_named(&image, CONSUMER_OFFSETS, partition)
             {
-                let question = AskGroup {
+                let message = AskGroup {
                     group,
                     request,
                     slot,
                 };
-                self.router.ask(partition, question);
+                self.router.ask(partition, message);
             }
         }
         gathered
@@ -86,39 +85,40 @@ impl Groups {
 
 impl AskGroups for Groups {
     fn ask(&self, group: &str, request: Request) -> LocalBoxFuture<'_, Reply> {
-        // The group's own deadlines end the wait of a join and of a sync.
+        // The group's own timeouts bound a join or sync.
         let waits = matches!(request, Request::Join(_) | Request::Sync(_));
         let gathered = self.send(std::iter::once((Arc::from(group), request)));
         Box::pin(async move {
-            let mut replies = match waits {
-                true => gathered.all().await,
-                false => match tokio::time::timeout(ANSWER_TIMEOUT, gathered.all()).await {
+            let mut replies = if waits {
+                gathered.all().await
+            } else {
+                match tokio::time::timeout(REPLY_TIMEOUT, gathered.all()).await {
                     Ok(replies) => replies,
                     Err(_) => vec![Some(Reply::Failed(GroupError::CoordinatorNotAvailable))],
-                },
+                }
             };
-            told(replies.pop().flatten())
+            or_not_coordinator(replies.pop().flatten())
         })
     }
 
-    fn ask_many(&self, questions: Vec<(Arc<str>, Request)>) -> LocalBoxFuture<'_, Vec<Reply>> {
+    fn ask_many(&self, requests: Vec<(Arc<str>, Request)>) -> LocalBoxFuture<'_, Vec<Reply>> {
         Box::pin(async move {
-            let mut told_so_far = Vec::with_capacity(questions.len());
-            // In parts, so that a request that names everybody does not fill the mailboxes.
-            let mut left = questions.into_iter();
+            let mut all_replies = Vec::with_capacity(requests.len());
+            // Send in chunks, so that a request for many groups does not flood the mailboxes.
+            let mut left = requests.into_iter();
             while left.len() > 0 {
-                let part: Vec<_> = left.by_ref().take(QUESTIONS_AT_ONCE).collect();
+                let part: Vec<_> = left.by_ref().take(CONCURRENT_REQUESTS_MAX).collect();
                 let count = part.len();
                 let gathered = self.send(part.into_iter());
-                match tokio::time::timeout(ANSWER_TIMEOUT, gathered.all()).await {
-                    Ok(replies) => told_so_far.extend(replies.into_iter().map(told)),
+                match tokio::time::timeout(REPLY_TIMEOUT, gathered.all()).await {
+                    Ok(replies) => all_replies.extend(replies.into_iter().map(or_not_coordinator)),
                     Err(_) => {
                         let failed = Reply::Failed(GroupError::CoordinatorNotAvailable);
-                        told_so_far.extend(std::iter::repeat_n(failed, count));
+                        all_replies.extend(std::iter::repeat_n(failed, count));
                     }
                 }
             }
-            told_so_far
+            all_replies
         })
     }
 
@@ -129,10 +129,10 @@ impl AskGroups for Groups {
             shard.do_send(ListGroups { slot });
         }
         Box::pin(async move {
-            let lists = tokio::time::timeout(ANSWER_TIMEOUT, gathered.all()).await;
+            let lists = tokio::time::timeout(REPLY_TIMEOUT, gathered.all()).await;
             let lists = lists.map_err(|_| GroupError::CoordinatorNotAvailable)?;
             let mut groups = Vec::new();
-            // A shard that went meanwhile is somebody else's.
+            // A shard that did not reply has moved to another broker.
             for list in lists.into_iter().flatten() {
                 groups.extend(list?);
             }
@@ -145,7 +145,7 @@ impl AskGroups for Groups {
     }
 }
 
-/// Nobody who coordinates the group was there.
-fn told(reply: Option<Reply>) -> Reply {
+/// Maps a dropped slot to NOT_COORDINATOR.
+fn or_not_coordinator(reply: Option<Reply>) -> Reply {
     reply.unwrap_or(Reply::Failed(GroupError::NotCoordinator))
 }

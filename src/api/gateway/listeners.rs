@@ -1,15 +1,16 @@
-//! How handlers judge settings of listeners that change while the broker runs.
+//! The handlers' interface for validating dynamic listener settings.
 
-/// The listeners of this broker, and what was set for them (`listener.name.NAME.KEY`).
+/// Validates changes to this broker's `listener.name.NAME.KEY` settings.
 pub trait ListenerSettings {
-    /// Whether these keys can have these values; `None` takes a value away. The error is a sentence.
+    /// Checks the new values of these keys. `None` deletes a value.
     ///
     /// # Errors
-    /// If a listener could not be served so, for example because a file cannot be read.
+    /// With a message, if a listener could not use the settings, for example because a file is
+    /// unreadable.
     fn check(&self, changes: &[(&str, Option<&str>)]) -> Result<(), String>;
 }
 
-/// No listener has settings of its own.
+/// Accepts all listener settings.
 pub struct NoListenerSettings;
 
 impl ListenerSettings for NoListenerSettings {

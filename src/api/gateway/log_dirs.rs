@@ -1,4 +1,4 @@
-//! How handlers ask for the log directories of this broker, and for moves between them.
+//! The handlers' interface to this broker's log directories.
 
 use std::sync::Arc;
 
@@ -12,42 +12,39 @@ use milena_net::LocalBoxFuture;
 /// A replica in a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirReplica {
-    /// Its topic.
     pub topic: Arc<str>,
-    /// Its partition.
     pub partition: i32,
-    /// The bytes of its segments.
+    /// The total size of its segments.
     pub size_bytes: i64,
-    /// How far its end lies behind the high watermark.
+    /// How far its log end offset is behind the high watermark or, for a future replica, behind the
+    /// current log.
     pub offset_lag: i64,
     /// Whether it is being moved here from another directory.
     pub is_future: bool,
 }
 
-/// A log directory with everything in it.
+/// The state of a log directory and its replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirReport {
-    /// Its path.
     pub path: String,
-    /// Whether it has failed; then nothing else is known of it.
+    /// Whether it has failed. The fields below then have placeholder values.
     pub is_offline: bool,
     /// The size of its file system, -1 when unknown.
     pub total_bytes: i64,
-    /// What is free of it, -1 when unknown.
+    /// The free space of its file system, -1 when unknown.
     pub usable_bytes: i64,
     /// Whether it takes no new replicas (KIP-1066).
     pub is_cordoned: bool,
-    /// The replicas in it.
     pub replicas: Vec<LogDirReplica>,
 }
 
-/// Asks for the state of this broker's log directories.
+/// Describes this broker's log directories and moves replicas between them.
 pub trait AskLogDirs {
-    /// Every directory with its replicas.
+    /// Returns every directory with its replicas.
     fn log_dirs(&self) -> LocalBoxFuture<'_, Vec<LogDirReport>>;
 
-    /// Puts replicas into other directories; answers when the moves have begun, in the order of
-    /// the requests.
+    /// Starts moving replicas to other directories. Returns one result per request, in order, once
+    /// the moves have started.
     fn move_replicas(
         &self,
         requested: Vec<RequestedDirectory>,
@@ -56,7 +53,6 @@ pub trait AskLogDirs {
 
 /// This broker's log directories.
 pub struct Directories {
-    /// All of them.
     pub dirs: Arc<LogDirs>,
     /// Moves replicas between them.
     pub mover: Addr<Mover>,
@@ -66,7 +62,7 @@ fn bytes(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-/// A directory of which nothing is known but that it has failed.
+/// Returns the report of a failed directory.
 fn offline(path: String) -> LogDirReport {
     LogDirReport {
         path,
@@ -94,7 +90,7 @@ async fn report(dirs: &LogDirs, dir: &Arc<LogDir>) -> LogDirReport {
         Ok(Ok(space)) => (bytes(space.total), bytes(space.free)),
         _ => (-1, -1),
     };
-    let present = dir
+    let mut replicas: Vec<LogDirReplica> = dir
         .logs
         .list()
         .into_iter()
@@ -104,8 +100,8 @@ async fn report(dirs: &LogDirs, dir: &Arc<LogDir>) -> LogDirReport {
             size_bytes: bytes(log.reader.size()),
             offset_lag: (log.gauges.high_watermark() - log.reader.log_end_offset()).max(0),
             is_future: false,
-        });
-    let mut replicas: Vec<LogDirReplica> = present.collect();
+        })
+        .collect();
     for (name, copy) in dir.logs.list_future() {
         let Some((_, log)) = dirs.open_log(&name) else {
             continue;
@@ -131,16 +127,21 @@ async fn report(dirs: &LogDirs, dir: &Arc<LogDir>) -> LogDirReport {
 impl AskLogDirs for Directories {
     fn log_dirs(&self) -> LocalBoxFuture<'_, Vec<LogDirReport>> {
         Box::pin(async move {
-            // All are asked before the first is waited for.
-            let asking = self.dirs.all().iter().map(|dir| {
-                let (dirs, dir) = (Arc::clone(&self.dirs), Arc::clone(dir));
-                actix_rt::spawn(async move { report(&dirs, &dir).await })
-            });
-            let asking: Vec<_> = asking.collect();
+            // Start all reports before awaiting the first.
+            let tasks: Vec<_> = self
+                .dirs
+                .all()
+                .iter()
+                .map(|dir| {
+                    let dirs = Arc::clone(&self.dirs);
+                    let dir = Arc::clone(dir);
+                    actix_rt::spawn(async move { report(&dirs, &dir).await })
+                })
+                .collect();
             let mut reports = Vec::new();
-            for asked in asking {
-                // One that panicked is told where it happened.
-                reports.extend(asked.await);
+            for task in tasks {
+                // A task that panicked is skipped. Its panic has already been reported.
+                reports.extend(task.await);
             }
             let unusable = self.dirs.unusable().iter();
             reports.extend(unusable.map(|path| offline(path.display().to_string())));

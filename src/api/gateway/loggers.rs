@@ -1,4 +1,4 @@
-//! How handlers see and change the levels of the log.
+//! The handlers' interface for reading and changing log levels.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +12,14 @@ use milena_telemetry::log_levels::LogLevels;
 pub trait Loggers {
     /// Every logger with its effective level.
     fn levels(&self) -> BTreeMap<String, Level>;
-    /// Gives a logger a level, or with `None` the root's again. Unknown loggers never get here.
+    /// Sets a logger's level; `None` resets it to the root level. The caller rejects unknown
+    /// loggers.
     fn set(&self, logger: &str, level: Option<Level>);
 }
 
-/// The levels of the host's logger, if it follows them, by the names of our modules and by Kafka's.
-/// Names are shown with dots, as Kafka's are: its tools take no others.
+/// The levels of the process's logger, if it supports run-time changes. Loggers are listed under
+/// both Milena's module names and Kafka's logger names. Module names use dots, because Kafka's
+/// tools accept no other separator.
 pub struct Levels(pub Option<Arc<LogLevels>>);
 
 impl Loggers for Levels {
@@ -25,12 +27,15 @@ impl Loggers for Levels {
         let Some(levels) = &self.0 else {
             return BTreeMap::new();
         };
-        let ours = levels.loggers().into_iter();
-        let ours = ours.map(|(name, level)| (name.replace("::", "."), level));
-        let kafkas = KAFKA_LOGGERS.iter();
-        let kafkas = kafkas.map(|(name, module)| ((*name).to_owned(), levels.level(module)));
-        let all = kafkas.chain(ours);
-        // What is off is shown as saying the least: Kafka's tools know no silence.
+        let ours = levels
+            .loggers()
+            .into_iter()
+            .map(|(name, level)| (name.replace("::", "."), level));
+        let all = KAFKA_LOGGERS
+            .iter()
+            .map(|(name, module)| ((*name).to_owned(), levels.level(module)))
+            .chain(ours);
+        // A disabled logger is shown as ERROR, because Kafka's tools have no OFF level.
         all.map(|(name, level)| (name, level.to_level().unwrap_or(Level::Error)))
             .collect()
     }

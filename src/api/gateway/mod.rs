@@ -1,8 +1,8 @@
-//! What handlers of requests need from the modules below, as they see it.
+//! The dependencies of the request handlers.
 //!
-//! Actors stand behind traits, each in a file with the one that asks them; tests plug in a page of
-//! answers instead. One gateway per data arbiter. Invariant: handlers ask actors only through here,
-//! and read the cluster's metadata only from the published image.
+//! Each actor is behind a trait, so that tests can substitute a fake. There is one [`Gateway`] per
+//! data arbiter. Invariant: handlers reach actors only through the gateway, and read cluster
+//! metadata only from the published image.
 
 mod controller;
 mod groups;
@@ -38,54 +38,44 @@ pub use loggers::{Levels, Loggers};
 pub use quorum::{AskQuorum, QuorumState};
 pub use transactions::{AskTransactions, TransactionQuestion, Transactions};
 
-/// Everything a handler may ask.
+/// Everything that a request handler can access.
 #[derive(Clone)]
 pub struct Gateway {
-    /// The cluster's metadata, as published last.
+    /// The latest published metadata image.
     pub image: Arc<ArcSwap<Image>>,
-    /// What does not change while the broker runs.
     pub facts: Arc<BrokerFacts>,
-    /// Who says what clients may do, if anybody does.
+    /// The authorizer, if configured.
     pub authorization: Option<Arc<Authorization>>,
-    /// How much clients may use.
     pub quotas: Arc<ClientQuotas>,
-    /// The controller.
     pub controller: Rc<dyn AskController>,
-    /// The quorum's state.
     pub quorum: Rc<dyn AskQuorum>,
-    /// Who knows what became of partitions lately; none where nothing is remembered.
+    /// The source of partition histories, if they are recorded.
     pub changes: Option<Recipient<TellChanges>>,
-    /// The broker's log directories.
     pub log_dirs: Rc<dyn AskLogDirs>,
-    /// The groups this broker coordinates.
+    /// The group coordinator.
     pub groups: Rc<dyn AskGroups>,
-    /// The transactional ids this broker coordinates.
+    /// The transaction coordinator.
     pub transactions: Rc<dyn AskTransactions>,
-    /// The log's levels.
     pub loggers: Rc<dyn Loggers>,
-    /// What is set for each listener.
     pub listeners: Rc<dyn ListenerSettings>,
-    /// Where lines about what clients provoke go, a few in a second.
+    /// The rate-limited log for warnings that clients cause.
     pub warnings: Arc<RateLimitedWarnings>,
-    /// Where the time of requests is counted.
     pub request_times: ServedTimes,
-    /// Where fetches are counted.
     pub records: RecordMetrics,
-    /// The way of records.
     pub data: Rc<DataPath>,
 }
 
-/// Where the time of each request is counted.
+/// The latency histograms of the served requests.
 #[derive(Debug, Clone)]
 pub struct ServedTimes {
-    /// In the order of the requests' keys.
+    /// Sorted by API key.
     pub by_key: Rc<[(i16, RequestTimes)]>,
-    /// Of fetches by followers.
+    /// The histogram for follower fetches.
     pub followers: RequestTimes,
 }
 
 impl ServedTimes {
-    /// Of one request, if it is served.
+    /// Returns the histogram for an API key, if it is served.
     pub fn of(&self, key: i16, from_follower: bool) -> Option<RequestTimes> {
         if from_follower && key == api_key::FETCH {
             return Some(self.followers.clone());
@@ -95,7 +85,7 @@ impl ServedTimes {
     }
 }
 
-/// How delegation tokens are made.
+/// The delegation token settings.
 #[derive(Debug, Clone)]
 pub struct TokenRules {
     /// `delegation.token.secret.key`.
@@ -107,7 +97,7 @@ pub struct TokenRules {
 }
 
 impl TokenRules {
-    /// None without a secret.
+    /// Returns `None` if no secret key is configured.
     fn read(file: &EffectiveConfig<'_>) -> Option<TokenRules> {
         let key: String = file.get("delegation.token.secret.key")?;
         (!key.is_empty()).then(|| TokenRules {
@@ -118,16 +108,14 @@ impl TokenRules {
     }
 }
 
-/// What a broker knows of itself from its start on.
+/// The broker's identity and the settings that are fixed at startup.
 #[derive(Debug, Clone)]
 pub struct BrokerFacts {
-    /// The cluster.
     pub cluster_id: ClusterId,
-    /// This broker.
     pub broker_id: BrokerId,
-    /// The tables of keys, and the values of the configuration file.
+    /// The configuration key definitions, and the values of the configuration file.
     pub tables: Arc<ConfigTables>,
-    /// How delegation tokens are made; `None` is not at all.
+    /// `None` if delegation tokens are disabled.
     pub tokens: Option<TokenRules>,
     /// `auto.create.topics.enable`.
     pub creates_topics: bool,
@@ -137,8 +125,8 @@ pub struct BrokerFacts {
     pub deletes_topics: bool,
     /// `replica.selector.class`: whether consumers are sent to a replica in their rack.
     pub selects_by_rack: bool,
-    /// `max.request.partition.size.limit`: the most partitions in one DescribeTopicPartitions
-    /// answer.
+    /// `max.request.partition.size.limit`: the maximum number of partitions in one
+    /// DescribeTopicPartitions response.
     pub partitions_per_answer_max: i32,
     /// `group.consumer.assignors`.
     pub consumer_assignors: Vec<String>,
@@ -151,7 +139,7 @@ pub struct BrokerFacts {
 }
 
 impl BrokerFacts {
-    /// The facts of a broker with this configuration file.
+    /// Reads the settings from the configuration file in `tables`.
     pub fn new(cluster_id: ClusterId, broker_id: BrokerId, tables: ConfigTables) -> BrokerFacts {
         let file = EffectiveConfig::of_file(&tables);
         BrokerFacts {

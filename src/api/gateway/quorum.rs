@@ -1,4 +1,4 @@
-//! How handlers ask for the state of the metadata quorum.
+//! The handlers' interface to the metadata quorum.
 
 use std::time::Duration;
 
@@ -10,39 +10,38 @@ use milena_net::LocalBoxFuture;
 /// How long DescribeQuorum waits.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a change of the voters may take: longer than a new one may need to catch up.
+/// The timeout of a voter change. It exceeds the time that a new voter is given to catch up.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Asks for the quorum's state.
+/// Describes the quorum and changes its membership.
 pub trait AskQuorum {
-    /// The state as its leader sees it, or else this node; the default, which has no leader, while it is not known.
+    /// Returns the leader's view of the quorum, or else this node's. If neither is available,
+    /// returns the default, which has no leader.
     fn status(&self) -> LocalBoxFuture<'_, QuorumDescription>;
 
-    /// Has its leader change the members.
+    /// Submits a membership change to the leader.
     fn change(&self, change: ChangeMember) -> LocalBoxFuture<'_, Result<(), MemberError>>;
 }
 
-/// The metadata quorum, or who knows the way to its leader, asked through a mailbox.
+/// The mailboxes of the quorum actor, or of the actor that forwards to its leader.
 pub struct QuorumState {
-    /// Who knows how it is.
     pub status: Recipient<QuorumStatus>,
-    /// Who changes its members.
     pub members: Recipient<ChangeMember>,
 }
 
 impl AskQuorum for QuorumState {
     fn status(&self) -> LocalBoxFuture<'_, QuorumDescription> {
         Box::pin(async move {
-            let asked = tokio::time::timeout(QUORUM_TIMEOUT, self.status.send(QuorumStatus)).await;
-            asked.ok().and_then(Result::ok).unwrap_or_default()
+            let reply = tokio::time::timeout(QUORUM_TIMEOUT, self.status.send(QuorumStatus)).await;
+            reply.ok().and_then(Result::ok).unwrap_or_default()
         })
     }
 
     fn change(&self, change: ChangeMember) -> LocalBoxFuture<'_, Result<(), MemberError>> {
         Box::pin(async move {
-            let asked = tokio::time::timeout(CHANGE_TIMEOUT, self.members.send(change)).await;
-            match asked {
-                Ok(answer) => answer.unwrap_or(Err(MemberError::NotLeader { leader: None })),
+            let reply = tokio::time::timeout(CHANGE_TIMEOUT, self.members.send(change)).await;
+            match reply {
+                Ok(result) => result.unwrap_or(Err(MemberError::NotLeader { leader: None })),
                 Err(_) => Err(MemberError::Undecided),
             }
         })

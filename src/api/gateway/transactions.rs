@@ -1,4 +1,4 @@
-//! How handlers ask the transactional ids this broker coordinates.
+//! The handlers' interface to the transaction coordinator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,49 +17,48 @@ use milena_metadata::Image;
 use milena_net::LocalBoxFuture;
 use milena_wire::model::{ProducerId, TRANSACTION_STATE};
 
-/// How long an answer may take beyond what the question waits for.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for a reply, in addition to the request's own wait.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A question to a transactional id.
+/// A request for the coordinator of a transactional id.
 #[derive(Debug, Clone)]
 pub struct TransactionQuestion {
-    /// What is asked.
     pub request: Request,
-    /// How long it may wait for the end of the transaction before.
+    /// How long the request may wait for the previous transaction to complete.
     pub wait: Duration,
-    /// A producer id that nobody has had, for who was told that one is needed.
+    /// An unused producer id, supplied after the reply `NeedsProducerId`.
     pub fresh: Option<ProducerId>,
 }
 
-/// Asks the transactional ids this broker coordinates.
+/// Sends requests to the transactional ids that this broker coordinates.
 ///
-/// Who cannot be asked answers [`Reply::Failed`] too: `NotCoordinator` when this broker is not the
-/// coordinator, `CoordinatorNotAvailable` when no answer comes in time.
+/// Delivery failures are returned as [`Reply::Failed`]: `NotCoordinator` if this broker is not the
+/// coordinator, and `CoordinatorNotAvailable` on timeout.
 pub trait AskTransactions {
-    /// Asks one id. The question is sent before this returns, the answer comes with the future.
-    fn ask(&self, id: &str, question: TransactionQuestion) -> LocalBoxFuture<'static, Reply>;
+    /// Sends a request for one id. It is sent before this returns; the future only awaits the
+    /// reply.
+    fn ask(&self, id: &str, call: TransactionQuestion) -> LocalBoxFuture<'static, Reply>;
 
-    /// The ids that a filter lets through; the first failure of a part of them is that of all.
+    /// Lists the ids that match a filter. Fails if any shard fails.
     fn list(&self, filter: Filter) -> LocalBoxFuture<'_, Result<Vec<Summary>, TransactionError>>;
 }
 
-/// The transactional ids this broker coordinates, asked through their shards.
+/// Reaches transactional ids through the shards of the transaction coordinator.
 pub struct Transactions {
-    /// The way to the shards.
     pub router: TransactionRouter,
-    /// The metadata, which says how many shards there are.
+    /// The metadata image, which determines the number of shards.
     pub image: Arc<ArcSwap<Image>>,
     /// Requests for a shard whose partition it suspends fail with NOT_COORDINATOR.
     pub lease: Arc<LeaderLease>,
-    /// The time.
     pub clock: Clock,
 }
 
 impl AskTransactions for Transactions {
-    fn ask(&self, id: &str, question: TransactionQuestion) -> LocalBoxFuture<'static, Reply> {
+    fn ask(&self, id: &str, call: TransactionQuestion) -> LocalBoxFuture<'static, Reply> {
         let image = self.image.load();
-        let partitions = image.topic(TRANSACTION_STATE);
-        let partitions = partitions.map_or(0, |topic| topic.partitions.len());
+        let partitions = image
+            .topic(TRANSACTION_STATE)
+            .map_or(0, |topic| topic.partitions.len());
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
         let (mut slots, gathered) = gather(1);
         if let (Some(partition), Some(slot)) = (partition_of(id, partitions), slots.pop())
@@ -67,17 +66,17 @@ impl AskTransactions for Transactions {
                 .lease
                 .suspends_named(&image, TRANSACTION_STATE, partition)
         {
-            let ask = AskTransaction {
+            let message = AskTransaction {
                 id: Arc::from(id),
-                request: question.request,
-                until: self.clock.now() + question.wait,
-                fresh: question.fresh,
+                request: call.request,
+                until: self.clock.now() + call.wait,
+                fresh: call.fresh,
                 slot,
             };
-            self.router.ask(partition, ask);
+            self.router.ask(partition, message);
         }
         Box::pin(async move {
-            let timeout = ANSWER_TIMEOUT + question.wait;
+            let timeout = REPLY_TIMEOUT + call.wait;
             let failed = |error| Reply::Failed(error);
             match tokio::time::timeout(timeout, gathered.all()).await {
                 Ok(mut replies) => replies
@@ -97,10 +96,10 @@ impl AskTransactions for Transactions {
             shard.do_send(ListTransactions { filter, slot });
         }
         Box::pin(async move {
-            let lists = tokio::time::timeout(ANSWER_TIMEOUT, gathered.all()).await;
+            let lists = tokio::time::timeout(REPLY_TIMEOUT, gathered.all()).await;
             let lists = lists.map_err(|_| TransactionError::CoordinatorNotAvailable)?;
             let mut ids = Vec::new();
-            // A shard that went meanwhile is somebody else's.
+            // A shard that did not reply has moved to another broker.
             for list in lists.into_iter().flatten() {
                 ids.extend(list?);
             }

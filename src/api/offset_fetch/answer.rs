@@ -1,4 +1,4 @@
-//! What was found of groups' offsets, in the words of each version of OffsetFetch.
+//! Builds the OffsetFetch response for each version from a version-independent result.
 
 use milena_coordination::messages::FetchedOffset;
 use milena_wire::message;
@@ -9,32 +9,29 @@ use milena_wire::protocol::messages::offset_fetch_response::{
 };
 use milena_wire::protocol::messages::{OffsetFetchResponse, StrBytes, Uuid};
 
-/// The first version that asks for many groups.
+/// The first version with a batch of groups.
 pub(super) const FIRST_WITH_GROUPS: i16 = 8;
-/// The first version with an error of its own for the group.
+/// The first version with a top-level error.
 const FIRST_WITH_GROUP_ERROR: i16 = 2;
 
-/// What was found of one group.
+/// The result for one group.
 pub(super) struct FoundGroup {
     pub(super) group_id: StrBytes,
     pub(super) found: Found,
 }
 
-/// See [`FoundGroup`].
 pub(super) enum Found {
-    /// Why nothing was found, and what was asked for.
+    /// The group's error, and the requested topics.
     Failed(ErrorCode, Vec<FoundTopic>),
     Topics(Vec<FoundTopic>),
 }
 
-/// A topic of a group.
 pub(super) struct FoundTopic {
     pub(super) name: StrBytes,
     pub(super) topic_id: Uuid,
     pub(super) partitions: Vec<FoundPartition>,
 }
 
-/// A partition of a topic of a group.
 pub(super) struct FoundPartition {
     pub(super) index: i32,
     pub(super) error: ErrorCode,
@@ -68,8 +65,7 @@ impl FoundPartition {
     }
 }
 
-/// The answer of a version.
-pub(super) fn answer(groups: Vec<FoundGroup>, version: i16) -> OffsetFetchResponse {
+pub(super) fn build(groups: Vec<FoundGroup>, version: i16) -> OffsetFetchResponse {
     let groups = groups.into_iter();
     if version >= FIRST_WITH_GROUPS {
         return message!(OffsetFetchResponse {
@@ -79,10 +75,12 @@ pub(super) fn answer(groups: Vec<FoundGroup>, version: i16) -> OffsetFetchRespon
     let mut response = OffsetFetchResponse::default();
     for FoundGroup { found, .. } in groups {
         let topics = match found {
-            Found::Failed(error, mut asked) if version < FIRST_WITH_GROUP_ERROR => {
-                let partitions = asked.iter_mut().flat_map(|topic| &mut topic.partitions);
-                partitions.for_each(|partition| partition.error = error);
-                asked
+            Found::Failed(error, mut requested) if version < FIRST_WITH_GROUP_ERROR => {
+                requested
+                    .iter_mut()
+                    .flat_map(|topic| &mut topic.partitions)
+                    .for_each(|partition| partition.error = error);
+                requested
             }
             Found::Failed(error, _) => {
                 response.error_code = error.code();

@@ -1,5 +1,5 @@
-//! Brokers that replicate to each other, as far as partitions go: hosts, fetchers and the handlers of
-//! requests, on simulated disks and a simulated network. One controller tells them all.
+//! Minimal brokers for replication tests: partition hosts, replica fetchers and request handlers on
+//! simulated disks and a simulated network. They share one in-memory controller.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -57,8 +57,8 @@ pub(super) const PORT: u16 = 9092;
 /// `replica.lag.time.max.ms`.
 const LAG_MAX: Duration = Duration::from_secs(3);
 
-/// The controller, and the brokers it tells of what it decides.
-pub(super) struct Authority {
+/// The controller, and the brokers to which it publishes metadata images.
+pub(super) struct TestController {
     fixture: Fixture,
     pub(super) clock: Clock,
     /// How many actors panicked.
@@ -66,15 +66,15 @@ pub(super) struct Authority {
     told: RefCell<BTreeMap<BrokerId, mpsc::UnboundedSender<Arc<Image>>>>,
 }
 
-impl Authority {
-    pub(super) fn new(brokers: i32) -> Rc<Authority> {
+impl TestController {
+    pub(super) fn new(brokers: i32) -> Rc<TestController> {
         let fixture = Fixture::new();
         for id in 1..=brokers {
             fixture.register(id, &[("PLAINTEXT", PORT)]);
         }
         let told = RefCell::default();
         let clock = Clock::simulated(Timestamp(1_700_000_000_000));
-        Rc::new(Authority {
+        Rc::new(TestController {
             fixture,
             clock,
             panics: Arc::default(),
@@ -91,14 +91,14 @@ impl Authority {
         reply
     }
 
-    /// A broker has started, after it was killed or for the first time.
+    /// Registers a new incarnation of a broker and unfences it.
     pub(super) fn register(&self, id: BrokerId) {
         let incarnation = Uuid(u128::from(self.image().version).to_le_bytes());
         self.register_as(id, incarnation, &name_of(id), true);
         self.fence(id, false);
     }
 
-    /// The same run of a broker is reached elsewhere.
+    /// Changes the advertised host of a broker without changing its incarnation.
     pub(super) fn listens_on(&self, id: BrokerId, host: &str) {
         let incarnation = self.image().brokers.get(&id).unwrap().incarnation;
         self.register_as(id, incarnation, host, false);
@@ -131,8 +131,8 @@ impl Authority {
     }
 }
 
-/// The controller as a broker reaches it.
-struct ToController(Rc<Authority>);
+/// An actor that gives a broker access to the controller.
+struct ToController(Rc<TestController>);
 
 impl Actor for ToController {
     type Context = Context<Self>;
@@ -150,13 +150,13 @@ impl Handler<AskController> for ToController {
     }
 }
 
-/// A broker that runs, or could.
+/// A broker that is running or stopped. Its disk survives restarts.
 pub(super) struct Broker {
     pub(super) id: BrokerId,
     disk: SeededDisk,
     random: Arc<Mutex<Random>>,
     pub(super) throttles: Arc<Throttles>,
-    life: Option<(JoinHandle<()>, PartitionRouter, Addr<ReplicaFetchers>)>,
+    process: Option<(JoinHandle<()>, PartitionRouter, Addr<ReplicaFetchers>)>,
 }
 
 impl Broker {
@@ -166,42 +166,42 @@ impl Broker {
             disk: SeededDisk::new(seed),
             random: Arc::new(Mutex::new(Random::new(seed))),
             throttles: Arc::default(),
-            life: None,
+            process: None,
         }
     }
 
-    /// The way to its partitions, while it runs.
+    /// The partition router, while the broker is running.
     pub(super) fn router(&self) -> Option<&PartitionRouter> {
-        self.life.as_ref().map(|(_, router, _)| router)
+        self.process.as_ref().map(|(_, router, _)| router)
     }
 
-    /// Whoever copies for it, while it runs.
+    /// The replica fetchers, while the broker is running.
     pub(super) fn fetchers(&self) -> Option<&Addr<ReplicaFetchers>> {
-        self.life.as_ref().map(|(.., fetchers)| fetchers)
+        self.process.as_ref().map(|(.., fetchers)| fetchers)
     }
 
-    pub(super) async fn start(&mut self, simulation: &Simulation, authority: &Rc<Authority>) {
+    pub(super) async fn start(&mut self, simulation: &Simulation, controller: &Rc<TestController>) {
         let (images, to_come) = mpsc::unbounded_channel();
-        let (tell, told) = oneshot::channel();
-        images.send(authority.image()).unwrap();
-        authority.told.borrow_mut().insert(self.id, images);
-        let life = Life {
+        let (started, told) = oneshot::channel();
+        images.send(controller.image()).unwrap();
+        controller.told.borrow_mut().insert(self.id, images);
+        let process = BrokerProcess {
             id: self.id,
             disk: Arc::new(self.disk.clone()),
             random: Arc::clone(&self.random),
             network: simulation.network().host(&name_of(self.id)),
-            clock: authority.clock,
+            clock: controller.clock,
             throttles: Arc::clone(&self.throttles),
-            authority: Rc::clone(authority),
+            controller: Rc::clone(controller),
         };
         let tasks = LocalSet::new();
-        tasks.spawn_local(life.live(to_come, tell));
+        tasks.spawn_local(process.run(to_come, started));
         let tasks = tokio::task::spawn_local(tasks);
         let (router, fetchers) = told.await.unwrap();
-        self.life = Some((tasks, router, fetchers));
+        self.process = Some((tasks, router, fetchers));
     }
 
-    /// Ends it as kill -9 does, or as a loss of power.
+    /// Simulates kill -9 or a power loss.
     pub(super) async fn kill(&mut self, simulation: &Simulation, loses_power: bool) {
         if loses_power {
             self.disk.lose_power();
@@ -209,7 +209,7 @@ impl Broker {
             self.disk.end_process();
         }
         simulation.network().crash(&name_of(self.id));
-        if let Some((tasks, ..)) = self.life.take() {
+        if let Some((tasks, ..)) = self.process.take() {
             tasks.abort();
             let _ = tasks.await;
         }
@@ -220,17 +220,17 @@ pub(super) fn name_of(id: BrokerId) -> String {
     format!("host-{id}")
 }
 
-struct Life {
+struct BrokerProcess {
     id: BrokerId,
     disk: Arc<dyn Disk>,
     random: Arc<Mutex<Random>>,
     network: SimulatedHost,
     clock: Clock,
     throttles: Arc<Throttles>,
-    authority: Rc<Authority>,
+    controller: Rc<TestController>,
 }
 
-impl Life {
+impl BrokerProcess {
     fn below(&self, bound: u64) -> u64 {
         self.random.lock().unwrap().below(bound)
     }
@@ -243,10 +243,10 @@ impl Life {
         })
     }
 
-    async fn live(
+    async fn run(
         self,
         mut images: mpsc::UnboundedReceiver<Arc<Image>>,
-        tell: oneshot::Sender<(PartitionRouter, Addr<ReplicaFetchers>)>,
+        started: oneshot::Sender<(PartitionRouter, Addr<ReplicaFetchers>)>,
     ) {
         let (opening, _lock) = self.opening();
         let host = PartitionHost::new(opening.clone(), Share { index: 0, count: 1 }).start();
@@ -254,10 +254,10 @@ impl Life {
         let fetchers = ReplicaFetchers::new(self.fetcher_parts(&router)).start();
         let published: Arc<ArcSwap<Image>> = Arc::default();
         self.listen(self.gateway(&router, &opening.settings, &published));
-        let _ = tell.send((router, fetchers.clone()));
+        let _ = started.send((router, fetchers.clone()));
         let mut before: Arc<Image> = Arc::default();
         while let Some(image) = images.recv().await {
-            // Not all brokers learn of a change at the same time.
+            // Brokers receive metadata changes at different times.
             tokio::time::sleep(Duration::from_millis(self.below(40))).await;
             let delta = Arc::new(Delta::between(&before, &image));
             let (changed, _) = MetadataChanged::new(Arc::clone(&image), delta, unfinished().0);
@@ -274,7 +274,8 @@ impl Life {
             log_dirs: &paths,
             metadata: &paths[0],
         };
-        let (cluster, random) = ("a-cluster".to_owned(), self.bytes());
+        let cluster = "a-cluster".to_owned();
+        let random = self.bytes();
         let taken = take_directories(&*self.disk, configured, self.id, cluster, &*random);
         let taken = taken.unwrap().taken.pop().unwrap();
         let pace = Arc::clone(&self.random);
@@ -300,7 +301,7 @@ impl Life {
         let found = taken.partitions.into_iter().map(|name| (name, 0));
         let dir = Arc::new(LogDir::new(device, last_run));
         let (isr_changes, wanted) = mpsc::unbounded_channel();
-        let panics = Arc::clone(&self.authority.panics);
+        let panics = Arc::clone(&self.controller.panics);
         let opening = Opening {
             broker: self.id,
             clock: self.clock,
@@ -322,7 +323,7 @@ impl Life {
             random,
         };
         let told = Arc::clone(&opening.told);
-        let controller = ToController(Rc::clone(&self.authority)).start();
+        let controller = ToController(Rc::clone(&self.controller)).start();
         let id = self.id;
         actix_rt::spawn(async move {
             let weak = Recipient::from(controller.clone()).downgrade();
@@ -334,7 +335,7 @@ impl Life {
     fn fetcher_parts(&self, router: &PartitionRouter) -> FetcherParts {
         FetcherParts {
             broker: self.id,
-            cluster_id: self.authority.fixture.gateway.facts.cluster_id.clone(),
+            cluster_id: self.controller.fixture.gateway.facts.cluster_id.clone(),
             router: router.clone(),
             clock: self.clock,
             network: Arc::new(self.network.clone()),
@@ -381,13 +382,13 @@ impl Life {
         let facts = BrokerFacts {
             broker_id: self.id,
             selects_by_rack: true,
-            ..(*self.authority.fixture.gateway.facts).clone()
+            ..(*self.controller.fixture.gateway.facts).clone()
         };
         Gateway {
             image: Arc::clone(published),
             facts: Arc::new(facts),
             data: Rc::new(data),
-            ..(*self.authority.fixture.gateway).clone()
+            ..(*self.controller.fixture.gateway).clone()
         }
     }
 
@@ -408,12 +409,14 @@ impl Life {
             warnings: warnings(),
             metrics: Arc::default(),
         };
-        let (shutdown, gateway) = (context.shutdown.clone(), Rc::new(gateway));
+        let shutdown = context.shutdown.clone();
+        let gateway = Rc::new(gateway);
         let serve = move |accepted: milena_net::listener::Accepted| {
             let connection = Connection::anonymous("PLAINTEXT", "a broker");
             let service = Dispatcher::new(Rc::clone(&gateway), connection);
             let transport = accepted.stream.into_transport().unwrap();
-            let (slot, served) = (accepted.slot, serve(transport, service, context.clone()));
+            let slot = accepted.slot;
+            let served = serve(transport, service, context.clone());
             actix_rt::spawn(async move {
                 let _ = served.await;
                 drop(slot);

@@ -1,4 +1,4 @@
-//! What is answered to those who fetch as replicas, and to consumers in the rack of a follower.
+//! Tests of Fetch and ListOffsets from replicas, and of consumers that fetch from followers.
 
 use super::brokers_tests::PORT;
 use super::*;
@@ -12,54 +12,54 @@ use milena_wire::protocol::messages::list_offsets_request::{
 };
 use milena_wire::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
 
-struct Ask<'a> {
+struct Fetch<'a> {
     leader_epoch: i32,
     offset: i64,
-    /// The broker that asks, and its epoch; -1 for a consumer.
+    /// The replica id and broker epoch; -1 for a consumer.
     replica: (i32, i64),
     rack: &'a str,
 }
 
-async fn ask(cluster: &Cluster, broker: i32, ask: Ask<'_>) -> PartitionData {
+async fn fetch(cluster: &Cluster, broker: i32, params: Fetch<'_>) -> PartitionData {
     let partition = message!(FetchPartition {
         partition: 0,
-        current_leader_epoch: ask.leader_epoch,
-        fetch_offset: ask.offset,
+        current_leader_epoch: params.leader_epoch,
+        fetch_offset: params.offset,
         partition_max_bytes: 1 << 20,
     });
     let mut request = message!(FetchRequest {
         max_bytes: 1 << 20,
         min_bytes: 1,
         session_epoch: -1,
-        rack_id: ask.rack.into(),
+        rack_id: params.rack.into(),
         topics: vec![message!(FetchTopic {
             topic_id: wire_uuid(cluster.key.0),
             partitions: vec![partition],
         })],
     });
-    request.replica_state.replica_id = ask.replica.0;
-    request.replica_state.replica_epoch = ask.replica.1;
+    request.replica_state.replica_id = params.replica.0;
+    request.replica_state.replica_epoch = params.replica.1;
     let network = Arc::new(cluster.simulation.network().host("client"));
     let host = name_of(BrokerId(broker));
     let options = ConnectorOptions::default();
     let connector = Connector::start(network, &host, PORT, options, Arc::new(|| [7; 16]));
-    let mut answer = connector.send(request).await.unwrap();
-    answer.responses.remove(0).partitions.remove(0)
+    let mut response = connector.send(request).await.unwrap();
+    response.responses.remove(0).partitions.remove(0)
 }
 
 #[test]
-fn strangers_and_those_of_another_time_are_refused_and_change_nothing() {
+fn fetches_from_unknown_replicas_or_with_wrong_epochs_are_rejected() {
     Simulation::run(8, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;
-        // Somebody else leads, so that there is an earlier epoch.
-        cluster.authority.fence(BrokerId(1), true);
-        cluster.authority.fence(BrokerId(1), false);
+        // Move leadership, so that an earlier leader epoch exists.
+        cluster.controller.fence(BrokerId(1), true);
+        cluster.controller.fence(BrokerId(1), false);
         cluster.simulation.pass(Duration::from_secs(2)).await;
         cluster.write();
         cluster.simulation.pass(TIMEOUT).await;
         let leader = cluster.partition().leader;
         assert_eq!(leader, BrokerId(2));
-        let registered = cluster.authority.image().brokers[&BrokerId(3)].broker_epoch;
+        let registered = cluster.controller.image().brokers[&BrokerId(3)].broker_epoch;
         cluster.simulation.network().isolate("host-3");
         cluster.write();
         cluster.simulation.pass(Duration::from_millis(50)).await;
@@ -72,15 +72,15 @@ fn strangers_and_those_of_another_time_are_refused_and_change_nothing() {
             (epoch + 1, (3, registered), ErrorCode::UnknownLeaderEpoch),
             (epoch, (3, registered - 1), ErrorCode::NotLeaderOrFollower),
         ] {
-            let asked = Ask {
+            let params = Fetch {
                 leader_epoch,
                 offset: 2,
                 replica,
                 rack: "",
             };
-            let answer = ask(&cluster, leader.0, asked).await;
-            assert_eq!(ErrorCode::from_code(answer.error_code), Some(expected));
-            assert!(answer.records.unwrap_or_default().is_empty());
+            let response = fetch(&cluster, leader.0, params).await;
+            assert_eq!(ErrorCode::from_code(response.error_code), Some(expected));
+            assert!(response.records.unwrap_or_default().is_empty());
         }
         assert_eq!(cluster.views().await[1].high_watermark, before);
         assert_eq!(cluster.partition().isr.len(), 3);
@@ -89,38 +89,38 @@ fn strangers_and_those_of_another_time_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn a_consumer_is_sent_to_the_replica_in_its_rack_and_reads_there_what_is_committed() {
+fn a_consumer_is_redirected_to_the_replica_in_its_rack_and_reads_committed_records() {
     Simulation::run(9, async |simulation| {
         let mut cluster = Cluster::start(simulation, &[]).await;
         (0..3).for_each(|_| cluster.write());
         cluster.simulation.pass(Duration::from_secs(2)).await;
-        let consumer = |offset, rack| Ask {
+        let consumer = |offset, rack| Fetch {
             leader_epoch: -1,
             offset,
             replica: (-1, -1),
             rack,
         };
         let sent_to = async |rack| {
-            let answer = ask(&cluster, 1, consumer(0, rack)).await;
-            let has_records = !answer.records.unwrap_or_default().is_empty();
-            (answer.preferred_read_replica, has_records)
+            let response = fetch(&cluster, 1, consumer(0, rack)).await;
+            let has_records = !response.records.unwrap_or_default().is_empty();
+            (response.preferred_read_replica, has_records)
         };
         assert_eq!(sent_to("rack-2").await, (2, false));
         assert_eq!(sent_to("rack-3").await, (3, false));
         assert_eq!(sent_to("").await, (-1, true));
         assert_eq!(sent_to("elsewhere").await, (-1, true));
-        let near = ask(&cluster, 2, consumer(0, "rack-2")).await;
+        let near = fetch(&cluster, 2, consumer(0, "rack-2")).await;
         assert_eq!((near.error_code, near.high_watermark), (0, 3));
         assert!(!near.records.unwrap_or_default().is_empty());
-        let end = ask(&cluster, 2, consumer(3, "rack-2")).await;
+        let end = fetch(&cluster, 2, consumer(3, "rack-2")).await;
         assert_eq!(end.error_code, 0);
-        let beyond = ask(&cluster, 2, consumer(4, "rack-2")).await;
+        let beyond = fetch(&cluster, 2, consumer(4, "rack-2")).await;
         let code = ErrorCode::from_code(beyond.error_code);
         assert_eq!(code, Some(ErrorCode::OffsetOutOfRange));
     });
 }
 
-/// Broker 3 was away while much was written, and is slowed down by its leader or by itself.
+/// Restarts broker 3 far behind the leader, with either the leader or the follower throttle set.
 fn catches_up_slowly(is_by_leader: bool) {
     let configs = [
         ("leader.replication.throttled.replicas", "*"),
@@ -135,9 +135,10 @@ fn catches_up_slowly(is_by_leader: bool) {
         }
         cluster.simulation.pass(TIMEOUT).await;
         for broker in &cluster.brokers {
-            match is_by_leader {
-                true => broker.throttles.leader.set_rate(400),
-                false => broker.throttles.follower.set_rate(400),
+            if is_by_leader {
+                broker.throttles.leader.set_rate(400);
+            } else {
+                broker.throttles.follower.set_rate(400);
             }
         }
         cluster.start_all().await;
@@ -153,7 +154,7 @@ fn catches_up_slowly(is_by_leader: bool) {
 }
 
 #[test]
-fn a_throttled_follower_catches_up_slowly_and_one_in_sync_waits_for_nothing() {
+fn a_throttled_follower_catches_up_slowly_without_delaying_the_isr() {
     catches_up_slowly(true);
     catches_up_slowly(false);
 }

@@ -1,8 +1,9 @@
-//! SaslHandshake and SaslAuthenticate: who has not said who he is gets no further (KIP-43, KIP-152, KIP-368).
+//! Server-side SASL: SaslHandshake, SaslAuthenticate and re-authentication (KIP-43, KIP-152,
+//! KIP-368).
 //!
-//! [`Authenticated`] stands in front of the service of a connection whose listener asks for SASL. What is said and judged
-//! decides `security::sasl`. Invariant: before a client is in, nothing but ApiVersions reaches the service, and
-//! whatever else comes ends the connection.
+//! [`Authenticated`] wraps the service of each connection on a SASL listener. The mechanisms are
+//! implemented in `security::sasl`. Invariant: before authentication only ApiVersions reaches the
+//! inner service, and any other non-SASL request closes the connection.
 
 mod session;
 #[cfg(test)]
@@ -15,7 +16,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 pub use self::session::{Authenticator, Entered};
-use self::session::{Session, Taken};
+use self::session::{FrameAction, Session};
 pub use self::token_keys::TokenKeys;
 pub use self::users::ControllerUsers;
 pub use self::users::{ClusterUsers, NoUsers};
@@ -29,15 +30,16 @@ use milena_wire::protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
-/// A service for clients who have said who they are.
+/// A service that requires SASL authentication before it passes requests on.
 pub struct Authenticated<S> {
     inner: S,
-    /// None where everybody may come in.
+    /// `None` on a listener without SASL.
     session: Option<Session>,
 }
 
 impl<S: Service> Authenticated<S> {
-    /// Puts a login before the service, if there is to be one. `entered` hears who has come in, each time.
+    /// Wraps `inner`. Without an authenticator, all requests pass through. `entered` is called
+    /// after each successful authentication.
     pub fn new(
         inner: S,
         authenticator: Option<Rc<Authenticator>>,
@@ -47,18 +49,18 @@ impl<S: Service> Authenticated<S> {
         Authenticated { inner, session }
     }
 
-    fn is_in(&self) -> bool {
-        self.session.as_ref().is_none_or(Session::is_in)
+    fn is_authenticated(&self) -> bool {
+        self.session.as_ref().is_none_or(Session::is_authenticated)
     }
 }
 
 impl<S: Service> Service for Authenticated<S> {
     fn may_pipeline(&self, frame: &[u8]) -> bool {
-        self.is_in() && self.inner.may_pipeline(frame)
+        self.is_authenticated() && self.inner.may_pipeline(frame)
     }
 
     fn may_abandon(&self, frame: &[u8]) -> bool {
-        self.is_in() && self.inner.may_abandon(frame)
+        self.is_authenticated() && self.inner.may_abandon(frame)
     }
 
     fn note_another(&self) {
@@ -66,7 +68,7 @@ impl<S: Service> Service for Authenticated<S> {
     }
 
     fn ends_with_client(&self, frame: &[u8]) -> bool {
-        self.is_in() && self.inner.ends_with_client(frame)
+        self.is_authenticated() && self.inner.ends_with_client(frame)
     }
 
     fn times(&self, frame: &[u8]) -> Option<RequestTimes> {
@@ -79,8 +81,10 @@ impl<S: Service> Service for Authenticated<S> {
     }
 
     fn frame_bytes_max(&self) -> usize {
-        let session = self.session.as_ref().filter(|session| !session.is_in());
-        session.map_or(usize::MAX, Session::frame_bytes_max)
+        self.session
+            .as_ref()
+            .filter(|session| !session.is_authenticated())
+            .map_or(usize::MAX, Session::frame_bytes_max)
     }
 
     fn awaits_login(&self) -> bool {
@@ -92,10 +96,10 @@ impl<S: Service> Service for Authenticated<S> {
             return self.inner.call(frame);
         };
         match session.take(frame) {
-            Taken::Passed(frame) => self.inner.call(frame),
-            Taken::Answered(reply) => Box::pin(std::future::ready(reply)),
-            // So that passwords cannot be tried quickly.
-            Taken::Failed(reply, delay) => Box::pin(async move {
+            FrameAction::Passed(frame) => self.inner.call(frame),
+            FrameAction::Reply(reply) => Box::pin(std::future::ready(reply)),
+            // The delay slows down password guessing.
+            FrameAction::Failed(reply, delay) => Box::pin(async move {
                 tokio::time::sleep(delay).await;
                 reply
             }),
@@ -103,7 +107,8 @@ impl<S: Service> Service for Authenticated<S> {
     }
 }
 
-/// Nobody logs in where nobody has to, nor twice without reason.
+/// Handles a SaslHandshake that reaches the dispatcher: the listener has no SASL, or
+/// re-authentication is not allowed now.
 pub(super) async fn handshake(
     _gateway: &Gateway,
     _request: SaslHandshakeRequest,
@@ -115,7 +120,7 @@ pub(super) async fn handshake(
     })
 }
 
-/// As [`handshake`].
+/// Handles a SaslAuthenticate outside a SASL exchange.
 pub(super) async fn authenticate(
     _gateway: &Gateway,
     _request: SaslAuthenticateRequest,
@@ -124,6 +129,6 @@ pub(super) async fn authenticate(
 ) -> SaslAuthenticateResponse {
     message!(SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState.code(),
-        error_message: Some("there is no login under way on this connection".into()),
+        error_message: Some("no SASL exchange is in progress on this connection".into()),
     })
 }

@@ -1,4 +1,4 @@
-//! One connection's way in: handshake, exchange, and the same again before its time is over.
+//! The SASL state machine of one connection: handshake, exchange and re-authentication.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,104 +20,104 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{RequestHead, Response, api_key, encode_response, parse_request};
 
-/// The shortest time between two logins on one connection, as in Kafka.
+/// The minimum time between two authentications on one connection, as in Kafka.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How a listener lets people in: what all its connections share.
+/// The SASL configuration that all connections of a listener share.
 pub struct Authenticator {
-    /// By which mechanisms, and how often.
+    /// The enabled mechanisms, session lifetimes and limits.
     pub rules: Arc<Rules>,
-    /// Who is known.
+    /// The source of credentials.
     pub users: Box<dyn Users>,
-    /// What time it is.
     pub clock: Clock,
-    /// What nobody can foresee.
+    /// The source of nonces.
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
 }
 
-/// Somebody is in.
+/// A successful authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entered {
-    /// Who.
     pub login: Login,
-    /// How he showed it.
     pub mechanism: Mechanism,
 }
 
-/// What becomes of a frame.
-pub(super) enum Taken {
-    /// It is for the service.
+/// The session's decision about a frame.
+pub(super) enum FrameAction {
+    /// Passes the frame to the inner service.
     Passed(Bytes),
-    Answered(Reply),
-    /// He is not let in, and hears it after this time.
+    Reply(Reply),
+    /// Authentication failed. The reply is sent after the delay.
     Failed(Reply, Duration),
 }
 
 enum State {
-    /// A handshake is due.
+    /// Expects SaslHandshake.
     New,
-    /// Messages of a mechanism are due; who was in already stays who he is.
+    /// Expects the next message of the mechanism. A re-authenticating client must keep its
+    /// principal.
     Exchanging {
         exchange: Exchange,
-        /// They come without a request around them (SaslHandshake v0).
+        /// The messages are raw frames, not SaslAuthenticate requests (SaslHandshake v0).
         is_raw: bool,
         before: Option<Entered>,
     },
-    In {
+    Authenticated {
         entered: Entered,
         since: Instant,
         until: Option<Instant>,
     },
     Refused {
-        /// He was in, and wanted to stay.
-        was_in: bool,
+        /// The failure was in a re-authentication.
+        was_authenticated: bool,
     },
 }
 
-/// See the module.
 pub(super) struct Session {
     authenticator: Rc<Authenticator>,
-    tell: Box<dyn Fn(&Entered)>,
+    on_authenticated: Box<dyn Fn(&Entered)>,
     state: RefCell<State>,
 }
 
-fn respond<A: Answer>(head: &RequestHead, answer: &A) -> Reply {
-    dispatch::respond(head.correlation_id, head.api_version, answer)
+fn respond<A: Answer>(head: &RequestHead, response: &A) -> Reply {
+    dispatch::respond(head.correlation_id, head.api_version, response)
 }
 
-/// Answers, and closes the connection.
-fn refuse<A: Answer>(head: &RequestHead, answer: &A, reason: String) -> Reply {
-    match encode_response(head.correlation_id, head.api_version, answer) {
+/// Sends a response and closes the connection.
+fn refuse<A: Answer>(head: &RequestHead, response: &A, reason: String) -> Reply {
+    match encode_response(head.correlation_id, head.api_version, response) {
         Ok(response) => Reply::RespondAndClose(response, reason),
         Err(_) => Reply::Close(reason),
     }
 }
 
 impl Session {
-    pub(super) fn new(authenticator: Rc<Authenticator>, tell: Box<dyn Fn(&Entered)>) -> Session {
+    pub(super) fn new(
+        authenticator: Rc<Authenticator>,
+        on_authenticated: Box<dyn Fn(&Entered)>,
+    ) -> Session {
         Session {
             authenticator,
-            tell,
+            on_authenticated,
             state: RefCell::new(State::New),
         }
     }
 
     /// Whether the client's requests are served.
-    pub(super) fn is_in(&self) -> bool {
-        matches!(&*self.state.borrow(), State::In { .. })
+    pub(super) fn is_authenticated(&self) -> bool {
+        matches!(&*self.state.borrow(), State::Authenticated { .. })
     }
 
-    /// Whether he has never been in.
+    /// Whether the client has never authenticated.
     pub(super) fn is_new(&self) -> bool {
         match &*self.state.borrow() {
-            State::In { .. } => false,
+            State::Authenticated { .. } => false,
             State::Exchanging { before, .. } => before.is_none(),
-            State::Refused { was_in } => !was_in,
+            State::Refused { was_authenticated } => !was_authenticated,
             State::New => true,
         }
     }
 
-    /// Whether frames are Kafka's requests.
+    /// Whether frames are Kafka requests and not raw SASL messages.
     pub(super) fn speaks_kafka(&self) -> bool {
         !matches!(
             &*self.state.borrow(),
@@ -125,108 +125,117 @@ impl Session {
         )
     }
 
-    /// The largest request of somebody who is not in.
+    /// The maximum frame size before authentication.
     pub(super) fn frame_bytes_max(&self) -> usize {
         self.authenticator.rules.receive_bytes_max
     }
 
-    /// Judges a frame.
-    pub(super) fn take(&self, frame: Bytes) -> Taken {
+    /// Processes a frame and advances the state.
+    pub(super) fn take(&self, frame: Bytes) -> FrameAction {
         let mut state = self.state.borrow_mut();
         let now = Instant::now();
         let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
         let before = match &*state {
-            State::New if key == Some(api_key::API_VERSIONS) => return Taken::Passed(frame),
+            State::New if key == Some(api_key::API_VERSIONS) => return FrameAction::Passed(frame),
             State::New => None,
-            State::In {
+            State::Authenticated {
                 entered,
                 since,
                 until: Some(_),
             } if key == Some(api_key::SASL_HANDSHAKE) && *since + REPEAT_INTERVAL <= now => {
                 Some(entered.clone())
             }
-            State::In { until, .. } if until.is_none_or(|until| now < until) => {
-                return Taken::Passed(frame);
+            State::Authenticated { until, .. } if until.is_none_or(|until| now < until) => {
+                return FrameAction::Passed(frame);
             }
-            State::In { .. } => {
-                let reason = "its authentication has ended, and the client did not repeat it (connections.max.reauth.ms)";
-                return Taken::Answered(Reply::Close(reason.to_owned()));
+            State::Authenticated { .. } => {
+                let reason = "the SASL session expired and the client did not re-authenticate (connections.max.reauth.ms)";
+                return FrameAction::Reply(Reply::Close(reason.to_owned()));
             }
             State::Exchanging { before, .. } => {
-                let was_in = before.is_some();
-                let exchanging = std::mem::replace(&mut *state, State::Refused { was_in });
-                return self.go_on(&mut state, exchanging, frame, now);
+                let was_authenticated = before.is_some();
+                let exchanging =
+                    std::mem::replace(&mut *state, State::Refused { was_authenticated });
+                return self.continue_exchange(&mut state, exchanging, frame, now);
             }
             State::Refused { .. } => {
-                let reason = "it goes on after its authentication has failed";
-                return Taken::Answered(Reply::Close(reason.to_owned()));
+                let reason = "the client sent a request after its authentication failed";
+                return FrameAction::Reply(Reply::Close(reason.to_owned()));
             }
         };
-        let was_in = before.is_some();
-        *state = State::Refused { was_in };
-        match self.shake_hands(frame, before) {
+        let was_authenticated = before.is_some();
+        *state = State::Refused { was_authenticated };
+        match self.handshake(frame, before) {
             Ok((next, reply)) => {
                 *state = next;
-                Taken::Answered(reply)
+                FrameAction::Reply(reply)
             }
             Err(reply) => self.fail(reply),
         }
     }
 
-    fn fail(&self, reply: Reply) -> Taken {
+    fn fail(&self, reply: Reply) -> FrameAction {
         let delay = Duration::from_millis(self.authenticator.rules.failure_delay_ms);
-        Taken::Failed(reply, delay)
+        FrameAction::Failed(reply, delay)
     }
 
-    /// Takes a SaslHandshake; nothing else may come here.
-    fn shake_hands(&self, frame: Bytes, before: Option<Entered>) -> Result<(State, Reply), Reply> {
+    /// Processes a SaslHandshake. Any other request is an error.
+    fn handshake(&self, frame: Bytes, before: Option<Entered>) -> Result<(State, Reply), Reply> {
         let head = read(frame, api_key::SASL_HANDSHAKE)?;
         let rules = &self.authenticator.rules;
         let request: SaslHandshakeRequest = dispatch::decode(head.clone())?;
         let names = rules.mechanisms.iter();
-        let mut answer = message!(SaslHandshakeResponse {
+        let mut response = message!(SaslHandshakeResponse {
             mechanisms: names.map(|(one, _)| one.name().into()).collect(),
         });
         let found = rules.find(&request.mechanism);
         let found = found.filter(|found| before.as_ref().is_none_or(|b| b.mechanism == *found));
         let Some(mechanism) = found else {
-            answer.error_code = ErrorCode::UnsupportedSaslMechanism.code();
+            response.error_code = ErrorCode::UnsupportedSaslMechanism.code();
             let reason = match before {
                 Some(before) => format!(
-                    "it wants to repeat its authentication by {} with {}",
+                    "the client authenticated with {} and tried to re-authenticate with {}",
                     before.mechanism, request.mechanism
                 ),
                 None => format!(
-                    "it wants to authenticate by {}, which is not among sasl.enabled.mechanisms",
+                    "the client requested the mechanism {}, which is not in sasl.enabled.mechanisms",
                     request.mechanism
                 ),
             };
-            return Err(refuse(&head, &answer, reason));
+            return Err(refuse(&head, &response, reason));
         };
         let next = State::Exchanging {
             exchange: Exchange::begin(mechanism),
             is_raw: head.api_version == 0,
             before,
         };
-        Ok((next, respond(&head, &answer)))
+        Ok((next, respond(&head, &response)))
     }
 
-    /// Takes the next message of an exchange. `state` is refused, unless it is set here.
-    fn go_on(&self, state: &mut State, exchanging: State, frame: Bytes, now: Instant) -> Taken {
+    /// Processes the next message of an exchange. The caller has set `state` to failed, and only
+    /// success changes it.
+    fn continue_exchange(
+        &self,
+        state: &mut State,
+        exchanging: State,
+        frame: Bytes,
+        now: Instant,
+    ) -> FrameAction {
         let State::Exchanging {
             mut exchange,
             is_raw,
             before,
         } = exchanging
         else {
-            return Taken::Answered(Reply::Close("there is no login under way".to_owned()));
+            return FrameAction::Reply(Reply::Close("no SASL exchange is in progress".to_owned()));
         };
-        let (head, message) = match is_raw {
-            true => (None, frame),
-            false => match read_token(frame) {
+        let (head, message) = if is_raw {
+            (None, frame)
+        } else {
+            match read_token(frame) {
                 Ok((head, message)) => (Some(head), message),
                 Err(reply) => return self.fail(reply),
-            },
+            }
         };
         let Authenticator {
             rules,
@@ -237,36 +246,40 @@ impl Session {
         let mechanism = exchange.mechanism();
         let step = exchange.answer(&message, rules, users.as_ref(), random());
         let step = step.map_err(|refused: Refused| refused.to_string());
-        let step = step.and_then(|step| stay_who_you_are(step, before.as_ref()));
+        let step = step.and_then(|step| check_same_principal(step, before.as_ref()));
         match step {
-            Ok(Step::Challenge(said)) => {
+            Ok(Step::Challenge(bytes)) => {
                 *state = State::Exchanging {
                     exchange,
                     is_raw,
                     before,
                 };
-                Taken::Answered(say(head.as_ref(), said, 0))
+                FrameAction::Reply(encode_message(head.as_ref(), bytes, 0))
             }
-            Ok(Step::Done(said, login)) => {
+            Ok(Step::Done(bytes, login)) => {
                 let lifetime_ms = rules.lifetime_ms(mechanism, &login, clock.wall().0);
                 let entered = Entered { login, mechanism };
-                (self.tell)(&entered);
+                (self.on_authenticated)(&entered);
                 let until = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
-                *state = State::In {
+                *state = State::Authenticated {
                     entered,
                     since: now,
                     until,
                 };
-                Taken::Answered(say(head.as_ref(), said, lifetime_ms.unwrap_or(0)))
+                FrameAction::Reply(encode_message(
+                    head.as_ref(),
+                    bytes,
+                    lifetime_ms.unwrap_or(0),
+                ))
             }
             Err(why) => {
                 let reason = format!("authentication by {mechanism} failed: {why}");
-                let answer = message!(SaslAuthenticateResponse {
+                let response = message!(SaslAuthenticateResponse {
                     error_code: ErrorCode::SaslAuthenticationFailed.code(),
                     error_message: Some(reason.as_str().into()),
                 });
                 self.fail(match head {
-                    Some(head) => refuse(&head, &answer, reason),
+                    Some(head) => refuse(&head, &response, reason),
                     None => Reply::Close(reason),
                 })
             }
@@ -274,24 +287,27 @@ impl Session {
     }
 }
 
-/// Nobody becomes somebody else on the way.
-fn stay_who_you_are(step: Step, before: Option<&Entered>) -> Result<Step, String> {
+/// Rejects a re-authentication that changes the principal.
+fn check_same_principal(step: Step, before: Option<&Entered>) -> Result<Step, String> {
     match (&step, before) {
         (Step::Done(_, login), Some(before)) if login.principal != before.login.principal => {
-            let (old, new) = (&before.login.principal, &login.principal);
-            Err(format!("{old} cannot become {new} on the same connection"))
+            let old = &before.login.principal;
+            let new = &login.principal;
+            Err(format!(
+                "re-authentication cannot change the principal from {old} to {new}"
+            ))
         }
         _ => Ok(step),
     }
 }
 
-/// The head of the one request that may come now.
+/// Parses the request header, and rejects any API key other than `expected`.
 fn read(frame: Bytes, expected: i16) -> Result<RequestHead, Reply> {
     let head = parse_request(frame).map_err(|error| Reply::Close(error.to_string()))?;
     let row = table::find(expected).filter(|_| head.api_key == expected);
     let Some(row) = row else {
         let key = head.api_key;
-        let reason = format!("request {key} came before the client had authenticated");
+        let reason = format!("received a request with API key {key} before authentication");
         return Err(Reply::Close(reason));
     };
     dispatch::judge_version(row, row.max, &head)?;
@@ -329,19 +345,20 @@ fn read_token(frame: Bytes) -> Result<(RequestHead, Bytes), Reply> {
     Ok((head, request.auth_bytes))
 }
 
-/// What a mechanism says, in an answer to the request it was asked in, or by itself.
-fn say(head: Option<&RequestHead>, said: Vec<u8>, lifetime_ms: u64) -> Reply {
+/// Encodes a mechanism's message as a SaslAuthenticate response or, without a request header, as a
+/// raw frame.
+fn encode_message(head: Option<&RequestHead>, bytes: Vec<u8>, lifetime_ms: u64) -> Reply {
     let Some(head) = head else {
-        let mut frame = BytesMut::with_capacity(4 + said.len());
-        frame.put_u32(u32::try_from(said.len()).unwrap_or(0));
-        frame.put_slice(&said);
+        let mut frame = BytesMut::with_capacity(4 + bytes.len());
+        frame.put_u32(u32::try_from(bytes.len()).unwrap_or(0));
+        frame.put_slice(&bytes);
         return Reply::Respond(Response::from_bytes(frame.freeze()));
     };
     let has_lifetime = head.api_version > 0;
     let lifetime_ms = i64::try_from(lifetime_ms).unwrap_or(i64::MAX);
-    let answer = message!(SaslAuthenticateResponse {
-        auth_bytes: said.into(),
+    let response = message!(SaslAuthenticateResponse {
+        auth_bytes: bytes.into(),
         session_lifetime_ms: if has_lifetime { lifetime_ms } else { 0 },
     });
-    respond(head, &answer)
+    respond(head, &response)
 }

@@ -1,4 +1,4 @@
-//! A listener that asks for SASL, from its client's side.
+//! Tests of a SASL listener from the client's point of view.
 
 use std::cell::RefCell;
 
@@ -15,12 +15,12 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{decode_response, encode_request};
 
-type Entrances = Rc<RefCell<Vec<String>>>;
+type Logins = Rc<RefCell<Vec<String>>>;
 
-/// One connection to a listener with the user alice, whose logins hold for 5 seconds.
+/// A connection to a listener with the users alice and bob, whose PLAIN sessions last 5 seconds.
 struct Client {
     service: Authenticated<Dispatcher>,
-    entered: Entrances,
+    entered: Logins,
 }
 
 impl Client {
@@ -44,10 +44,10 @@ impl Client {
         };
         let connection = Connection::anonymous("SASL_PLAINTEXT", "127.0.0.1");
         let dispatcher = Dispatcher::new(Rc::clone(&fixture.gateway), connection);
-        let entered = Entrances::default();
-        let told = Rc::clone(&entered);
+        let entered = Logins::default();
+        let log = Rc::clone(&entered);
         let service = Authenticated::new(dispatcher, Some(Rc::new(authenticator)), move |one| {
-            told.borrow_mut().push(one.login.principal.to_string());
+            log.borrow_mut().push(one.login.principal.to_string());
         });
         Client { service, entered }
     }
@@ -57,36 +57,36 @@ impl Client {
         self.service.call(frame.slice(4..)).await
     }
 
-    async fn ask<R: Request, A: Answer>(&self, version: i16, request: R) -> A {
+    async fn request<R: Request, A: Answer>(&self, version: i16, request: R) -> A {
         let reply = self.send(version, request).await;
         let (Reply::Respond(response) | Reply::RespondAndClose(response, _)) = reply else {
             panic!("{reply:?}");
         };
-        let answer = Bytes::from(response.read_to_bytes().unwrap());
-        decode_response(answer.slice(4..), version).unwrap().1
+        let response = Bytes::from(response.read_to_bytes().unwrap());
+        decode_response(response.slice(4..), version).unwrap().1
     }
 
-    /// The error of a handshake, and the mechanisms that are told.
-    async fn shake_hands(&self, version: i16, mechanism: &str) -> (i16, String) {
+    /// Returns the error code of a handshake and the enabled mechanisms.
+    async fn handshake(&self, version: i16, mechanism: &str) -> (i16, String) {
         let request = message!(SaslHandshakeRequest {
             mechanism: mechanism.into()
         });
-        let answer: SaslHandshakeResponse = self.ask(version, request).await;
-        let names: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
-        (answer.error_code, names.join(","))
+        let response: SaslHandshakeResponse = self.request(version, request).await;
+        let names: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
+        (response.error_code, names.join(","))
     }
 
-    /// The error of a token, and for how long the login holds.
+    /// Sends a SASL message. Returns the error code and the session lifetime.
     async fn authenticate(&self, token: &[u8]) -> (i16, i64) {
         let request = message!(SaslAuthenticateRequest {
             auth_bytes: token.to_vec().into()
         });
-        let answer: SaslAuthenticateResponse = self.ask(2, request).await;
-        (answer.error_code, answer.session_lifetime_ms)
+        let response: SaslAuthenticateResponse = self.request(2, request).await;
+        (response.error_code, response.session_lifetime_ms)
     }
 
     async fn log_in(&self, token: &[u8]) -> (i16, i64) {
-        assert_eq!(self.shake_hands(1, "PLAIN").await.0, 0);
+        assert_eq!(self.handshake(1, "PLAIN").await.0, 0);
         self.authenticate(token).await
     }
 
@@ -99,11 +99,11 @@ impl Client {
 const ALICE: &[u8] = b"\0alice\0secret";
 
 #[tokio::test(start_paused = true)]
-async fn only_who_has_authenticated_is_served() {
+async fn only_authenticated_clients_are_served() {
     let client = Client::new();
     assert!(client.service.awaits_login());
     assert_eq!(client.service.frame_bytes_max(), 1000);
-    let versions: ApiVersionsResponse = client.ask(0, ApiVersionsRequest::default()).await;
+    let versions: ApiVersionsResponse = client.request(0, ApiVersionsRequest::default()).await;
     assert!(versions.api_keys.iter().any(|api| api.api_key == 36));
     assert!(!client.is_served().await);
 
@@ -116,7 +116,7 @@ async fn only_who_has_authenticated_is_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrong_password_is_told_late_and_is_the_last_word() {
+async fn a_wrong_password_fails_after_a_delay_and_closes_the_connection() {
     let client = Client::new();
     let begun = tokio::time::Instant::now();
     assert_eq!(client.log_in(b"\0alice\0wrong").await, (58, 0));
@@ -129,17 +129,17 @@ async fn a_wrong_password_is_told_late_and_is_the_last_word() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mechanism_that_is_not_enabled_is_refused_with_those_that_are() {
-    let refused = Client::new().shake_hands(1, "SCRAM-SHA-512").await;
+async fn an_unsupported_mechanism_is_rejected_with_the_enabled_ones() {
+    let refused = Client::new().handshake(1, "SCRAM-SHA-512").await;
     assert_eq!(refused, (33, "PLAIN,SCRAM-SHA-256".to_owned()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_authenticate_again_in_time_is_served_no_more() {
+async fn a_client_that_does_not_reauthenticate_in_time_is_disconnected() {
     let client = Client::new();
     client.log_in(ALICE).await;
     // Too soon.
-    assert_eq!(client.shake_hands(1, "PLAIN").await.0, 34);
+    assert_eq!(client.handshake(1, "PLAIN").await.0, 34);
     tokio::time::sleep(std::time::Duration::from_millis(4000)).await;
     assert_eq!(client.log_in(ALICE).await, (0, 5000));
     tokio::time::sleep(std::time::Duration::from_millis(4000)).await;
@@ -149,7 +149,7 @@ async fn who_does_not_authenticate_again_in_time_is_served_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_becomes_somebody_else_on_the_way() {
+async fn reauthentication_cannot_change_the_principal() {
     let client = Client::new();
     client.log_in(ALICE).await;
     tokio::time::sleep(std::time::Duration::from_millis(2000)).await;
@@ -161,21 +161,21 @@ async fn nobody_becomes_somebody_else_on_the_way() {
 #[tokio::test(start_paused = true)]
 async fn another_request_during_the_exchange_returns_illegal_sasl_state() {
     let client = Client::new();
-    client.shake_hands(1, "PLAIN").await;
-    let response: ApiVersionsResponse = client.ask(3, ApiVersionsRequest::default()).await;
+    client.handshake(1, "PLAIN").await;
+    let response: ApiVersionsResponse = client.request(3, ApiVersionsRequest::default()).await;
     assert_eq!((response.error_code, response.api_keys.len()), (34, 0));
     assert!(!client.is_served().await);
 
     let client = Client::new();
-    client.shake_hands(1, "PLAIN").await;
-    assert_eq!(client.shake_hands(1, "PLAIN").await, (34, String::new()));
+    client.handshake(1, "PLAIN").await;
+    assert_eq!(client.handshake(1, "PLAIN").await, (34, String::new()));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn no_frames_get_in_or_make_it_panic(
+    fn arbitrary_frames_neither_authenticate_nor_panic(
         frames in proptest::collection::vec(
             (
                 prop_oneof![Just(17i16), Just(36), Just(18), any::<i16>()],
@@ -203,9 +203,9 @@ proptest! {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_client_sends_its_tokens_without_requests_around_them() {
+async fn handshake_version_0_is_followed_by_raw_sasl_messages() {
     let client = Client::new();
-    assert_eq!(client.shake_hands(0, "SCRAM-SHA-256").await.0, 0);
+    assert_eq!(client.handshake(0, "SCRAM-SHA-256").await.0, 0);
     let mechanism = Mechanism::Scram(ScramMechanism::Sha256);
     let login = ClientLogin::new(mechanism, "carl", "secret", false);
     let (_, first) = ClientExchange::begin(&login, [1; 16]);

@@ -1,4 +1,4 @@
-//! With which keys the tokens of OAUTHBEARER are checked at a listener.
+//! The keys with which a listener validates OAUTHBEARER tokens.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 use milena_security::sasl::{BearerRules, Denied, Jwks, Login};
 
-/// Kept up to date by whoever fetches them; shared by all connections.
+/// The current key set, shared by all connections and refreshed by a background task.
 #[derive(Debug, Default)]
 pub struct TokenKeys {
     rules: BearerRules,
@@ -16,7 +16,7 @@ pub struct TokenKeys {
 }
 
 impl TokenKeys {
-    /// No keys yet: no signed token counts.
+    /// Starts with no keys, so all signed tokens are rejected.
     pub fn new(rules: BearerRules) -> TokenKeys {
         TokenKeys {
             rules,
@@ -24,7 +24,7 @@ impl TokenKeys {
         }
     }
 
-    /// These keys count from now on, and no others.
+    /// Replaces the key set.
     pub fn renew(&self, keys: Jwks) {
         self.keys.store(Arc::new(keys));
     }
@@ -34,17 +34,17 @@ impl TokenKeys {
         self.rules.is_unsecured || **self.keys.load() != Jwks::default()
     }
 
-    /// Waits until a token was signed by a key that is not there.
+    /// Waits until a client presents a token signed with an unknown key.
     pub async fn missed(&self) {
         self.missed.notified().await;
     }
 
-    /// As whom a token's bearer comes in.
+    /// Validates a token and returns the identity of its bearer.
     pub(super) fn judge(&self, token: &str, now_ms: i64) -> Result<Login, Denied> {
-        let judged = self.rules.judge(token, &self.keys.load(), now_ms);
-        if judged == Err(Denied::UnknownKey) {
+        let result = self.rules.judge(token, &self.keys.load(), now_ms);
+        if result == Err(Denied::UnknownKey) {
             self.missed.notify_one();
         }
-        judged
+        result
     }
 }

@@ -1,4 +1,4 @@
-//! Users of SCRAM and owners of delegation tokens, as the cluster's metadata has them.
+//! Credential lookup for SASL: SCRAM users, delegation tokens and OAUTHBEARER tokens.
 
 use std::sync::Arc;
 
@@ -10,26 +10,26 @@ use milena_metadata::Image;
 use milena_security::sasl::{Account, Denied, ITERATIONS_MIN, Login, Users, made_up};
 use milena_security::{DelegationToken, ScramCredential, ScramMechanism, TokenSecret};
 
-/// Users that are looked at for one whom nobody knows, so that he costs no more than others.
+/// The maximum number of users scanned to choose an iteration count for an unknown user, so that
+/// the lookup stays cheap.
 const LOOKED_AT_MAX: usize = 100;
 
-/// See the module.
+/// The users of a broker listener, from the metadata image.
 pub struct ClusterUsers {
-    /// The metadata.
     pub image: Arc<ArcSwap<Image>>,
-    /// With what delegation tokens are made, if there are any.
+    /// The delegation token secret, if tokens are enabled.
     pub tokens: Option<TokenSecret>,
-    /// What brokers of this cluster have in common, for users whom nobody knows.
+    /// A value shared by all brokers of the cluster, from which dummy credentials for unknown users
+    /// are derived.
     pub secret: Vec<u8>,
-    /// With what signed tokens are checked, if they are taken.
+    /// The OAUTHBEARER keys, if that mechanism is enabled.
     pub bearers: Option<Arc<TokenKeys>>,
-    /// What time it is.
     pub clock: Clock,
 }
 
 impl Users for ClusterUsers {
     fn judge_token(&self, token: &str) -> Result<Login, Denied> {
-        let none = Denied::Because("no tokens are taken here");
+        let none = Denied::Because("OAUTHBEARER is not configured on this listener");
         let keys = self.bearers.as_ref().ok_or(none)?;
         keys.judge(token, self.clock.wall().0)
     }
@@ -38,14 +38,16 @@ impl Users for ClusterUsers {
         let image = self.image.load();
         if let (true, Some(secret)) = (by_token, &self.tokens) {
             let unknown = made_up(mechanism, &self.secret, user, ITERATIONS_MIN);
-            // Nobody guesses the id of a token, and work for every guess would keep others waiting.
+            // Skip the password hashing for unknown ids. They cannot be guessed, and hashing every
+            // attempt would delay other clients.
             let Some(token) = image.security.tokens.get(user) else {
                 return Account {
                     credential: unknown,
                     login: None,
                 };
             };
-            let (salt, password) = (unknown.salt, secret.password(user));
+            let salt = unknown.salt;
+            let password = secret.password(user);
             return Account {
                 credential: ScramCredential::of_password(
                     mechanism,
@@ -64,13 +66,14 @@ impl Users for ClusterUsers {
                 login: Some(Login::of(user.to_owned())),
             };
         }
-        // A password that was hashed more often than all others would be told apart.
-        let others = users
+        // Use a real user's iteration count, so that the count does not reveal whether the user
+        // exists.
+        let iterations = users
             .range((user.to_owned(), mechanism)..)
-            .chain(users.iter());
-        let mut others = others.take(LOOKED_AT_MAX);
-        let other = others.find(|((_, of), _)| *of == mechanism);
-        let iterations = other.map_or(ITERATIONS_MIN, |(_, credential)| credential.iterations);
+            .chain(users.iter())
+            .take(LOOKED_AT_MAX)
+            .find(|((_, of), _)| *of == mechanism)
+            .map_or(ITERATIONS_MIN, |(_, credential)| credential.iterations);
         Account {
             credential: made_up(mechanism, &self.secret, user, iterations),
             login: None,
@@ -78,7 +81,7 @@ impl Users for ClusterUsers {
     }
 }
 
-/// As whom somebody comes in who has this token.
+/// Returns the login of the token's owner, unless the token has expired.
 fn owner(token: &DelegationToken, now: i64) -> Option<Login> {
     let expires_ms = token.expires_ms.min(token.ends_ms);
     let principal = token.owner.parse().ok().filter(|_| now < expires_ms)?;
@@ -112,7 +115,7 @@ impl Users for ControllerUsers {
     }
 }
 
-/// Nobody, for listeners without SCRAM.
+/// An empty user store, for listeners without SCRAM.
 pub struct NoUsers;
 
 impl Users for NoUsers {

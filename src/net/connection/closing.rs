@@ -1,4 +1,4 @@
-//! Why connections end, and which of it is told.
+//! The reasons for closing a connection, with their log messages and metric labels.
 
 use std::fmt;
 use std::io;
@@ -11,28 +11,28 @@ use milena_telemetry::warnings::RateLimitedWarnings;
 pub enum CloseReason {
     /// The client closed it.
     Client,
-    /// Nothing was said for `connections.max.idle.ms`.
+    /// There was no traffic for `connections.max.idle.ms`.
     Idle,
-    /// The broker stops.
+    /// The broker is shutting down.
     Shutdown,
-    /// The service asked for it, or the frames make no sense.
+    /// The service closed the connection, or a frame had an invalid size.
     Refused(String),
-    /// A request was begun and came too slowly.
+    /// A partially received request arrived too slowly.
     FrameStalled {
-        /// How many of its bytes came.
+        /// The bytes received so far.
         arrived: usize,
-        /// How many it announced.
+        /// The size in the frame's prefix.
         size: usize,
     },
-    /// The client did not say who it is.
+    /// The client did not authenticate in time.
     NoLogin,
-    /// The client does not take its answers.
+    /// The client stopped reading responses.
     WriteStalled,
-    /// There was no memory for its request for too long.
+    /// A request waited too long for space in the request memory budget.
     NoRoom,
-    /// The client paused while others waited for the memory it occupied, so many bytes.
+    /// The client stalled while holding this many bytes that other connections were waiting for.
     MemoryNeeded(usize),
-    /// The operating system says so, or a file could not be read.
+    /// An I/O error on the socket, or on a file that was being sent.
     Failed(io::Error),
 }
 
@@ -41,24 +41,24 @@ impl fmt::Display for CloseReason {
         match self {
             CloseReason::Client => f.write_str("the client closed it"),
             CloseReason::Idle => f.write_str("it was idle for connections.max.idle.ms"),
-            CloseReason::Shutdown => f.write_str("the broker stops"),
+            CloseReason::Shutdown => f.write_str("the broker is shutting down"),
             CloseReason::Refused(reason) => f.write_str(reason),
             CloseReason::FrameStalled { arrived, size } => write!(
                 f,
-                "a request of {size} bytes came too slowly, {arrived} of them within the time that milena.frame.stall.ms gives"
+                "a request of {size} bytes arrived too slowly: only {arrived} bytes were received within milena.frame.stall.ms"
             ),
             CloseReason::NoLogin => f.write_str(
                 "the client did not authenticate within milena.authentication.timeout.ms",
             ),
             CloseReason::WriteStalled => {
-                f.write_str("the client does not take its answers (milena.write.stall.ms)")
+                f.write_str("the client stopped reading responses for milena.write.stall.ms")
             }
             CloseReason::NoRoom => f.write_str(
-                "its request found no memory within milena.frame.stall.ms; raise queued.max.request.bytes",
+                "no memory became available for its request within milena.frame.stall.ms; raise queued.max.request.bytes",
             ),
             CloseReason::MemoryNeeded(bytes) => write!(
                 f,
-                "the client paused while others waited for the {bytes} bytes of memory it occupied; raise queued.max.request.bytes if clients are that slow"
+                "the client stalled while holding {bytes} bytes of memory that other connections were waiting for; raise queued.max.request.bytes if clients are expected to be this slow"
             ),
             CloseReason::Failed(error) => error.fmt(f),
         }
@@ -66,7 +66,7 @@ impl fmt::Display for CloseReason {
 }
 
 impl CloseReason {
-    /// A word for it, as metrics show it.
+    /// The label of this reason in the metric of closed connections.
     pub(super) fn label(&self) -> &'static str {
         match self {
             CloseReason::Client => "client",
@@ -82,8 +82,9 @@ impl CloseReason {
         }
     }
 
-    /// Writes it to the log: as a warning if it speaks of a bad client.
-    pub(super) fn tell(&self, peer: Option<SocketAddr>, warnings: &RateLimitedWarnings) {
+    /// Logs the close: as a rate-limited warning if the client misbehaved, otherwise at debug
+    /// level.
+    pub(super) fn log(&self, peer: Option<SocketAddr>, warnings: &RateLimitedWarnings) {
         match (self.is_warning(), peer) {
             (true, Some(peer)) => {
                 warnings.warn(format_args!("closed the connection of {peer}: {self}"));
@@ -102,14 +103,14 @@ impl CloseReason {
             | CloseReason::WriteStalled
             | CloseReason::NoRoom
             | CloseReason::MemoryNeeded(_) => true,
-            CloseReason::Failed(error) => !is_common(error),
+            CloseReason::Failed(error) => !is_disconnect(error),
             CloseReason::Client | CloseReason::Idle | CloseReason::Shutdown => false,
         }
     }
 }
 
-/// Errors by which clients usually end a connection.
-fn is_common(error: &io::Error) -> bool {
+/// Whether the error is an ordinary client disconnect.
+fn is_disconnect(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionReset

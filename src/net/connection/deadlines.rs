@@ -1,6 +1,8 @@
-//! When a connection is given up: idle, slow in a frame, not taking its answers, in the way of
-//! others, or slow to end. One timer for all of them, set again only when an earlier deadline
-//! appears, so that ordinary traffic touches no timer.
+//! The timeouts of one connection: idle, authentication, stalled reads and writes, memory pressure
+//! and shutdown.
+//!
+//! All of them share one timer. It is reset only when an earlier deadline appears, so ordinary
+//! traffic does not touch it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,28 +13,28 @@ use tokio::time::{Instant, Sleep};
 
 use super::super::limits::ConnectionLimits;
 
-/// What counts as progress within a stall limit, in bytes; less is as good as nothing, or a client
-/// could hold a connection with one byte at a time.
+/// The minimum number of bytes that counts as progress. Without a minimum, a client could keep a
+/// connection open by moving one byte at a time.
 pub(super) const PROGRESS_BYTES: usize = 16 * 1024;
-/// What others need must move by this part of itself whenever it is looked at.
+/// Under memory pressure, a client must move 1/`PARTS` of the memory it holds between two checks.
 const PARTS: usize = 8;
 
 /// Which deadline was missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Overdue {
+pub(super) enum Timeout {
     Idle,
     Frame,
-    /// Nobody has said who he is.
+    /// The client has not authenticated.
     Login,
     Write,
-    /// No room was found for a request.
+    /// A request is still waiting for memory.
     Room,
-    /// What it holds is needed, and its client does not go on.
+    /// The client is stalled while other connections wait for the memory it holds.
     Needed,
     ShutdownGrace,
 }
 
-/// Since when something is awaited, and the bytes that moved meanwhile.
+/// The start of a wait, and the bytes transferred since then.
 #[derive(Debug, Clone, Copy)]
 struct Progress {
     since: Instant,
@@ -45,18 +47,18 @@ impl Progress {
     }
 }
 
-/// What a connection is waiting for.
+/// The state of a connection that determines which deadlines apply.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Awaited {
-    /// Nothing but its client's next request.
-    pub(super) quiet: bool,
-    /// Who the client is.
+pub(super) struct WaitState {
+    /// The connection is idle, waiting for the next request.
+    pub(super) idle: bool,
+    /// The client has not authenticated yet.
     pub(super) login: bool,
-    /// Room for a request.
+    /// A request is waiting for memory.
     pub(super) room: bool,
-    /// The bytes it holds until its client goes on.
+    /// The memory that is held until the client makes progress.
     pub(super) held_bytes: usize,
-    /// Others wait for that memory.
+    /// Other connections are waiting for that memory.
     pub(super) is_needed: bool,
 }
 
@@ -67,10 +69,10 @@ pub(super) struct Deadlines {
     last_active: Instant,
     frame: Option<Progress>,
     write: Option<Progress>,
-    /// Since when there is no room.
+    /// When the current request started to wait for memory.
     room: Option<Instant>,
-    /// Since it was last looked whether others need what the connection holds.
-    look: Option<Progress>,
+    /// Progress since the last memory pressure check.
+    pressure_check: Option<Progress>,
     ending: Option<Instant>,
     stopping: bool,
     timer: Option<Pin<Box<Sleep>>>,
@@ -85,20 +87,20 @@ impl Deadlines {
             frame: None,
             write: None,
             room: None,
-            look: None,
+            pressure_check: None,
             ending: None,
             stopping: false,
             timer: None,
         }
     }
 
-    /// A request was begun.
+    /// Resets the idle timeout when a request starts.
     pub(super) fn active(&mut self, now: Instant) {
         self.last_active = now;
     }
 
-    /// A frame was begun, and the client has more of it to send.
-    pub(super) fn frame_waits(&mut self, now: Instant) {
+    /// Starts the frame timeout, unless it is running: the rest of a partial frame is outstanding.
+    pub(super) fn start_frame_timeout(&mut self, now: Instant) {
         self.frame.get_or_insert(Progress::new(now));
     }
 
@@ -110,12 +112,12 @@ impl Deadlines {
         }
     }
 
-    /// The frame is whole, or it is not the client who is waited for.
-    pub(super) fn frame_rests(&mut self) {
+    /// Stops the frame timeout: the frame is complete, or the broker itself has paused reading.
+    pub(super) fn stop_frame_timeout(&mut self) {
         self.frame = None;
     }
 
-    /// The client does not take all that was to be written.
+    /// Records a write that blocked after `written` bytes.
     pub(super) fn write_blocked(&mut self, written: u64, now: Instant) {
         self.moved(written);
         let write = self.write.get_or_insert(Progress::new(now));
@@ -125,52 +127,51 @@ impl Deadlines {
         }
     }
 
-    /// All was written.
+    /// Records that all queued responses were written.
     pub(super) fn write_ended(&mut self, now: Instant) {
         self.write = None;
         self.last_active = now;
     }
 
     fn moved(&mut self, bytes: u64) {
-        if let Some(look) = &mut self.look {
-            look.bytes += bytes;
+        if let Some(pressure_check) = &mut self.pressure_check {
+            pressure_check.bytes += bytes;
         }
     }
 
-    /// The connection ends once what is in flight is done.
+    /// Starts the grace period for the requests in flight on a closing connection.
     pub(super) fn end(&mut self, now: Instant) {
         self.ending = Some(now);
     }
 
-    /// The broker stops: who does not take its answers is not waited for.
+    /// Shortens the write timeout, so that a client that does not read cannot delay shutdown.
     pub(super) fn stop(&mut self) {
         self.stopping = true;
     }
 
-    /// Whether the broker stops.
     pub(super) fn is_stopping(&self) -> bool {
         self.stopping
     }
 
-    /// Looks, now and then, whether others need what is held, and answers whether it must go: its
-    /// client has hardly moved since the last time.
-    fn must_go(&mut self, awaited: Awaited, now: Instant) -> bool {
+    /// Runs the periodic memory pressure check. Returns `true` if other connections need the held
+    /// memory and the client has made too little progress since the last check.
+    fn is_stalled_under_pressure(&mut self, awaited: WaitState, now: Instant) -> bool {
         if awaited.held_bytes == 0 {
-            self.look = None;
+            self.pressure_check = None;
             return false;
         }
-        let look = self.look.get_or_insert(Progress::new(now));
-        if now.saturating_duration_since(look.since) < self.limits.needed_stall {
+        let pressure_check = self.pressure_check.get_or_insert(Progress::new(now));
+        if now.saturating_duration_since(pressure_check.since) < self.limits.needed_stall {
             return false;
         }
         let enough = PROGRESS_BYTES.max(awaited.held_bytes / PARTS);
-        let too_slow = look.bytes < enough as u64;
-        *look = Progress::new(now);
+        let too_slow = pressure_check.bytes < enough as u64;
+        *pressure_check = Progress::new(now);
         awaited.is_needed && too_slow
     }
 
-    /// The earliest deadline and what it is about.
-    fn earliest(&self, awaited: Awaited) -> Option<(Instant, Overdue)> {
+    /// Returns the earliest deadline and its kind.
+    fn earliest(&self, awaited: WaitState) -> Option<(Instant, Timeout)> {
         let limits = &self.limits;
         let since = |progress: Option<Progress>| progress.map(|progress| progress.since);
         let arrived = self.frame.map_or(0, |frame| frame.bytes);
@@ -182,28 +183,32 @@ impl Deadlines {
         };
         [
             (
-                awaited.quiet.then_some(self.last_active),
+                awaited.idle.then_some(self.last_active),
                 limits.idle,
-                Overdue::Idle,
+                Timeout::Idle,
             ),
             (
                 awaited.login.then_some(self.opened),
                 limits.login,
-                Overdue::Login,
+                Timeout::Login,
             ),
             (
                 since(self.frame),
                 limits.frame_stall + frame_time,
-                Overdue::Frame,
+                Timeout::Frame,
             ),
-            (since(self.write), write_stall, Overdue::Write),
-            (self.room, limits.frame_stall, Overdue::Room),
-            (since(self.look), limits.needed_stall, Overdue::Needed),
-            (self.ending, limits.shutdown_grace, Overdue::ShutdownGrace),
+            (since(self.write), write_stall, Timeout::Write),
+            (self.room, limits.frame_stall, Timeout::Room),
+            (
+                since(self.pressure_check),
+                limits.needed_stall,
+                Timeout::Needed,
+            ),
+            (self.ending, limits.shutdown_grace, Timeout::ShutdownGrace),
         ]
         .into_iter()
-        // A limit beyond what a clock can express is none.
-        .filter_map(|(since, limit, what)| Some((since?.checked_add(limit)?, what)))
+        // A timeout too large for the clock is treated as infinite.
+        .filter_map(|(since, limit, kind)| Some((since?.checked_add(limit)?, kind)))
         .min_by_key(|(due, _)| *due)
     }
 
@@ -211,17 +216,17 @@ impl Deadlines {
         &mut self,
         cx: &mut Context<'_>,
         now: Instant,
-        awaited: Awaited,
-    ) -> Poll<Overdue> {
+        awaited: WaitState,
+    ) -> Poll<Timeout> {
         self.room = awaited.room.then(|| self.room.unwrap_or(now));
-        if self.must_go(awaited, now) {
-            return Poll::Ready(Overdue::Needed);
+        if self.is_stalled_under_pressure(awaited, now) {
+            return Poll::Ready(Timeout::Needed);
         }
-        let Some((due, what)) = self.earliest(awaited) else {
+        let Some((due, kind)) = self.earliest(awaited) else {
             return Poll::Pending;
         };
         if due <= now {
-            return Poll::Ready(what);
+            return Poll::Ready(kind);
         }
         let timer = self
             .timer
@@ -231,11 +236,11 @@ impl Deadlines {
         }
         while timer.as_mut().poll(cx).is_ready() {
             if due <= Instant::now() {
-                // Judged with the time of then.
+                // Poll again, so that the deadline is evaluated with the current time.
                 cx.waker().wake_by_ref();
                 break;
             }
-            // It was set for an earlier deadline that is past or was met.
+            // The timer was set for an earlier deadline that no longer applies.
             timer.as_mut().reset(due);
         }
         Poll::Pending

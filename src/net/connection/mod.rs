@@ -1,12 +1,15 @@
-//! One connection: one future that reads frames, asks the service and writes the answers.
+//! The server side of a connection: one future that reads frames, calls the [`Service`] and writes
+//! the responses.
 //!
-//! Started by whoever accepted the connection, on the thread where the service lives. No task and
-//! no timer is made per request: requests in flight are polled here, and one timer watches over
-//! whatever deadline is next. Its invariants: answers leave in the order of the requests; a
-//! request that may not be pipelined begins when everything before it was answered; nothing is
-//! read while a whole frame waits for its turn, and no frame begins while the client does not take
-//! its answers, so what a connection holds is bounded by its limits and its charges; and it works
-//! for a [`Turn`] at most before others of its thread have theirs.
+//! The acceptor starts it on the service's thread. There is no task or timer per request: requests
+//! in flight are polled here, and one timer tracks the earliest deadline.
+//!
+//! Invariants:
+//! - Responses are written in request order.
+//! - A request that cannot be pipelined starts only after all earlier requests have completed.
+//! - Reading pauses while a complete frame is waiting to start, and no request starts while too
+//!   many response bytes are unsent. The memory of a connection is therefore bounded.
+//! - A connection runs for at most one [`Turn`] before it yields to the others on its thread.
 
 mod closing;
 mod deadlines;
@@ -25,7 +28,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 pub use self::closing::CloseReason;
-use self::deadlines::{Awaited, Deadlines, Overdue, PROGRESS_BYTES};
+use self::deadlines::{Deadlines, PROGRESS_BYTES, Timeout, WaitState};
 use self::requests::{Options, Requests, SlowRequest, Timer};
 use super::Service;
 use super::credits::{Charge, Credits};
@@ -39,28 +42,28 @@ use super::writer::Writer;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 
-/// Requests begun before the answers that are due are written.
-const BEGINNINGS_MAX: usize = 64;
+/// The maximum number of requests started between two flushes of completed responses.
+const STARTS_PER_FLUSH_MAX: usize = 64;
 
-/// What all connections of a listener share.
+/// State shared by all connections of a listener.
 #[derive(Debug, Clone)]
 pub struct ConnectionContext {
-    /// The limits of each.
+    /// The limits of each connection.
     pub limits: Arc<ConnectionLimits>,
-    /// The budget of all together.
+    /// The request memory budget of all connections.
     pub credits: Credits,
-    /// What all together hold while they wait.
+    /// The memory that all connections hold in unsent responses and long polls.
     pub waiting: WaitingBytes,
-    /// When to stop.
+    /// The broker's shutdown signal.
     pub shutdown: Shutdown,
-    /// Where lines about bad clients go.
+    /// The rate-limited log for warnings about clients.
     pub warnings: Arc<RateLimitedWarnings>,
-    /// Where they are counted.
+    /// Counters of traffic and closed connections.
     pub metrics: Arc<ConnectionMetrics>,
 }
 
-/// Serves one connection until it ends, and says why it did; reasons that speak of a bad client
-/// are logged, rate-limited, as well. Drop the future to cut the connection off.
+/// Serves a connection until it closes, then logs and returns the reason. Dropping the future
+/// aborts the connection.
 pub async fn serve<S: Service>(
     transport: Transport,
     service: S,
@@ -69,7 +72,7 @@ pub async fn serve<S: Service>(
     let peer = transport.peer_address();
     let mut connection = Connection::new(transport, service, context);
     let reason = poll_fn(|cx| connection.poll(cx)).await;
-    reason.tell(peer, &connection.warnings);
+    reason.log(peer, &connection.warnings);
     connection.metrics.closed(reason.label());
     poll_fn(|cx| connection.transport.poll_shutdown(cx))
         .await
@@ -77,13 +80,13 @@ pub async fn serve<S: Service>(
     reason
 }
 
-/// How far a connection that is to end has come.
+/// The progress of a graceful close.
 enum Ending {
-    /// It goes on.
+    /// The connection is open.
     No,
-    /// No more is read; requests in flight are finished and their answers written.
+    /// Reading has stopped. Requests in flight complete and their responses are written.
     Finishing(CloseReason),
-    /// Only answers are written that stand before the one that refused.
+    /// A request closed the connection. Only the responses queued up to that request are written.
     Draining(CloseReason),
 }
 
@@ -93,12 +96,12 @@ struct Connection<S> {
     limits: Arc<ConnectionLimits>,
     shutdown: Watch,
     reader: FrameReader,
-    /// A frame that waits for its turn or for room, and what it is charged.
+    /// A complete frame that is waiting for earlier requests or for memory, and its charge.
     next: Option<(Bytes, Charge)>,
     requests: Requests,
     writer: Writer,
     turn: Turn,
-    /// What it holds, beyond what every connection may, while nothing moves.
+    /// This connection's contribution to [`WaitingBytes`].
     waiting: Held,
     deadlines: Deadlines,
     ending: Ending,
@@ -138,7 +141,7 @@ impl<S: Service> Connection<S> {
         }
         self.requests.drive(cx);
         if let Some(slow) = self.requests.take_slow() {
-            self.tell_slow(&slow);
+            self.log_slow_request(&slow);
         }
         if self.deadlines.is_stopping() {
             self.requests.abandon_waiting();
@@ -151,7 +154,7 @@ impl<S: Service> Connection<S> {
             if let Some(reason) = self.ended() {
                 return Poll::Ready(reason);
             }
-            // What was written may have made room for a request that is at hand already.
+            // The flush may have unblocked a request that is already buffered.
             if !more && !self.may_begin() {
                 match self.fill(cx, now) {
                     Poll::Ready(Ok(())) => {}
@@ -166,17 +169,17 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn tell_slow(&self, SlowRequest { api, took }: &SlowRequest) {
+    fn log_slow_request(&self, SlowRequest { api, took }: &SlowRequest) {
         let client = self.service.client();
         let peer = self.transport.peer_address();
         let peer = peer.map_or_else(|| "this process".to_owned(), |peer| peer.to_string());
         let milliseconds = took.as_millis();
         self.warnings.warn(format_args!(
-            "a slow request: {api} from {peer} (client.id={client}) was answered after {milliseconds} ms"
+            "slow request: {api} from {peer} (client.id={client}) took {milliseconds} ms"
         ));
     }
 
-    /// Stops reading; what is in flight is finished.
+    /// Stops reading and lets the requests in flight complete.
     fn finish(&mut self, reason: CloseReason, now: Instant) {
         if matches!(self.ending, Ending::No) {
             self.ending = Ending::Finishing(reason);
@@ -186,7 +189,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Stops answering; only what is queued for writing still leaves.
+    /// Drops the requests in flight. Responses that are already queued are still written.
     fn drain(&mut self, reason: CloseReason, now: Instant) {
         if !matches!(self.ending, Ending::Draining(_)) {
             self.finish(CloseReason::Client, now);
@@ -195,7 +198,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Why the connection has ended, if it has.
+    /// Returns the close reason once a closing connection has nothing left to do.
     fn ended(&mut self) -> Option<CloseReason> {
         if matches!(self.ending, Ending::No) || !self.writer.is_empty() || !self.requests.is_empty()
         {
@@ -207,10 +210,10 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Begins the requests that are at hand and may be begun, and queues the answers that are due.
-    /// Answers whether it stopped only because it is time to write, or for others to have theirs.
+    /// Starts the buffered requests that may start, and queues completed responses. Returns `true`
+    /// if it stopped only to flush or to yield, so that more requests may be ready.
     fn begin_requests(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        for begun in 0..BEGINNINGS_MAX {
+        for begun in 0..STARTS_PER_FLUSH_MAX {
             if let Some(reason) = self.requests.retire(&mut self.writer) {
                 self.drain(CloseReason::Refused(reason), now);
             }
@@ -238,32 +241,32 @@ impl<S: Service> Connection<S> {
                 slow: self.limits.slow_request,
             });
             let length = frame.len();
-            let answer = self.service.call(frame);
+            let response = self.service.call(frame);
             self.requests
-                .begin(cx, answer, charge, length, options, timer);
+                .begin(cx, response, charge, length, options, timer);
             self.turn.count(length);
             self.deadlines.active(now);
         }
         true
     }
 
-    /// Whether a frame is at hand and nothing before it, no limit and no want of room holds it back.
+    /// Whether the next frame is complete and is not blocked by earlier requests, limits or memory.
     fn may_begin(&self) -> bool {
         let Some((frame, charge)) = &self.next else {
             return false;
         };
         charge.has_room()
-            && self.takes_answers()
+            && self.is_below_write_limit()
             && (self.requests.is_empty()
                 || self.service.may_pipeline(frame) && self.requests.has_room(&self.limits))
     }
 
-    /// Whether few enough answers wait for the client.
-    fn takes_answers(&self) -> bool {
+    /// Whether the unsent responses are below the limit.
+    fn is_below_write_limit(&self) -> bool {
         self.writer.memory_bytes() < self.limits.pending_write_bytes_max
     }
 
-    /// Looks for the next frame among what was read, and for room to begin it.
+    /// Takes the next frame from the read buffer and requests memory for it.
     fn find_next(&mut self, cx: &mut Context<'_>, now: Instant) {
         if !matches!(self.ending, Ending::No) {
             return;
@@ -273,18 +276,18 @@ impl<S: Service> Connection<S> {
             self.reader.limit(limit.min(self.limits.frame_bytes_max));
             match self.reader.cut() {
                 Cut::Frame(frame, charge) => {
-                    self.deadlines.frame_rests();
+                    self.deadlines.stop_frame_timeout();
                     self.next = Some((frame, charge));
                 }
                 Cut::Incomplete => return,
-                // The stream makes no sense from here on: what is in flight is still answered.
+                // The stream cannot be parsed any further. Requests in flight still complete.
                 Cut::Refused(claimed) => {
-                    let reason = self.refusal(claimed);
+                    let reason = self.describe_invalid_size(claimed);
                     return self.finish(CloseReason::Refused(reason), now);
                 }
             }
         }
-        // One that came in pieces had room when its last piece was read.
+        // A large frame was already admitted when its last chunk was read.
         if let Some((_, charge)) = &mut self.next
             && !charge.has_room()
         {
@@ -292,13 +295,13 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// What is wrong with a request that claims this size.
-    fn refusal(&self, claimed: i32) -> String {
+    /// Explains why a frame with this size prefix is rejected.
+    fn describe_invalid_size(&self, claimed: i32) -> String {
         if is_tls(claimed) {
-            return "it speaks TLS on a listener without; its configuration needs security.protocol=PLAINTEXT, or another port".to_owned();
+            return "the client sent a TLS handshake to a plaintext listener; set security.protocol=PLAINTEXT on the client, or connect to a TLS port".to_owned();
         }
         if claimed < 0 {
-            return format!("a request of {claimed} bytes");
+            return format!("a request of {claimed} bytes has an invalid size");
         }
         let limit = self.service.frame_bytes_max();
         if limit < self.limits.frame_bytes_max {
@@ -334,17 +337,17 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Reads more, unless a whole frame waits for its turn, or a large one could not begin anyway or
-    /// finds no room: then the bytes stay in the socket and the client is held back.
+    /// Reads from the transport. Reading pauses while a complete frame is waiting, or while a large
+    /// frame could not start or has no memory. The bytes then stay in the socket as backpressure.
     fn fill(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<io::Result<()>> {
         if !self.may_read() || self.reader.poll_room(cx).is_pending() {
-            self.deadlines.frame_rests();
+            self.deadlines.stop_frame_timeout();
             return Poll::Pending;
         }
         match self.reader.poll_fill(cx, &mut self.transport) {
             Poll::Pending => {
                 if self.reader.has_begun() {
-                    self.deadlines.frame_waits(now);
+                    self.deadlines.start_frame_timeout(now);
                 }
                 Poll::Pending
             }
@@ -364,7 +367,7 @@ impl<S: Service> Connection<S> {
 
     fn may_read(&self) -> bool {
         let could_begin = || {
-            self.takes_answers()
+            self.is_below_write_limit()
                 && (self.requests.is_empty() || self.requests.has_room(&self.limits))
         };
         matches!(self.ending, Ending::No)
@@ -372,17 +375,17 @@ impl<S: Service> Connection<S> {
             && (self.reader.large().is_none() || could_begin())
     }
 
-    /// What the connection waits for, and what it holds meanwhile.
-    fn awaited(&mut self) -> Awaited {
-        let resting = self.writer.memory_bytes() + self.requests.waiting_bytes();
-        let above = resting >= self.limits.pending_write_bytes_max;
-        self.waiting.set(if above { resting } else { 0 });
+    /// Updates the count of held memory, and returns the state that selects the deadlines.
+    fn awaited(&mut self) -> WaitState {
+        let held = self.writer.memory_bytes() + self.requests.waiting_bytes();
+        let above = held >= self.limits.pending_write_bytes_max;
+        self.waiting.set(if above { held } else { 0 });
         let next = self.next.as_ref().map(|(_, charge)| charge);
         let request = next.or(self.reader.large());
         let has_room = request.is_none_or(Charge::has_room);
         let paused = request.filter(|_| self.is_client_awaited(has_room));
-        Awaited {
-            quiet: next.is_none() && has_room && self.requests.is_empty() && self.writer.is_empty(),
+        WaitState {
+            idle: next.is_none() && has_room && self.requests.is_empty() && self.writer.is_empty(),
             login: self.service.awaits_login(),
             room: !has_room,
             held_bytes: self.waiting.bytes() + paused.map_or(0, Charge::bytes),
@@ -390,17 +393,18 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Whether it is for the client to go on, not for us: it has answers to take, or more of its
-    /// request to send. Who is kept waiting for room fills the socket meanwhile.
+    /// Whether progress depends on the client, which must read responses or send the rest of its
+    /// request. A client whose request waits for memory is expected to keep the socket buffer
+    /// filled.
     fn is_client_awaited(&self, has_room: bool) -> bool {
         let has_sent = || {
             let (arrived, size) = self.reader.progress();
             self.transport.unread_bytes() >= PROGRESS_BYTES.min(size.saturating_sub(arrived))
         };
-        !self.takes_answers() || self.may_read() && (has_room || !has_sent())
+        !self.is_below_write_limit() || self.may_read() && (has_room || !has_sent())
     }
 
-    /// Nothing can be done until somebody else has: the client, or who answers its requests.
+    /// Suspends the connection until the client or a request handler makes progress.
     fn wait(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
         if self.requests.is_empty() && self.writer.is_empty() {
             self.turn.end();
@@ -410,22 +414,22 @@ impl<S: Service> Connection<S> {
         self.watch_deadlines(cx, now)
     }
 
-    /// Arms the timer for the next deadline, or ends the connection that missed one.
+    /// Arms the timer for the next deadline, or returns the close reason if one has expired.
     fn watch_deadlines(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
         let awaited = self.awaited();
         self.deadlines
             .poll(cx, now, awaited)
             .map(|overdue| match overdue {
-                Overdue::Idle => CloseReason::Idle,
-                Overdue::Frame => {
+                Timeout::Idle => CloseReason::Idle,
+                Timeout::Frame => {
                     let (arrived, size) = self.reader.progress();
                     CloseReason::FrameStalled { arrived, size }
                 }
-                Overdue::Login => CloseReason::NoLogin,
-                Overdue::Write => CloseReason::WriteStalled,
-                Overdue::Room => CloseReason::NoRoom,
-                Overdue::Needed => CloseReason::MemoryNeeded(awaited.held_bytes),
-                Overdue::ShutdownGrace => match std::mem::replace(&mut self.ending, Ending::No) {
+                Timeout::Login => CloseReason::NoLogin,
+                Timeout::Write => CloseReason::WriteStalled,
+                Timeout::Room => CloseReason::NoRoom,
+                Timeout::Needed => CloseReason::MemoryNeeded(awaited.held_bytes),
+                Timeout::ShutdownGrace => match std::mem::replace(&mut self.ending, Ending::No) {
                     Ending::Finishing(reason) | Ending::Draining(reason) => reason,
                     Ending::No => CloseReason::Client,
                 },

@@ -1,4 +1,4 @@
-//! The requests of a connection that are being answered, in their order.
+//! The requests in flight on one connection, in arrival order.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -17,7 +17,7 @@ use milena_telemetry::request_metrics::RequestTimes;
 pub(super) struct Requests {
     slots: VecDeque<Slot>,
     bytes: usize,
-    /// One that was slow, until somebody takes it.
+    /// The latest slow request that has not been logged yet.
     slow: Option<SlowRequest>,
 }
 
@@ -27,18 +27,18 @@ pub(super) struct SlowRequest {
     pub(super) took: Duration,
 }
 
-/// What the service says of a request before it is begun.
+/// How the service classifies a request before it starts.
 #[derive(Clone, Copy)]
 pub(super) struct Options {
-    /// It may be in flight together with others of its kind.
+    /// It may be in flight together with other pipelined requests.
     pub(super) pipelined: bool,
-    /// It may be forgotten when the broker stops.
+    /// It is a long poll that may be dropped on shutdown.
     pub(super) abandonable: bool,
-    /// It may be forgotten when the client has stopped sending.
+    /// It may be dropped when the client closes its sending side.
     pub(super) ends_with_client: bool,
 }
 
-/// One request.
+/// One request in flight.
 struct Slot {
     state: State,
     bytes: usize,
@@ -47,11 +47,11 @@ struct Slot {
     timer: Option<Timer>,
 }
 
-/// Since when a request is being answered, and where that is counted.
+/// The start time of a request, and the histogram that records its latency.
 pub(super) struct Timer {
     pub(super) begun: Instant,
     pub(super) times: RequestTimes,
-    /// From how long on it is slow.
+    /// The latency at which the request is logged as slow.
     pub(super) slow: Duration,
 }
 
@@ -65,25 +65,25 @@ impl Requests {
         self.slots.is_empty()
     }
 
-    /// Whether another request that may be pipelined may join those in flight.
+    /// Whether another pipelined request may start.
     pub(super) fn has_room(&self, limits: &ConnectionLimits) -> bool {
         self.slots.back().is_none_or(|slot| slot.options.pipelined)
             && self.slots.len() < limits.requests_in_flight_max
             && self.bytes < limits.bytes_in_flight_max
     }
 
-    /// Puts a request at the end and polls it once.
+    /// Appends a request and polls it once.
     pub(super) fn begin(
         &mut self,
         cx: &mut Context<'_>,
-        answer: LocalBoxFuture<'static, Reply>,
+        response: LocalBoxFuture<'static, Reply>,
         charge: Charge,
         bytes: usize,
         options: Options,
         timer: Option<Timer>,
     ) {
         let mut slot = Slot {
-            state: State::Running(answer),
+            state: State::Running(response),
             bytes,
             options,
             charge,
@@ -91,14 +91,14 @@ impl Requests {
         };
         let slow = slot.drive(cx);
         self.note_slow(slow);
-        if slot.waits_for_news() {
+        if slot.is_pending_long_poll() {
             slot.charge = Charge::default();
         }
         self.bytes += bytes;
         self.slots.push_back(slot);
     }
 
-    /// Polls every request that is not done.
+    /// Polls every unfinished request.
     pub(super) fn drive(&mut self, cx: &mut Context<'_>) {
         let mut slow = None;
         for slot in &mut self.slots {
@@ -113,13 +113,13 @@ impl Requests {
         }
     }
 
-    /// A request that was slow, since this was asked last.
+    /// Returns the latest slow request since the previous call.
     pub(super) fn take_slow(&mut self) -> Option<SlowRequest> {
         self.slow.take()
     }
 
-    /// Queues the answers that are due: those of the requests in front that are done. Answers the
-    /// reason if one of them asks to close the connection.
+    /// Queues the responses of the completed requests at the front. Returns the reason if one of
+    /// them closes the connection.
     pub(super) fn retire(&mut self, writer: &mut Writer) -> Option<String> {
         while let Some(Slot {
             state: State::Done(_),
@@ -141,28 +141,34 @@ impl Requests {
         None
     }
 
-    /// The bytes of a request that waits for something to happen elsewhere. It may wait for minutes,
-    /// so what was charged for it was given back.
+    /// The size of the pending long poll, if any. It can wait for minutes, so its charge on the
+    /// request memory budget has been released.
     pub(super) fn waiting_bytes(&self) -> usize {
         let first = self.slots.front();
-        first.map_or(0, |slot| if slot.waits_for_news() { slot.bytes } else { 0 })
+        first.map_or(0, |slot| {
+            if slot.is_pending_long_poll() {
+                slot.bytes
+            } else {
+                0
+            }
+        })
     }
 
-    /// Forgets them if every one only waits for something to read.
+    /// Drops the requests if all of them are pending long polls.
     pub(super) fn abandon_waiting(&mut self) {
-        if self.slots.iter().all(Slot::waits_for_news) {
+        if self.slots.iter().all(Slot::is_pending_long_poll) {
             self.abandon();
         }
     }
 
-    /// The client has stopped sending: forgets them if every one ends with that.
+    /// Handles end of stream: drops the requests if all of them end with the client.
     pub(super) fn client_left(&mut self) {
         if self.slots.iter().all(|slot| slot.options.ends_with_client) {
             self.abandon();
         }
     }
 
-    /// Forgets all of them.
+    /// Drops all requests.
     pub(super) fn abandon(&mut self) {
         self.slots.clear();
         self.bytes = 0;
@@ -170,11 +176,11 @@ impl Requests {
 }
 
 impl Slot {
-    fn waits_for_news(&self) -> bool {
+    fn is_pending_long_poll(&self) -> bool {
         self.options.abandonable && matches!(self.state, State::Running(_))
     }
 
-    /// Polls it; if it is done now and was slow, says so.
+    /// Polls the request. Returns it as a [`SlowRequest`] if it completed now and was slow.
     fn drive(&mut self, cx: &mut Context<'_>) -> Option<SlowRequest> {
         let State::Running(future) = &mut self.state else {
             return None;
@@ -187,7 +193,7 @@ impl Slot {
         let took = begun.elapsed();
         times.observe(took);
         let api = times.api();
-        // One that waits for something to happen is as slow as that.
+        // A long poll is slow by design.
         (took >= slow && !self.options.abandonable).then_some(SlowRequest { api, took })
     }
 }
@@ -200,20 +206,21 @@ mod tests {
     use milena_telemetry::request_metrics::RequestMetrics;
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_that_takes_long_is_told_once_unless_it_waits_for_news() {
+    async fn a_slow_request_is_reported_once_unless_it_is_a_long_poll() {
         let times = RequestMetrics::default().of("Produce");
         for abandonable in [false, true] {
             let mut requests = Requests::default();
-            let mut answer: Option<LocalBoxFuture<'static, Reply>> = Some(Box::pin(async {
+            let mut response: Option<LocalBoxFuture<'static, Reply>> = Some(Box::pin(async {
                 tokio::time::sleep(Duration::from_secs(11)).await;
                 Reply::Silent
             }));
             poll_fn(|cx| {
-                let Some(answer) = answer.take() else {
+                let Some(response) = response.take() else {
                     requests.drive(cx);
-                    return match requests.slots.iter().all(|slot| slot.timer.is_none()) {
-                        true => Poll::Ready(()),
-                        false => Poll::Pending,
+                    return if requests.slots.iter().all(|slot| slot.timer.is_none()) {
+                        Poll::Ready(())
+                    } else {
+                        Poll::Pending
                     };
                 };
                 let timer = Timer {
@@ -227,14 +234,14 @@ mod tests {
                     ends_with_client: false,
                 };
                 let charge = Charge::default();
-                requests.begin(cx, answer, charge, 1, options, Some(timer));
+                requests.begin(cx, response, charge, 1, options, Some(timer));
                 Poll::Pending
             })
             .await;
-            let told = requests
+            let reported = requests
                 .take_slow()
                 .map(|slow| (slow.api, slow.took.as_secs()));
-            assert_eq!(told, (!abandonable).then_some(("Produce", 11)));
+            assert_eq!(reported, (!abandonable).then_some(("Produce", 11)));
             assert!(requests.take_slow().is_none());
         }
     }

@@ -1,11 +1,11 @@
-//! What connections share, in stopped time: the memory for requests, and their thread.
+//! Tests of how connections share request memory and their thread, in paused time.
 
 use tokio::io::AsyncWriteExt;
 
 use super::tests::{Fixture, Script, context, framed, run, settle, start_in};
 use super::*;
 
-/// Of the budget, 1,200,000 bytes are for large requests.
+/// Large requests get 1,200,000 bytes of this budget.
 const BUDGET: usize = 1_600_000;
 
 fn shared(limits: ConnectionLimits) -> ConnectionContext {
@@ -15,7 +15,7 @@ fn shared(limits: ConnectionLimits) -> ConnectionContext {
     }
 }
 
-/// A client that announces a request of `size` bytes and sends the beginning.
+/// Starts a client that announces a request of `size` bytes and sends only `sent` of them.
 async fn half_sent(context: &ConnectionContext, size: u32, sent: usize) -> Fixture {
     let mut connection = start_in(context.clone(), 1 << 20);
     connection.client.write_u32(size).await.expect("open");
@@ -34,7 +34,7 @@ async fn seconds(count: u64) {
 }
 
 #[test]
-fn requests_that_were_announced_and_not_sent_hold_nothing_back() {
+fn announced_but_unsent_requests_do_not_block_others() {
     for (clients, size) in [(3, 100_000_000), (300, 1_000_000)] {
         run(async move {
             let context = shared(ConnectionLimits::default());
@@ -46,7 +46,7 @@ fn requests_that_were_announced_and_not_sent_hold_nothing_back() {
             let mut other = start_in(context.clone(), 1 << 20);
             other.send(&[&large("x", 300_000)]).await;
             assert_eq!(other.begun().len(), 1);
-            // A byte a second is not enough to go on.
+            // One byte per second does not count as progress.
             for _ in 0..32 {
                 seconds(1).await;
                 for client in &mut slow {
@@ -59,7 +59,7 @@ fn requests_that_were_announced_and_not_sent_hold_nothing_back() {
 }
 
 #[test]
-fn a_slow_but_steady_link_brings_a_large_request_through() {
+fn a_large_request_completes_over_a_slow_but_steady_link() {
     run(async {
         let context = shared(ConnectionLimits::default());
         let mut connection = half_sent(&context, 500_000, 0).await;
@@ -73,10 +73,10 @@ fn a_slow_but_steady_link_brings_a_large_request_through() {
 }
 
 #[test]
-fn who_pauses_while_others_need_the_memory_is_closed_and_they_are_served() {
+fn stalled_clients_are_closed_when_others_need_their_memory() {
     run(async {
         let context = shared(ConnectionLimits::default());
-        // Together they fill the budget, and none of them goes on.
+        // Together they exhaust the budget, and all of them stall.
         let mut slow = Vec::new();
         for _ in 0..6 {
             slow.push(half_sent(&context, 400_000, 399_999).await);
@@ -97,9 +97,9 @@ fn who_pauses_while_others_need_the_memory_is_closed_and_they_are_served() {
     });
 }
 
-/// Over sockets, because only they tell how much a client has sent that was not read.
+/// Uses real sockets, because only they report the number of unread bytes.
 #[test]
-fn all_who_stopped_sending_give_way_at_once_although_they_stand_in_line() {
+fn stalled_clients_are_closed_together_even_while_queued_for_memory() {
     run(async {
         let context = shared(ConnectionLimits::default());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
@@ -118,7 +118,7 @@ fn all_who_stopped_sending_give_way_at_once_although_they_stand_in_line() {
             client.write_all(&[b'x'; 70_000]).await.expect("open");
             settle().await;
         }
-        // One more byte each, for which there is no room.
+        // Each sends one more byte, for which there is no memory.
         for client in &mut slow {
             client.write_all(b"x").await.expect("open");
         }
@@ -131,7 +131,7 @@ fn all_who_stopped_sending_give_way_at_once_although_they_stand_in_line() {
 }
 
 #[test]
-fn half_received_requests_that_fill_the_budget_are_all_answered_when_they_go_on() {
+fn partial_requests_that_exhaust_the_budget_all_complete_when_they_resume() {
     run(async {
         let context = shared(ConnectionLimits::default());
         let mut connections = Vec::new();
@@ -150,7 +150,7 @@ fn half_received_requests_that_fill_the_budget_are_all_answered_when_they_go_on(
 }
 
 #[test]
-fn a_request_larger_than_the_budget_gets_its_turn_while_others_come() {
+fn a_request_larger_than_the_budget_is_not_starved() {
     run(async {
         let context = shared(ConnectionLimits::default());
         let mut huge = start_in(context.clone(), 1 << 20);
@@ -164,20 +164,20 @@ fn a_request_larger_than_the_budget_gets_its_turn_while_others_come() {
             other.send(&[&large("x", 200_000)]).await;
             assert_eq!(other.receive().await, "x".repeat(20));
         }
-        assert_eq!(sending.await.expect("answered"), "h".repeat(20));
+        assert_eq!(sending.await.expect("a response"), "h".repeat(20));
         assert_eq!(context.credits.held(), 0);
     });
 }
 
 #[test]
-fn a_request_is_charged_until_it_is_answered_unless_it_waits_for_news() {
+fn a_request_is_charged_until_it_completes_unless_it_is_a_long_poll() {
     run(async {
         let context = shared(ConnectionLimits::default());
         let mut working = start_in(context.clone(), 1 << 20);
         let text = format!("w{}", large("-", 299_999));
         working.send(&[&text]).await;
         assert_eq!(context.credits.held(), 300_000);
-        working.script.answer(&text[..20]);
+        working.script.complete(&text[..20]);
         settle().await;
         assert_eq!(context.credits.held(), 0);
         let mut polling = start_in(context.clone(), 1 << 20);
@@ -188,14 +188,14 @@ fn a_request_is_charged_until_it_is_answered_unless_it_waits_for_news() {
             (context.credits.held(), context.waiting.bytes()),
             (0, 300_000)
         );
-        // More than all together may keep waiting.
+        // The long poll alone exceeds the limit of `WaitingBytes`.
         seconds(3).await;
         assert_eq!(polling.ended().await, "MemoryNeeded(300000)");
     });
 }
 
 #[test]
-fn a_connection_with_much_to_do_lets_others_have_their_turn() {
+fn a_busy_connection_yields_to_others() {
     run(async {
         let context = shared(ConnectionLimits {
             turn: std::time::Duration::ZERO,
@@ -213,6 +213,6 @@ fn a_connection_with_much_to_do_lets_others_have_their_turn() {
         let meanwhile = greedy.begun().len() - before;
         assert!(meanwhile < 10, "{meanwhile}");
         settle().await;
-        assert!(greedy.begun().len() > before + meanwhile, "it goes on");
+        assert!(greedy.begun().len() > before + meanwhile, "it resumes");
     });
 }

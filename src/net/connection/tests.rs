@@ -1,4 +1,4 @@
-//! Connections in stopped time over a pipe in memory, and one over a real socket for sendfile(2).
+//! Connection tests over an in-memory pipe in paused time, and over a real socket for sendfile(2).
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -18,8 +18,9 @@ use super::*;
 use crate::{LocalBoxFuture, Reply};
 use milena_wire::protocol::{FileRange, RangeSource, Response, Segment};
 
-/// A frame of the tests is one letter and a text: `p` may be pipelined, all others not.
-/// `w` waits until the test answers it by its text, `c` closes, `s` is silent, `f` answers `big`.
+/// A service that is controlled by the first letter of each frame: `p` is pipelined, `w` (or `pw`)
+/// waits until the test completes it, `c` closes the connection, `s` has no response, and `f`
+/// responds with the file range `big`. Other frames are echoed.
 #[derive(Clone, Default)]
 pub(super) struct Script {
     begun: Rc<RefCell<Vec<String>>>,
@@ -49,7 +50,7 @@ impl Service for Script {
         frame.starts_with(b"pw heartbeat")
     }
 
-    /// One that begins with `new` has yet to say who it is, and may send 100 bytes at once.
+    /// A connection whose first frame is `new` is unauthenticated and limited to 100-byte frames.
     fn awaits_login(&self) -> bool {
         self.begun
             .borrow()
@@ -73,9 +74,9 @@ impl Service for Script {
                 receiver.await.ok();
             }
             match text.as_bytes().first() {
-                Some(b'c') => Reply::Close("asked to".to_owned()),
+                Some(b'c') => Reply::Close("close requested".to_owned()),
                 Some(b's') => Reply::Silent,
-                Some(b'f') => Reply::Respond(script.file_answer()),
+                Some(b'f') => Reply::Respond(script.file_response()),
                 _ => Reply::Respond(Response::from_bytes(framed(&text))),
             }
         })
@@ -83,12 +84,12 @@ impl Service for Script {
 }
 
 impl Script {
-    pub(super) fn answer(&self, text: &str) {
+    pub(super) fn complete(&self, text: &str) {
         let sender = self.waiting.borrow_mut().remove(text).expect("in flight");
         sender.send(()).expect("still in flight");
     }
 
-    fn file_answer(&self) -> Response {
+    fn file_response(&self) -> Response {
         let range = self.big.borrow().clone().expect("a file");
         let mut head = BytesMut::new();
         head.put_u32(u32::try_from(range.length + 8).expect("small"));
@@ -170,7 +171,7 @@ impl Fixture {
     }
 }
 
-/// Lets everything that can run run; virtual time stands still.
+/// Runs all ready tasks without advancing the clock.
 pub(super) async fn settle() {
     for _ in 0..20 {
         tokio::task::yield_now().await;
@@ -187,14 +188,14 @@ pub(super) fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn requests_that_may_be_pipelined_are_answered_in_their_order_whatever_ends_first() {
+fn pipelined_responses_keep_request_order_regardless_of_completion_order() {
     run(async {
         let mut connection = start();
         connection.send(&["pw1", "pw2", "p3"]).await;
         assert_eq!(connection.begun(), ["pw1", "pw2", "p3"]);
-        connection.script.answer("pw2");
+        connection.script.complete("pw2");
         settle().await;
-        connection.script.answer("pw1");
+        connection.script.complete("pw1");
         assert_eq!(connection.receive().await, "pw1");
         assert_eq!(connection.receive().await, "pw2");
         assert_eq!(connection.receive().await, "p3");
@@ -202,15 +203,15 @@ fn requests_that_may_be_pipelined_are_answered_in_their_order_whatever_ends_firs
 }
 
 #[test]
-fn any_other_request_waits_for_all_before_it_and_holds_back_all_after_it() {
+fn a_non_pipelined_request_waits_for_earlier_requests_and_blocks_later_ones() {
     run(async {
         let mut connection = start();
         connection.send(&["pw1", "w2", "p3", "x4"]).await;
         assert_eq!(connection.begun(), ["pw1"]);
-        connection.script.answer("pw1");
+        connection.script.complete("pw1");
         settle().await;
         assert_eq!(connection.begun(), ["pw1", "w2"]);
-        connection.script.answer("w2");
+        connection.script.complete("w2");
         settle().await;
         assert_eq!(connection.begun(), ["pw1", "w2", "p3", "x4"]);
         for text in ["pw1", "w2", "p3", "x4"] {
@@ -220,7 +221,7 @@ fn any_other_request_waits_for_all_before_it_and_holds_back_all_after_it() {
 }
 
 #[test]
-fn a_silent_request_gets_no_answer_and_thousands_of_requests_at_once_get_theirs() {
+fn a_silent_request_has_no_response_and_a_burst_of_requests_completes() {
     run(async {
         let mut connection = start_with(ConnectionLimits::default(), 1 << 20);
         let texts: Vec<String> = (0..5000).map(|i| format!("x{i}")).collect();
@@ -237,7 +238,7 @@ fn a_silent_request_gets_no_answer_and_thousands_of_requests_at_once_get_theirs(
 }
 
 #[test]
-fn no_more_requests_are_in_flight_than_allowed() {
+fn requests_in_flight_are_limited() {
     run(async {
         let limits = ConnectionLimits {
             requests_in_flight_max: 2,
@@ -246,21 +247,21 @@ fn no_more_requests_are_in_flight_than_allowed() {
         let mut connection = start_with(limits, 1 << 16);
         connection.send(&["pw1", "pw2", "pw3"]).await;
         assert_eq!(connection.begun(), ["pw1", "pw2"]);
-        connection.script.answer("pw1");
+        connection.script.complete("pw1");
         settle().await;
         assert_eq!(connection.begun(), ["pw1", "pw2", "pw3"]);
     });
 }
 
 #[test]
-fn a_negative_or_too_large_size_closes_after_what_came_before_is_answered() {
+fn an_invalid_size_closes_the_connection_after_earlier_responses() {
     for size in [-5i32, 101 << 20] {
         run(async {
             let mut connection = start();
             connection.send(&["pw1"]).await;
             connection.client.write_i32(size).await.expect("open");
             settle().await;
-            connection.script.answer("pw1");
+            connection.script.complete("pw1");
             assert_eq!(connection.receive().await, "pw1");
             assert_eq!(connection.client.read(&mut [0; 1]).await.expect("end"), 0);
             let reason = connection.ended().await;
@@ -270,24 +271,24 @@ fn a_negative_or_too_large_size_closes_after_what_came_before_is_answered() {
 }
 
 #[test]
-fn a_request_that_asks_to_close_ends_the_connection_and_what_follows_is_dropped() {
+fn a_close_reply_ends_the_connection_and_drops_later_requests() {
     run(async {
         let mut connection = start();
         connection.send(&["pw1", "pw2"]).await;
-        connection.script.answer("pw1");
+        connection.script.complete("pw1");
         connection.send(&["x"]).await;
         assert_eq!(connection.receive().await, "pw1");
-        connection.script.answer("pw2");
+        connection.script.complete("pw2");
         connection.send(&["close", "x"]).await;
         assert_eq!(connection.receive().await, "pw2");
         assert_eq!(connection.receive().await, "x");
         assert_eq!(connection.client.read(&mut [0; 1]).await.expect("end"), 0);
-        assert_eq!(connection.ended().await, "Refused(\"asked to\")");
+        assert_eq!(connection.ended().await, "Refused(\"close requested\")");
     });
 }
 
 #[test]
-fn a_slow_writer_is_dropped_when_its_frame_does_not_go_on() {
+fn a_client_whose_frame_stalls_is_closed() {
     run(async {
         let mut connection = start();
         connection.client.write_u32(1000).await.expect("open");
@@ -322,7 +323,7 @@ fn a_slow_but_steady_writer_is_not_dropped() {
 }
 
 #[test]
-fn a_reader_that_never_reads_is_held_back_and_then_dropped() {
+fn a_client_that_never_reads_gets_backpressure_and_is_then_closed() {
     run(async {
         let limits = ConnectionLimits {
             pending_write_bytes_max: 1000,
@@ -338,8 +339,8 @@ fn a_reader_that_never_reads_is_held_back_and_then_dropped() {
                     .expect("open");
             }
         });
-        assert!(writing.await.is_err(), "it is not read for ever");
-        // What fits into the pipe, and one answer beyond the limit of those waiting.
+        assert!(writing.await.is_err(), "the broker must stop reading");
+        // The pipe's capacity, the limit of unsent responses, and one response beyond it.
         assert!(connection.begun().len() <= (4096 + 1000) / 24 + 2);
         assert!(!connection.end.is_finished());
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -353,7 +354,7 @@ fn an_idle_connection_is_closed_but_not_while_a_request_is_in_flight() {
         let mut connection = start();
         connection.send(&["w1"]).await;
         tokio::time::sleep(Duration::from_secs(3000)).await;
-        connection.script.answer("w1");
+        connection.script.complete("w1");
         assert_eq!(connection.receive().await, "w1");
         tokio::time::sleep(Duration::from_secs(599)).await;
         connection.send(&["x"]).await;
@@ -366,7 +367,7 @@ fn an_idle_connection_is_closed_but_not_while_a_request_is_in_flight() {
 }
 
 #[test]
-fn who_does_not_say_who_he_is_has_less_time_and_smaller_requests() {
+fn an_unauthenticated_client_has_a_login_timeout_and_a_smaller_frame_limit() {
     run(async {
         let mut connection = start();
         connection.send(&["new"]).await;
@@ -387,13 +388,13 @@ fn who_does_not_say_who_he_is_has_less_time_and_smaller_requests() {
 }
 
 #[test]
-fn a_stopping_broker_finishes_what_is_in_flight_and_begins_nothing() {
+fn shutdown_completes_requests_in_flight_and_starts_no_new_ones() {
     run(async {
         let mut connection = start();
         connection.send(&["w1", "x2"]).await;
         connection.context.shutdown.begin();
         settle().await;
-        connection.script.answer("w1");
+        connection.script.complete("w1");
         assert_eq!(connection.receive().await, "w1");
         assert_eq!(connection.client.read(&mut [0; 1]).await.expect("end"), 0);
         assert_eq!(connection.begun(), ["w1"]);
@@ -402,13 +403,13 @@ fn a_stopping_broker_finishes_what_is_in_flight_and_begins_nothing() {
 }
 
 #[test]
-fn a_client_that_closes_is_still_answered_but_not_for_ever() {
+fn a_half_closed_client_gets_responses_until_the_grace_period_ends() {
     run(async {
         let mut connection = start();
         connection.send(&["pw1", "pw2"]).await;
         connection.client.shutdown().await.expect("open");
         settle().await;
-        connection.script.answer("pw1");
+        connection.script.complete("pw1");
         assert_eq!(connection.receive().await, "pw1");
         tokio::time::sleep(Duration::from_secs(11)).await;
         let dropped = connection.script.dropped.clone();
@@ -430,7 +431,7 @@ fn a_request_that_ends_with_its_client_is_dropped_at_once_when_the_client_closes
     });
 }
 
-/// A file whose descriptor may be hidden.
+/// A file that can hide its descriptor, to disable sendfile(2).
 struct TestFile {
     file: File,
     sendable: bool,
@@ -461,27 +462,27 @@ fn contents() -> Vec<u8> {
 }
 
 #[test]
-fn a_file_goes_through_a_pipe_in_pieces_and_a_short_one_breaks_the_connection() {
+fn a_file_is_copied_through_a_pipe_and_a_truncated_file_fails_the_connection() {
     run(async {
         let contents = contents();
         let mut connection = start();
         *connection.script.big.borrow_mut() = Some(range_of(&contents, true));
         connection.send(&["file"]).await;
         let size = connection.client.read_u32().await.expect("open") as usize;
-        let mut answer = vec![0; size];
+        let mut response = vec![0; size];
         connection
             .client
-            .read_exact(&mut answer)
+            .read_exact(&mut response)
             .await
             .expect("open");
-        assert!(answer == [b"head", &contents[100..], b"tail"].concat());
+        assert!(response == [b"head", &contents[100..], b"tail"].concat());
         let mut short = range_of(&contents, true);
         short.length += 1;
         *connection.script.big.borrow_mut() = Some(short);
         connection.send(&["file"]).await;
         connection
             .client
-            .read_to_end(&mut answer)
+            .read_to_end(&mut response)
             .await
             .expect("open");
         let reason = connection.ended().await;
@@ -489,7 +490,7 @@ fn a_file_goes_through_a_pipe_in_pieces_and_a_short_one_breaks_the_connection() 
     });
 }
 
-/// Real sockets need real time; nothing here depends on how much of it passes.
+/// Real sockets need a running clock, but the test does not depend on timing.
 #[test]
 fn files_and_bytes_arrive_in_order_over_a_real_socket() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -515,8 +516,8 @@ fn files_and_bytes_arrive_in_order_over_a_real_socket() {
             for text in ["p1", "file", "p2", "file"] {
                 client.write_all(&framed(text)).await.expect("open");
             }
-            let answer = [b"head", &contents[100..], b"tail"].concat();
-            for expected in [b"p1", &answer[..], b"p2", &answer[..]] {
+            let response = [b"head", &contents[100..], b"tail"].concat();
+            for expected in [b"p1", &response[..], b"p2", &response[..]] {
                 let size = client.read_u32().await.expect("open") as usize;
                 let mut got = vec![0; size];
                 client.read_exact(&mut got).await.expect("open");
@@ -529,7 +530,7 @@ fn files_and_bytes_arrive_in_order_over_a_real_socket() {
 }
 
 #[test]
-fn a_connection_at_rest_takes_less_than_a_kibibyte() {
+fn an_idle_connection_takes_at_most_a_kibibyte() {
     let (_client, server) = tokio::io::duplex(1);
     let context = context(ConnectionLimits::default());
     let serving = serve(Transport::Pipe(server), Script::default(), context);
@@ -538,7 +539,7 @@ fn a_connection_at_rest_takes_less_than_a_kibibyte() {
 }
 
 #[test]
-fn a_stopping_broker_forgets_who_only_waits_for_news() {
+fn shutdown_drops_long_polls() {
     run(async {
         let mut connection = start();
         connection.send(&["wait for news"]).await;
@@ -550,23 +551,23 @@ fn a_stopping_broker_forgets_who_only_waits_for_news() {
 }
 
 #[test]
-fn a_stopping_broker_does_not_wait_for_who_does_not_read() {
+fn shutdown_does_not_wait_for_a_client_that_does_not_read() {
     run(async {
         let mut connection = start_with(ConnectionLimits::default(), 100);
-        // More answers than the pipe takes.
+        // The responses exceed the capacity of the pipe.
         for _ in 0..10 {
             connection.send(&["x-a-text-of-20-bytes"]).await;
         }
         let begun = tokio::time::Instant::now();
         connection.context.shutdown.begin();
         assert_eq!(connection.ended().await, "WriteStalled");
-        // Virtual time: the deadline, not the machine.
+        // The clock is paused, so this measures the deadline and not the machine's speed.
         assert_eq!(begun.elapsed().as_secs(), 0);
     });
 }
 
 #[test]
-fn who_does_not_take_large_answers_is_dropped_soon_when_all_hold_too_much() {
+fn a_client_with_unread_responses_is_closed_early_under_memory_pressure() {
     for (others, seconds, why) in [(0, 120, "WriteStalled"), (10_000, 2, "MemoryNeeded(")] {
         run(async move {
             let limits = ConnectionLimits {

@@ -1,14 +1,13 @@
-//! How long to wait before the next attempt to connect: twice as long after each failure up to a
-//! limit, and never the same for everybody, so that a broker that comes back is not met by all at once.
+//! Exponential reconnect backoff. Jitter keeps peers from all reconnecting to a restarted broker at
+//! the same moment.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// By how many percent a pause is longer or shorter; Kafka's number.
+/// The maximum jitter in either direction, as in Kafka.
 const JITTER_PERCENT: u32 = 20;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Backoff {
     first: Duration,
@@ -27,17 +26,18 @@ impl Backoff {
         }
     }
 
-    /// When the next attempt may be made; at once if none.
+    /// The earliest time of the next attempt; `None` means immediately.
     pub(super) fn not_before(&self) -> Option<Instant> {
         self.not_before
     }
 
-    /// The connection was good for something.
+    /// Resets the backoff after a connection that worked.
     pub(super) fn succeeded(&mut self) {
-        (self.failures, self.not_before) = (0, None);
+        self.failures = 0;
+        self.not_before = None;
     }
 
-    /// It was not, or there was none. `random` is any number.
+    /// Records a failure and doubles the delay, up to the maximum. `random` selects the jitter.
     pub(super) fn failed(&mut self, now: Instant, random: u32) {
         let doubled = 2u32.saturating_pow(self.failures);
         let pause = self.first.saturating_mul(doubled).min(self.max);
@@ -52,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_limit_and_a_success_ends_them() {
+    fn the_delay_doubles_up_to_the_maximum_and_resets_on_success() {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let now = Instant::now();
         let mut pause = |random| {
             backoff.failed(now, random);
             backoff.not_before().map(|then| (then - now).as_millis())
         };
-        // 20 draws neither longer nor shorter, 0 the shortest, 40 the longest.
+        // 20 selects no jitter, 0 the shortest delay and 40 the longest.
         let pauses: Vec<_> = [20, 0, 40, 20, 20, 20, 40].map(&mut pause).into();
         assert_eq!(pauses, [50, 80, 240, 400, 800, 1000, 1200].map(Some));
         backoff.succeeded();

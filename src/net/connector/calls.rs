@@ -1,8 +1,9 @@
-//! Which calls wait for a connection, which are in flight, and what their callers are told.
+//! Tracks the queued and in-flight requests of a connector, and completes their callers.
 //!
-//! Decides only: it is given the time, the answers and how much was written. Invariants: answers belong
-//! to calls in the order in which these were sent; a caller is told exactly once; and one that is told
-//! "not sent" can be sure that the whole request never leaves.
+//! This is a state machine without I/O: its inputs are the time, the responses and the number of
+//! bytes written. Invariants: responses are matched to requests in send order, each caller is
+//! completed exactly once, and [`CallError::NotSent`] guarantees that the request is never written
+//! in full.
 
 use std::collections::VecDeque;
 
@@ -14,43 +15,42 @@ use super::versions::Versions;
 use super::{CallError, EncodedAnswer, EncodedRequest};
 use milena_wire::protocol::{ProtocolError, encode_request_head, split_response};
 
-/// Where a caller is told.
-pub(super) type Told = oneshot::Sender<Result<EncodedAnswer, CallError>>;
+/// The channel that delivers the result to the caller.
+pub(super) type Completion = oneshot::Sender<Result<EncodedAnswer, CallError>>;
 
-/// A request on its way.
+/// A request that has not been sent yet.
 pub(super) struct Call {
     pub(super) request: EncodedRequest,
-    /// Whether the other end says anything to it.
-    pub(super) is_answered: bool,
+    /// Whether the peer sends a response.
+    pub(super) expects_response: bool,
     pub(super) deadline: Instant,
-    pub(super) told: Told,
-    /// What it holds of the bytes that may wait.
+    pub(super) completion: Completion,
+    /// The request's share of the limit on queued bytes.
     pub(super) room: OwnedSemaphorePermit,
 }
 
-/// A request that was given to the connection.
+/// A request that was handed to the connection.
 struct Sent {
     correlation_id: i32,
     api_key: i16,
     version: i16,
-    /// How many bytes the connection has written when this request has left.
+    /// The position in the connection's output at which this request ends.
     end: u64,
     deadline: Instant,
-    /// None once the caller was told that its time is over; the answer is still awaited.
-    told: Option<Told>,
+    /// `None` after the call has timed out. The response is still expected.
+    completion: Option<Completion>,
     _room: OwnedSemaphorePermit,
 }
 
-/// See the module.
 pub(super) struct Calls {
     waiting: VecDeque<Call>,
     sent: VecDeque<Sent>,
-    /// Those without an answer, until they have left.
-    leaving: VecDeque<Sent>,
+    /// Requests that expect no response, until they are fully written.
+    one_way: VecDeque<Sent>,
     in_flight_max: usize,
     next_correlation_id: i32,
-    /// How many bytes the connection was given.
-    given: u64,
+    /// The total number of bytes handed to the connection.
+    queued_bytes: u64,
 }
 
 impl Calls {
@@ -58,61 +58,71 @@ impl Calls {
         Calls {
             waiting: VecDeque::new(),
             sent: VecDeque::new(),
-            leaving: VecDeque::new(),
+            one_way: VecDeque::new(),
             in_flight_max: in_flight_max.max(1),
             next_correlation_id: 1,
-            given: 0,
+            queued_bytes: 0,
         }
     }
 
-    /// Takes a call; it waits until it can be sent.
+    /// Queues a call.
     pub(super) fn wait(&mut self, call: Call) {
         self.waiting.push_back(call);
     }
 
-    /// Whether somebody waits for a connection.
+    /// Whether any call is queued.
     pub(super) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether the connection owes anybody anything.
+    /// Whether any request is unwritten or awaits its response.
     pub(super) fn is_in_flight(&self) -> bool {
-        !self.sent.is_empty() || !self.leaving.is_empty()
+        !self.sent.is_empty() || !self.one_way.is_empty()
     }
 
-    /// The pieces of the next request, if there is one and another may be in flight. They must be
-    /// written, after those before them. Who asks for what the other end does not know is told so.
+    /// Encodes the next queued request, unless the in-flight limit is reached. The caller must
+    /// write the returned chunks in order. Requests without a common version, or that cannot be
+    /// encoded, are failed and skipped.
     pub(super) fn next(&mut self, versions: &Versions, client_id: &str) -> Option<Vec<Bytes>> {
-        while self.sent.len() + self.leaving.len() < self.in_flight_max {
+        while self.sent.len() + self.one_way.len() < self.in_flight_max {
             let call = self.waiting.pop_front()?;
-            // Nobody waits for it any more.
-            if call.told.is_closed() {
+            // The caller has cancelled.
+            if call.completion.is_closed() {
                 continue;
             }
-            let Call { request, told, .. } = call;
-            let (api_key, ours) = (request.api_key, request.versions);
-            let Some(version) = versions.agree(api_key, ours) else {
-                tell(Some(told), Err(CallError::UnsupportedVersion { api_key }));
+            let Call {
+                request,
+                completion,
+                ..
+            } = call;
+            let api_key = request.api_key;
+            let ours = request.versions;
+            let Some(version) = versions.highest_common(api_key, ours) else {
+                complete(
+                    Some(completion),
+                    Err(CallError::UnsupportedVersion { api_key }),
+                );
                 continue;
             };
             let correlation_id = self.next_correlation_id;
             match encode(request, version, correlation_id, client_id) {
-                Err(error) => tell(Some(told), Err(CallError::Unencodable(error))),
+                Err(error) => complete(Some(completion), Err(CallError::Unencodable(error))),
                 Ok(pieces) => {
                     self.next_correlation_id = correlation_id.wrapping_add(1);
-                    self.given += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
+                    self.queued_bytes += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
                     let sent = Sent {
                         correlation_id,
                         api_key,
                         version,
-                        end: self.given,
+                        end: self.queued_bytes,
                         deadline: call.deadline,
-                        told: Some(told),
+                        completion: Some(completion),
                         _room: call.room,
                     };
-                    match call.is_answered {
-                        true => self.sent.push_back(sent),
-                        false => self.leaving.push_back(sent),
+                    if call.expects_response {
+                        self.sent.push_back(sent);
+                    } else {
+                        self.one_way.push_back(sent);
                     }
                     return Some(pieces);
                 }
@@ -121,53 +131,62 @@ impl Calls {
         None
     }
 
-    /// An answer came. An error means that the connection makes no sense any more.
-    pub(super) fn answered(&mut self, frame: Bytes) -> Result<(), String> {
+    /// Completes the oldest request with this response. After an error the connection must be
+    /// closed.
+    pub(super) fn on_response(&mut self, frame: Bytes) -> Result<(), String> {
         let Some(sent) = self.sent.front() else {
-            return Err("it answers without a question".to_owned());
+            return Err("the peer sent a response with no request in flight".to_owned());
         };
         let (correlation_id, body) = split_response(frame, sent.api_key, sent.version)
-            .map_err(|error| format!("its answer makes no sense: {error}"))?;
+            .map_err(|error| format!("the response is malformed: {error}"))?;
         if correlation_id != sent.correlation_id {
             let expected = sent.correlation_id;
             return Err(format!(
-                "it answers request {correlation_id} where {expected} is due"
+                "the response has correlation id {correlation_id}, expected {expected}"
             ));
         }
         let version = sent.version;
-        let told = self.sent.pop_front().and_then(|sent| sent.told);
-        tell(told, Ok(EncodedAnswer { version, body }));
+        let completion = self.sent.pop_front().and_then(|sent| sent.completion);
+        complete(completion, Ok(EncodedAnswer { version, body }));
         Ok(())
     }
 
-    /// So many bytes have left. Whether a caller without an answer was told so, and there is room for
-    /// another request.
-    pub(super) fn left(&mut self, written: u64) -> bool {
-        let before = self.leaving.len();
-        while self.leaving.front().is_some_and(|sent| sent.end <= written) {
-            let Some(Sent { version, told, .. }) = self.leaving.pop_front() else {
+    /// Completes the requests without a response that end within the first `written` bytes. Returns
+    /// `true` if there were any, so that further requests may be sent.
+    pub(super) fn on_written(&mut self, written: u64) -> bool {
+        let before = self.one_way.len();
+        while self.one_way.front().is_some_and(|sent| sent.end <= written) {
+            let Some(Sent {
+                version,
+                completion,
+                ..
+            }) = self.one_way.pop_front()
+            else {
                 break;
             };
             let body = Bytes::new();
-            tell(told, Ok(EncodedAnswer { version, body }));
+            complete(completion, Ok(EncodedAnswer { version, body }));
         }
-        self.leaving.len() < before
+        self.one_way.len() < before
     }
 
-    /// Since when the other end should have answered: the deadline of the oldest request.
-    pub(super) fn answer_due(&self) -> Option<Instant> {
+    /// The deadline of the oldest request that awaits a response.
+    pub(super) fn response_deadline(&self) -> Option<Instant> {
         self.sent.front().map(|sent| sent.deadline)
     }
 
-    /// When the next caller must be told that its time is over.
+    /// The earliest deadline among the callers that are still waiting.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let waiting = self.waiting.iter().map(|call| call.deadline);
-        let awaited = self.sent.iter().chain(&self.leaving);
-        let awaited = awaited.filter(|sent| sent.told.is_some());
+        let awaited = self
+            .sent
+            .iter()
+            .chain(&self.one_way)
+            .filter(|sent| sent.completion.is_some());
         waiting.chain(awaited.map(|sent| sent.deadline)).min()
     }
 
-    /// Tells everybody whose time is over.
+    /// Fails the calls whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant) {
         if self.next_deadline().is_none_or(|next| next > now) {
             return;
@@ -175,39 +194,46 @@ impl Calls {
         for _ in 0..self.waiting.len() {
             match self.waiting.pop_front() {
                 Some(call) if call.deadline <= now => {
-                    let reason = "its time was over before it could be sent".to_owned();
-                    tell(Some(call.told), Err(CallError::NotSent(reason)));
+                    let reason = "it timed out in the send queue".to_owned();
+                    complete(Some(call.completion), Err(CallError::NotSent(reason)));
                 }
                 Some(call) => self.waiting.push_back(call),
                 None => {}
             }
         }
-        // What was given to the connection leaves sooner or later.
-        let sent = self.sent.iter_mut().chain(&mut self.leaving);
+        // A request that was handed to the connection may still reach the peer.
+        let sent = self.sent.iter_mut().chain(&mut self.one_way);
         for sent in sent.filter(|sent| sent.deadline <= now) {
-            let reason = "there was no answer in time".to_owned();
-            tell(sent.told.take(), Err(CallError::OutcomeUnknown(reason)));
+            let reason = "timed out waiting for the response".to_owned();
+            complete(
+                sent.completion.take(),
+                Err(CallError::OutcomeUnknown(reason)),
+            );
         }
     }
 
-    /// The connection is gone, and `written` bytes had left. A request that did not leave whole is no
-    /// request; those that were not given to the connection wait for the next.
+    /// Fails the requests in flight after the connection closed with `written` bytes sent. A
+    /// partially written request counts as not sent. Queued calls wait for the next connection.
     pub(super) fn disconnected(&mut self, reason: &str, written: u64) {
-        for sent in self.sent.drain(..).chain(self.leaving.drain(..)) {
+        for sent in self.sent.drain(..).chain(self.one_way.drain(..)) {
             let reason = reason.to_owned();
-            let error = match sent.end <= written {
-                true => CallError::OutcomeUnknown(reason),
-                false => CallError::NotSent(reason),
+            let error = if sent.end <= written {
+                CallError::OutcomeUnknown(reason)
+            } else {
+                CallError::NotSent(reason)
             };
-            tell(sent.told, Err(error));
+            complete(sent.completion, Err(error));
         }
-        self.given = 0;
+        self.queued_bytes = 0;
     }
 
-    /// There is no connection: tells everybody who waits for one.
+    /// Fails all queued calls after a failed connection attempt.
     pub(super) fn unreachable(&mut self, reason: &str) {
         for call in self.waiting.drain(..) {
-            tell(Some(call.told), Err(CallError::NotSent(reason.to_owned())));
+            complete(
+                Some(call.completion),
+                Err(CallError::NotSent(reason.to_owned())),
+            );
         }
     }
 }
@@ -226,9 +252,9 @@ fn encode(
     Ok(pieces)
 }
 
-/// A caller may have gone meanwhile; that is its right.
-fn tell(told: Option<Told>, result: Result<EncodedAnswer, CallError>) {
-    if let Some(told) = told {
-        let _ = told.send(result);
+/// Delivers the result, unless the caller has timed out or cancelled.
+fn complete(completion: Option<Completion>, result: Result<EncodedAnswer, CallError>) {
+    if let Some(completion) = completion {
+        let _ = completion.send(result);
     }
 }

@@ -1,10 +1,9 @@
-//! Connections to other brokers: one long-lived connection per peer and purpose.
+//! The client side of a connection: one long-lived connection per peer and purpose.
 //!
-//! A [`Connector`] is made for an address and connects when the first request is sent, over whatever
-//! [`Network`] it was given. Requests leave in the order in which they were sent, several at a time, in
-//! the highest version that both ends know. When the connection breaks it is made again, after a pause
-//! that grows with each failure; nothing is sent twice: whoever asked is told whether a request surely
-//! had no effect, and decides.
+//! A [`Connector`] connects over its [`Network`] when the first request is sent. Requests are
+//! pipelined in call order, in the highest version that both sides support. A broken connection is
+//! re-established with exponential backoff. Requests are never retried: [`CallError`] distinguishes
+//! a request that was not sent from one whose outcome is unknown, and the caller decides.
 //!
 //! ```no_run
 //! # use std::sync::Arc;
@@ -21,9 +20,10 @@
 //! # }
 //! ```
 //!
-//! Below it, [`calls`] decides who is told what, [`wire`] is one open connection, [`versions`] asks what
-//! the peer knows, [`backoff`] when to try again, and [`task`] puts them together. Invariant: every call
-//! ends by its deadline, and what waits or is in flight has limits ([`ConnectorOptions`]).
+//! [`calls`] tracks the requests, [`wire`] does the I/O of one connection, [`versions`] negotiates
+//! API versions, [`backoff`] delays reconnects, and [`task`] drives them all. Invariants: every
+//! call completes by its deadline, and queued and in-flight requests are bounded by
+//! [`ConnectorOptions`].
 
 mod backoff;
 mod calls;
@@ -48,38 +48,38 @@ use super::network::Network;
 use milena_wire::protocol::messages::{Request, RequestResponsePair};
 use milena_wire::protocol::{ProtocolError, decode_body, encode_body, supported_versions};
 
-/// What a request counts for at least among the bytes that may wait, so that their number has a limit,
-/// too.
+/// The minimum charge of a request against the limit on queued bytes. It also bounds the number of
+/// requests.
 const CALL_BYTES_MIN: usize = 16 * 1024;
 
-/// Random bytes, from wherever the broker takes its own.
+/// An injected source of random bytes.
 pub type Random = Arc<dyn Fn() -> [u8; 16] + Send + Sync>;
 
-/// The limits of a connector.
+/// The timeouts and limits of a connector.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectorOptions {
-    /// How we call ourselves in every request.
+    /// The client id in every request header.
     pub client_id: String,
-    /// How long it may take until a peer is connected and has said what it knows,
+    /// The timeout for connecting, including the ApiVersions exchange:
     /// `socket.connection.setup.timeout.ms`.
     pub connect_timeout: Duration,
-    /// How long a request may take if nothing else is said, `request.timeout.ms`.
+    /// The default timeout of a request: `request.timeout.ms`.
     pub request_timeout: Duration,
-    /// How long a peer may move nothing while it owes an answer beyond its deadline, or is in the middle
-    /// of one, or has a request to take; then the connection is given up.
+    /// The connection is closed if the peer makes no progress for this long while a response is
+    /// overdue or partially received, or while a request is partially written.
     pub stall: Duration,
-    /// How long a connection is kept that nobody uses, `connections.max.idle.ms`.
+    /// An unused connection is closed after this time: `connections.max.idle.ms`.
     pub idle: Duration,
-    /// The pause after the first failure to connect, `reconnect.backoff.ms`.
+    /// The delay after the first failed connection attempt: `reconnect.backoff.ms`.
     pub backoff: Duration,
-    /// The longest pause, `reconnect.backoff.max.ms`.
+    /// The maximum delay between connection attempts: `reconnect.backoff.max.ms`.
     pub backoff_max: Duration,
-    /// Requests sent and not answered, `max.in.flight.requests.per.connection`.
+    /// The maximum number of requests in flight: `max.in.flight.requests.per.connection`.
     pub requests_in_flight_max: usize,
-    /// Bytes of requests that wait or are in flight; each counts for 16 KiB at least. One that finds no
-    /// room fails at once.
+    /// The maximum total size of queued and in-flight requests. Each counts as at least 16 KiB. A
+    /// request that exceeds the limit fails immediately.
     pub request_bytes_max: usize,
-    /// The largest answer that is taken.
+    /// The maximum size of a response.
     pub answer_bytes_max: usize,
 }
 
@@ -100,61 +100,61 @@ impl Default for ConnectorOptions {
     }
 }
 
-/// What became of a request that has no answer.
+/// Why a request returned no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It had no effect and will have none: it may be sent again.
+    /// The request did not reach the peer and never will, so it is safe to retry.
     #[error("the request was not sent: {0}")]
     NotSent(String),
-    /// It may have taken effect, or may yet.
-    #[error("the request was sent, and what became of it is unknown: {0}")]
+    /// The request may have taken effect, or may still do so.
+    #[error("the request was sent, but its outcome is unknown: {0}")]
     OutcomeUnknown(String),
-    /// The peer knows the request in no version that we know, or not at all. It was not sent.
-    #[error("the peer knows request {api_key} in no version that we know (UNSUPPORTED_VERSION)")]
+    /// The two sides have no version of this API in common. The request was not sent.
+    #[error("the peer supports no compatible version of API key {api_key} (UNSUPPORTED_VERSION)")]
     UnsupportedVersion {
-        /// The request's number.
+        /// The API key of the request.
         api_key: i16,
     },
-    /// The version that both know has no place for something the request says. It was not sent.
+    /// The negotiated version cannot represent a field of the request. The request was not sent.
     #[error(transparent)]
     Unencodable(ProtocolError),
 }
 
-/// A request whose caller encodes the body, for what is large or is no message of Kafka's.
+/// A request whose body the caller encodes. Used for large bodies and for Milena's own APIs.
 pub struct EncodedRequest {
-    /// The request's number.
+    /// The API key of the request.
     pub api_key: i16,
-    /// The lowest and the highest version that the caller can write and whose answer it can read.
+    /// The lowest and highest version that the caller supports.
     pub versions: (i16, i16),
-    /// About how many bytes the body has.
+    /// The approximate size of the body.
     pub bytes: usize,
-    /// Gives the body in a version, in pieces that are written without being copied. Called when the
-    /// connection is there, on its thread.
+    /// Encodes the body in the negotiated version, as chunks that are written without copying. It
+    /// is called on the connector's thread once the connection is established.
     pub body: Box<dyn FnOnce(i16) -> Result<Vec<Bytes>, ProtocolError> + Send>,
 }
 
-/// The answer to an [`EncodedRequest`].
+/// The undecoded response to an [`EncodedRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedAnswer {
-    /// The version in which request and answer were written.
+    /// The negotiated version of the request and the response.
     pub version: i16,
-    /// What follows the header.
+    /// The response without its header.
     pub body: Bytes,
 }
 
-/// See the module. Clones share the connection, which ends when the last of them is dropped; they may be
-/// used on any thread.
+/// A handle for sending requests to one peer. Clones may be used on any thread and share the
+/// connection, which closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Connector {
     calls: mpsc::UnboundedSender<Call>,
-    /// Bytes of requests that may still come.
+    /// The remaining capacity for queued and in-flight requests, in bytes.
     room: Arc<Semaphore>,
     request_timeout: Duration,
 }
 
 impl Connector {
-    /// A connector that lives on this thread, which must be an arbiter or run a `LocalSet`. Nothing is
-    /// connected before the first request.
+    /// Spawns a connector on the current thread, which must be an arbiter or run a `LocalSet`. It
+    /// connects when the first request is sent.
     pub fn start(
         network: Arc<dyn Network>,
         host: &str,
@@ -184,7 +184,7 @@ impl Connector {
         options: ConnectorOptions,
         random: Random,
     ) -> Connector {
-        let (calls, to_come) = mpsc::unbounded_channel();
+        let (calls, incoming) = mpsc::unbounded_channel();
         let room = options.request_bytes_max.min(Semaphore::MAX_PERMITS);
         let connector = Connector {
             calls,
@@ -198,11 +198,11 @@ impl Connector {
             check,
             options,
         };
-        tokio::task::spawn_local(Task::new(peer, to_come, random).run());
+        tokio::task::spawn_local(Task::new(peer, incoming, random).run());
         connector
     }
 
-    /// Sends a request and waits for its answer, which may have 8 MiB.
+    /// Sends a request and returns its decoded response, which is limited to 8 MiB.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -213,7 +213,7 @@ impl Connector {
         self.send_within(request, self.request_timeout).await
     }
 
-    /// As [`send`](Connector::send), with a time of its own from now until the answer.
+    /// Like [`send`](Connector::send), with an explicit timeout that starts now.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -225,13 +225,13 @@ impl Connector {
     where
         R: RequestResponsePair + Send + 'static,
     {
-        let answer = self.send_encoded(encoded(request), timeout).await?;
-        decode_body(answer.body, answer.version)
+        let response = self.send_encoded(encoded(request), timeout).await?;
+        decode_body(response.body, response.version)
             .map_err(|error| CallError::OutcomeUnknown(error.to_string()))
     }
 
-    /// Sends a request whose body the caller encodes, and gives the answer as it came. It takes its place
-    /// among the others at once, not when the answer is first waited for.
+    /// Sends a request whose body the caller encodes, and returns the undecoded response. The
+    /// request is queued by this call, before the future is first polled.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -243,8 +243,8 @@ impl Connector {
         self.call(request, timeout, true)
     }
 
-    /// Sends a request to which there is no answer (a produce with acks=0), and gives an empty one when it
-    /// has left.
+    /// Sends a request that has no response (Produce with acks=0). The future completes with an
+    /// empty body once the request is written.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -260,9 +260,9 @@ impl Connector {
         &self,
         request: EncodedRequest,
         timeout: Duration,
-        is_answered: bool,
+        expects_response: bool,
     ) -> impl Future<Output = Result<EncodedAnswer, CallError>> + Send + use<> {
-        let begun = self.begin(request, timeout, is_answered);
+        let begun = self.begin(request, timeout, expects_response);
         async {
             let stopped = |_| CallError::OutcomeUnknown("the connector has stopped".to_owned());
             begun?.await.map_err(stopped)?
@@ -273,26 +273,27 @@ impl Connector {
         &self,
         request: EncodedRequest,
         timeout: Duration,
-        is_answered: bool,
+        expects_response: bool,
     ) -> Result<oneshot::Receiver<Result<EncodedAnswer, CallError>>, CallError> {
         let not_sent = |reason: &str| CallError::NotSent(reason.to_owned());
         let bytes = u32::try_from(request.bytes.max(CALL_BYTES_MIN))
             .map_err(|_| not_sent("it is too large"))?;
-        let room = Arc::clone(&self.room).try_acquire_many_owned(bytes);
-        let room = room.map_err(|_| not_sent("too many requests wait for this peer"))?;
-        let (told, answer) = oneshot::channel();
+        let room = Arc::clone(&self.room)
+            .try_acquire_many_owned(bytes)
+            .map_err(|_| not_sent("the send queue for this peer is full"))?;
+        let (completion, response) = oneshot::channel();
         let now = Instant::now();
         let call = Call {
             request,
-            is_answered,
+            expects_response,
             deadline: now.checked_add(timeout).unwrap_or(now),
-            told,
+            completion,
             room,
         };
         self.calls
             .send(call)
             .map_err(|_| not_sent("the connector has stopped"))?;
-        Ok(answer)
+        Ok(response)
     }
 }
 

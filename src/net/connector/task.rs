@@ -1,4 +1,4 @@
-//! The task behind a connector: waits for calls, connects, serves them, and begins again.
+//! The background task of a connector: waits for a call, connects, serves calls, and reconnects.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -16,7 +16,7 @@ use super::{ConnectorOptions, PeerCheck, Random};
 use crate::network::Network;
 use crate::transport::Transport;
 
-/// Whom to connect to, and how.
+/// The address of the peer and the settings for connecting to it.
 pub(super) struct Peer {
     pub(super) network: Arc<dyn Network>,
     pub(super) host: String,
@@ -25,10 +25,10 @@ pub(super) struct Peer {
     pub(super) options: ConnectorOptions,
 }
 
-/// See the module. Ends when nobody holds the connector any more.
+/// Runs until the last [`Connector`](super::Connector) handle is dropped.
 pub(super) struct Task {
     peer: Arc<Peer>,
-    to_come: mpsc::UnboundedReceiver<Call>,
+    incoming: mpsc::UnboundedReceiver<Call>,
     calls: Calls,
     backoff: Backoff,
     random: Random,
@@ -36,17 +36,17 @@ pub(super) struct Task {
     reached_wrong_node: bool,
 }
 
-/// Nobody holds the connector any more.
-struct Forgotten;
+/// All handles of the connector were dropped.
+struct Dropped;
 
 impl Task {
-    pub(super) fn new(peer: Peer, to_come: mpsc::UnboundedReceiver<Call>, random: Random) -> Task {
+    pub(super) fn new(peer: Peer, incoming: mpsc::UnboundedReceiver<Call>, random: Random) -> Task {
         let options = &peer.options;
         Task {
             calls: Calls::new(options.requests_in_flight_max),
             backoff: Backoff::new(options.backoff, options.backoff_max),
             peer: Arc::new(peer),
-            to_come,
+            incoming,
             random,
             reached_wrong_node: false,
         }
@@ -56,23 +56,24 @@ impl Task {
         while self.serve_once().await.is_ok() {}
     }
 
-    /// From a call without a connection to the end of the connection.
-    async fn serve_once(&mut self) -> Result<(), Forgotten> {
+    /// Waits for a call, makes one connection attempt, and serves that connection until it closes.
+    async fn serve_once(&mut self) -> Result<(), Dropped> {
         if !self.calls.is_waiting() {
-            let call = self.to_come.recv().await.ok_or(Forgotten)?;
+            let call = self.incoming.recv().await.ok_or(Dropped)?;
             self.calls.wait(call);
         }
-        let (peer, not_before) = (Arc::clone(&self.peer), self.backoff.not_before());
+        let peer = Arc::clone(&self.peer);
+        let not_before = self.backoff.not_before();
         let connecting = async move {
             if let Some(not_before) = not_before {
                 tokio::time::sleep_until(not_before).await;
             }
             peer.connect().await
         };
-        let connected = self.meanwhile(connecting).await?;
+        let connected = self.while_queueing(connecting).await?;
         self.log_wrong_node(connected.as_ref().err());
         match connected {
-            Ok((transport, versions)) => self.converse(transport, versions).await,
+            Ok((transport, versions)) => self.serve_connection(transport, versions).await,
             Err(reason) => {
                 self.failed();
                 let Peer { host, port, .. } = &*self.peer;
@@ -102,18 +103,18 @@ impl Task {
         self.backoff.failed(Instant::now(), random);
     }
 
-    /// Waits for something, and meanwhile takes calls and tells those whose time is over.
-    async fn meanwhile<T>(&mut self, something: impl Future<Output = T>) -> Result<T, Forgotten> {
-        let mut something = pin!(something);
+    /// Awaits a future while queueing new calls and failing those that time out.
+    async fn while_queueing<T>(&mut self, future: impl Future<Output = T>) -> Result<T, Dropped> {
+        let mut future = pin!(future);
         let mut timer = pin!(tokio::time::sleep_until(Instant::now()));
         poll_fn(|cx| {
             loop {
                 let now = Instant::now();
-                if let Poll::Ready(done) = something.as_mut().poll(cx) {
+                if let Poll::Ready(done) = future.as_mut().poll(cx) {
                     return Poll::Ready(Ok(done));
                 }
                 if self.take_calls(cx).is_err() {
-                    return Poll::Ready(Err(Forgotten));
+                    return Poll::Ready(Err(Dropped));
                 }
                 self.calls.expire(now);
                 ready!(poll_timer(timer.as_mut(), cx, self.calls.next_deadline()));
@@ -122,12 +123,12 @@ impl Task {
         .await
     }
 
-    /// Serves calls until the connection ends.
-    async fn converse(
+    /// Serves calls until the connection closes.
+    async fn serve_connection(
         &mut self,
         transport: Transport,
         versions: Versions,
-    ) -> Result<(), Forgotten> {
+    ) -> Result<(), Dropped> {
         let peer = Arc::clone(&self.peer);
         let options = &peer.options;
         let now = Instant::now();
@@ -140,15 +141,14 @@ impl Task {
             loop {
                 let now = Instant::now();
                 if self.take_calls(cx).is_err() {
-                    return Poll::Ready(Err(Forgotten));
+                    return Poll::Ready(Err(Dropped));
                 }
                 self.calls.expire(now);
                 if let Poll::Ready(reason) = wire.poll(cx, now, &mut self.calls, options) {
                     return Poll::Ready(Ok(reason));
                 }
-                let silence = wire.next_deadline(&self.calls, options);
-                let silence = silence.map(|(due, _)| due);
-                let next = self.calls.next_deadline().into_iter().chain(silence).min();
+                let stall = wire.next_deadline(&self.calls, options).map(|(due, _)| due);
+                let next = self.calls.next_deadline().into_iter().chain(stall).min();
                 ready!(poll_timer(timer.as_mut(), cx, next));
             }
         })
@@ -165,16 +165,16 @@ impl Task {
         Ok(())
     }
 
-    fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<(), Forgotten> {
-        while let Poll::Ready(call) = self.to_come.poll_recv(cx) {
-            self.calls.wait(call.ok_or(Forgotten)?);
+    fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<(), Dropped> {
+        while let Poll::Ready(call) = self.incoming.poll_recv(cx) {
+            self.calls.wait(call.ok_or(Dropped)?);
         }
         Ok(())
     }
 }
 
 impl Peer {
-    /// Connects, and asks what the peer knows.
+    /// Connects and negotiates API versions.
     async fn connect(&self) -> Result<(Transport, Versions), ConnectError> {
         let connect = async {
             let connecting = self.network.connect(&self.host, self.port);
@@ -182,22 +182,24 @@ impl Peer {
                 .await
                 .map_err(|error| ConnectError::Failed(error.to_string()))?;
             let expected = self.check.as_ref().and_then(PeerCheck::identity);
-            let versions = versions::ask(&mut transport, &self.options.client_id, expected).await?;
+            let versions =
+                versions::negotiate(&mut transport, &self.options.client_id, expected).await?;
             Ok((transport, versions))
         };
         let limit = self.options.connect_timeout;
         match tokio::time::timeout(limit, connect).await {
             Ok(connected) => connected,
             Err(_) => Err(ConnectError::Failed(format!(
-                "it took longer than {} ms",
+                "timed out after {} ms",
                 limit.as_millis()
             ))),
         }
     }
 }
 
-/// Ready when this moment has come, or an earlier one that was waited for; never if there is none. Deadlines move
-/// on with every answer, and a timer that fires in vain now and then costs less than setting it each time.
+/// Ready when `due`, or an earlier deadline for which the timer was set, has passed. Pending if
+/// `due` is `None`. Deadlines move with every response, and an occasional spurious wake-up is
+/// cheaper than resetting the timer each time.
 fn poll_timer(mut timer: Pin<&mut Sleep>, cx: &mut Context<'_>, due: Option<Instant>) -> Poll<()> {
     let Some(due) = due else {
         return Poll::Pending;

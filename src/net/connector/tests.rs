@@ -1,4 +1,4 @@
-//! A connector against a peer that the test plays, in stopped time.
+//! Connector tests against a scripted peer, in paused time.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -18,10 +18,10 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{RequestHead, api_key, encode_response, parse_request};
 
-/// Every connection is a pipe to the test.
+/// A network on which every connection is a pipe to the test.
 struct Pipes {
     connected: mpsc::UnboundedSender<(Instant, DuplexStream)>,
-    /// How many attempts are refused first.
+    /// The number of initial connection attempts to refuse.
     refusals: AtomicUsize,
     pipe_bytes: usize,
     lifetime: Option<Duration>,
@@ -29,11 +29,11 @@ struct Pipes {
 
 impl Network for Pipes {
     fn resolve(&self, _: &str, _: u16) -> std::io::Result<SocketAddr> {
-        unreachable!("nobody listens")
+        unreachable!("the connector does not listen")
     }
 
     fn listen(&self, _: SocketAddr, _: &ListenOptions) -> Result<Listener, NetError> {
-        unreachable!("nobody listens")
+        unreachable!("the connector does not listen")
     }
 
     fn lifetime(&self, _: &str, _: u16) -> Option<Duration> {
@@ -47,18 +47,18 @@ impl Network for Pipes {
                 left.checked_sub(1)
             });
         let (ours, theirs) = tokio::io::duplex(self.pipe_bytes);
-        let told = self.connected.send((Instant::now(), theirs));
+        let delivered = self.connected.send((Instant::now(), theirs));
         Box::pin(async move {
             match refused {
                 Ok(_) => Err(std::io::ErrorKind::ConnectionRefused.into()),
-                Err(_) if told.is_err() => std::future::pending().await,
+                Err(_) if delivered.is_err() => std::future::pending().await,
                 Err(_) => Ok(Transport::Pipe(ours)),
             }
         })
     }
 }
 
-/// A connector, and where its connections arrive.
+/// A connector and the server ends of its connections.
 struct Fixture {
     connector: Connector,
     connections: mpsc::UnboundedReceiver<(Instant, DuplexStream)>,
@@ -75,7 +75,7 @@ impl Fixture {
         };
         let mut options = ConnectorOptions::default();
         change(&mut options, &mut network);
-        // 20 draws pauses that are neither longer nor shorter.
+        // 20 selects a backoff without jitter.
         let random = Arc::new(|| [20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
         let connector = Connector::start(Arc::new(network), "peer", 9092, options, random);
         Fixture {
@@ -84,8 +84,8 @@ impl Fixture {
         }
     }
 
-    /// Asks for the metadata, with so much time.
-    fn ask(&self, seconds: u64) -> JoinHandle<Result<MetadataResponse, CallError>> {
+    /// Sends a Metadata request with a timeout of `seconds`.
+    fn send_metadata(&self, seconds: u64) -> JoinHandle<Result<MetadataResponse, CallError>> {
         let connector = self.connector.clone();
         let timeout = Duration::from_secs(seconds);
         tokio::task::spawn_local(async move {
@@ -94,16 +94,16 @@ impl Fixture {
         })
     }
 
-    /// The next connection, after its ApiVersions.
+    /// Accepts the next connection and responds to its ApiVersions request.
     async fn accept(&mut self) -> Server {
         let (_, pipe) = self.connections.recv().await.expect("a connection");
         let mut server = Server { pipe };
-        server.tell_versions((0, 9)).await;
+        server.respond_versions((0, 9)).await;
         server
     }
 }
 
-/// The other end.
+/// The scripted peer.
 struct Server {
     pipe: DuplexStream,
 }
@@ -116,33 +116,33 @@ impl Server {
         parse_request(frame.into()).expect("a request")
     }
 
-    async fn answer(&mut self, to: &RequestHead, answer: &impl Answer) {
-        self.send(encoded_answer(to, answer)).await;
+    async fn respond(&mut self, to: &RequestHead, response: &impl Answer) {
+        self.send(encoded_response(to, response)).await;
     }
 
-    /// Answers a request for metadata, with a number by which it is known.
-    async fn tell(&mut self, to: &RequestHead, number: i32) {
-        let answer = message!(MetadataResponse {
+    /// Responds to a Metadata request. `number` identifies the response.
+    async fn respond_metadata(&mut self, to: &RequestHead, number: i32) {
+        let response = message!(MetadataResponse {
             controller_id: number
         });
-        self.answer(to, &answer).await;
+        self.respond(to, &response).await;
     }
 
     async fn send(&mut self, bytes: Vec<u8>) {
         self.pipe.write_all(&bytes).await.expect("it is read");
     }
 
-    async fn tell_versions(&mut self, metadata: (i16, i16)) {
+    async fn respond_versions(&mut self, metadata: (i16, i16)) {
         let request = self.request().await;
         assert_eq!(request.api_key, api_key::API_VERSIONS);
-        self.answer(&request, &versions(metadata)).await;
+        self.respond(&request, &versions(metadata)).await;
     }
 }
 
-fn encoded_answer(to: &RequestHead, answer: &impl Answer) -> Vec<u8> {
-    let answer = encode_response(to.correlation_id, to.api_version, answer);
-    let answer = answer.expect("encodes").read_to_bytes();
-    answer.expect("no file")
+fn encoded_response(to: &RequestHead, response: &impl Answer) -> Vec<u8> {
+    let response = encode_response(to.correlation_id, to.api_version, response);
+    let response = response.expect("encodes").read_to_bytes();
+    response.expect("no file")
 }
 
 fn versions((min_version, max_version): (i16, i16)) -> ApiVersionsResponse {
@@ -155,7 +155,7 @@ fn versions((min_version, max_version): (i16, i16)) -> ApiVersionsResponse {
     })
 }
 
-/// Runs a test where actors and connectors live.
+/// Runs a test in a `LocalSet`, which connectors require.
 async fn locally(test: impl Future<Output = ()>) {
     LocalSet::new().run_until(test).await;
 }
@@ -165,36 +165,37 @@ fn reason(result: Result<MetadataResponse, CallError>) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_are_sent_in_the_highest_version_of_both_and_answered_in_order() {
+async fn requests_use_the_highest_common_version_and_complete_in_order() {
     locally(async {
         let mut fixture = Fixture::new(|options, _| options.requests_in_flight_max = 2);
-        let asked = [(); 3].map(|()| fixture.ask(10));
+        let pending = [(); 3].map(|()| fixture.send_metadata(10));
         let mut server = fixture.accept().await;
-        let (first, second) = (server.request().await, server.request().await);
+        let first = server.request().await;
+        let second = server.request().await;
         assert_eq!((first.api_key, first.api_version), (api_key::METADATA, 9));
         assert_eq!(first.client_id.as_deref(), Some("milena"));
         let third = tokio::time::timeout(Duration::from_secs(1), server.request()).await;
         assert!(third.is_err(), "two may be in flight");
-        server.tell(&first, 1).await;
+        server.respond_metadata(&first, 1).await;
         let third = server.request().await;
-        server.tell(&second, 2).await;
-        server.tell(&third, 3).await;
-        for (asked, expected) in asked.into_iter().zip(1..) {
-            let answer = asked.await.expect("no panic").expect("an answer");
-            assert_eq!(answer.controller_id, expected);
+        server.respond_metadata(&second, 2).await;
+        server.respond_metadata(&third, 3).await;
+        for (pending, expected) in pending.into_iter().zip(1..) {
+            let response = pending.await.expect("no panic").expect("a response");
+            assert_eq!(response.controller_id, expected);
         }
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_is_too_old_or_knows_no_such_request_is_told_as_such() {
+async fn an_old_peer_without_a_common_version_causes_unsupported_version() {
     locally(async {
         let mut fixture = Fixture::new(|_, _| {});
-        let asked = fixture.ask(10);
+        let pending = fixture.send_metadata(10);
         let (_, pipe) = fixture.connections.recv().await.expect("a connection");
         let mut server = Server { pipe };
-        // It does not know our ApiVersions, and says so in the oldest format (KIP-511).
+        // The peer rejects our ApiVersions version with a version 0 response (KIP-511).
         let mut request = server.request().await;
         let newest = request.api_version;
         request.api_version = 0;
@@ -205,11 +206,14 @@ async fn a_peer_that_is_too_old_or_knows_no_such_request_is_told_as_such() {
                 max_version: 2,
             })]
         });
-        server.answer(&request, &refusal).await;
+        server.respond(&request, &refusal).await;
         let request = server.request().await;
         assert_eq!((newest > 2, request.api_version), (true, 2));
-        server.answer(&request, &versions((90, 91))).await;
-        let error = asked.await.expect("no panic").expect_err("none in common");
+        server.respond(&request, &versions((90, 91))).await;
+        let error = pending
+            .await
+            .expect("no panic")
+            .expect_err("none in common");
         let api_key = api_key::METADATA;
         assert_eq!(error, CallError::UnsupportedVersion { api_key });
     })
@@ -217,24 +221,24 @@ async fn a_peer_that_is_too_old_or_knows_no_such_request_is_told_as_such() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_login_that_ends_costs_no_request() {
+async fn sasl_session_expiry_fails_no_request() {
     locally(async {
         let ten = Some(Duration::from_secs(10));
         let mut fixture = Fixture::new(|_, network| network.lifetime = ten);
-        let first = fixture.ask(20);
+        let first = fixture.send_metadata(20);
         let mut server = fixture.accept().await;
         let request = server.request().await;
-        // Still in flight when the connection takes no more.
+        // The first request is still in flight when the connection stops taking new ones.
         tokio::time::sleep(Duration::from_secs(9)).await;
-        let second = fixture.ask(20);
+        let second = fixture.send_metadata(20);
         tokio::task::yield_now().await;
-        server.tell(&request, 1).await;
+        server.respond_metadata(&request, 1).await;
         let mut next = fixture.accept().await;
         let request = next.request().await;
-        next.tell(&request, 2).await;
-        for (asked, expected) in [(first, 1), (second, 2)] {
-            let answer = asked.await.expect("no panic").expect("an answer");
-            assert_eq!(answer.controller_id, expected);
+        next.respond_metadata(&request, 2).await;
+        for (pending, expected) in [(first, 1), (second, 2)] {
+            let response = pending.await.expect("no panic").expect("a response");
+            assert_eq!(response.controller_id, expected);
         }
         let end = server.pipe.read(&mut [0; 1]).await;
         assert_eq!(end.expect("closed"), 0);
@@ -243,106 +247,106 @@ async fn a_login_that_ends_costs_no_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_comes_too_late_is_nobody_elses() {
+async fn a_late_response_is_not_delivered_to_another_caller() {
     locally(async {
         let mut fixture = Fixture::new(|_, _| {});
-        let impatient = fixture.ask(1);
+        let impatient = fixture.send_metadata(1);
         let mut server = fixture.accept().await;
         let late = server.request().await;
         let error = impatient.await.expect("no panic").expect_err("too late");
         assert!(matches!(error, CallError::OutcomeUnknown(_)), "{error}");
-        let other = fixture.ask(10);
+        let other = fixture.send_metadata(10);
         let request = server.request().await;
-        server.tell(&late, 1).await;
-        server.tell(&request, 2).await;
-        let answer = other.await.expect("no panic").expect("an answer");
-        assert_eq!(answer.controller_id, 2);
+        server.respond_metadata(&late, 1).await;
+        server.respond_metadata(&request, 2).await;
+        let response = other.await.expect("no panic").expect("a response");
+        assert_eq!(response.controller_id, 2);
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_says_nothing_is_left_for_a_new_connection() {
+async fn an_unresponsive_connection_is_replaced() {
     locally(async {
         let mut fixture = Fixture::new(|_, _| {});
         let begun = Instant::now();
-        let asked = fixture.ask(1);
+        let pending = fixture.send_metadata(1);
         let mut silent = fixture.accept().await;
         silent.request().await;
-        assert!(asked.await.expect("no panic").is_err());
-        let error = reason(fixture.ask(60).await.expect("no panic"));
-        assert!(error.ends_with("it does not answer"), "{error}");
-        // The one second of the first request, and the stall.
+        assert!(pending.await.expect("no panic").is_err());
+        let error = reason(fixture.send_metadata(60).await.expect("no panic"));
+        assert!(error.ends_with("the peer is not responding"), "{error}");
+        // The first request's timeout of 1 s plus the stall timeout.
         let passed = begun.elapsed().as_millis();
         assert!((6000..6010).contains(&passed), "{passed} ms");
-        let asked = fixture.ask(60);
+        let pending = fixture.send_metadata(60);
         let mut server = fixture.accept().await;
         let request = server.request().await;
-        server.tell(&request, 3).await;
-        assert!(asked.await.expect("no panic").is_ok());
+        server.respond_metadata(&request, 3).await;
+        assert!(pending.await.expect("no panic").is_ok());
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_makes_no_sense_is_left_and_the_outcome_is_unknown() {
-    type Answering = fn(&RequestHead) -> Vec<u8>;
-    let cases: [(Answering, &str); 4] = [
-        (|_| Vec::new(), "it closed the connection"),
-        (|_| vec![0xff; 8], "it sends an answer of -1 bytes"),
+async fn a_protocol_error_closes_the_connection_with_an_unknown_outcome() {
+    type Responder = fn(&RequestHead) -> Vec<u8>;
+    let cases: [(Responder, &str); 4] = [
+        (|_| Vec::new(), "the peer closed the connection"),
+        (|_| vec![0xff; 8], "invalid response size of -1 bytes"),
         (
             |_| [0x7f; 4].to_vec(),
-            "it sends an answer of 2139062143 bytes",
+            "invalid response size of 2139062143 bytes",
         ),
         (
             |request| {
                 let mut other = request.clone();
                 other.correlation_id = 77;
-                encoded_answer(&other, &MetadataResponse::default())
+                encoded_response(&other, &MetadataResponse::default())
             },
-            "it answers request 77 where 1 is due",
+            "the response has correlation id 77, expected 1",
         ),
     ];
-    for (answer, expected) in cases {
+    for (response, expected) in cases {
         locally(async {
             let mut fixture = Fixture::new(|_, _| {});
-            let asked = fixture.ask(10);
+            let pending = fixture.send_metadata(10);
             let mut server = fixture.accept().await;
             let request = server.request().await;
-            server.send(answer(&request)).await;
+            server.send(response(&request)).await;
             drop(server);
-            let error = asked.await.expect("no panic").expect_err("no answer");
+            let error = pending.await.expect("no panic").expect_err("no response");
             assert!(matches!(error, CallError::OutcomeUnknown(_)), "{error}");
             assert!(error.to_string().ends_with(expected), "{error}");
-            let asked = fixture.ask(10);
+            let pending = fixture.send_metadata(10);
             let mut server = fixture.accept().await;
             let request = server.request().await;
-            server.tell(&request, 4).await;
-            assert!(asked.await.expect("no panic").is_ok());
+            server.respond_metadata(&request, 4).await;
+            assert!(pending.await.expect("no panic").is_ok());
         })
         .await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_stops_within_an_answer_is_left() {
+async fn a_stalled_response_closes_the_connection() {
     locally(async {
         let mut fixture = Fixture::new(|_, _| {});
-        let asked = fixture.ask(60);
+        let pending = fixture.send_metadata(60);
         let mut server = fixture.accept().await;
         let request = server.request().await;
-        let answer = encoded_answer(&request, &MetadataResponse::default());
+        let response = encoded_response(&request, &MetadataResponse::default());
         let begun = Instant::now();
-        server.send(answer[..9].to_vec()).await;
-        let error = reason(asked.await.expect("no panic"));
-        assert!(error.ends_with("it stopped within an answer"), "{error}");
+        server.send(response[..9].to_vec()).await;
+        let error = reason(pending.await.expect("no panic"));
+        assert!(error.ends_with("stalled in mid-response"), "{error}");
         assert_eq!(begun.elapsed().as_secs(), 5);
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_did_not_leave_whole_was_not_sent() {
+async fn a_partially_written_request_counts_as_not_sent() {
     locally(async {
         let mut fixture = Fixture::new(|_, network| network.pipe_bytes = 100);
         let request = EncodedRequest {
@@ -371,16 +375,16 @@ async fn a_request_that_did_not_leave_whole_was_not_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_are_told_at_once_and_attempts_come_ever_more_slowly() {
+async fn connect_failures_are_reported_immediately_and_attempts_back_off() {
     locally(async {
         let mut fixture = Fixture::new(|_, network| network.refusals = AtomicUsize::new(4));
         let begun = Instant::now();
         for _ in 0..4 {
-            let error = fixture.ask(10).await.expect("no panic");
+            let error = fixture.send_metadata(10).await.expect("no panic");
             let error = error.expect_err("refused");
             assert!(matches!(error, CallError::NotSent(_)), "{error}");
         }
-        let asked = fixture.ask(10);
+        let pending = fixture.send_metadata(10);
         let mut attempts = Vec::new();
         for _ in 0..4 {
             let (at, _) = fixture.connections.recv().await.expect("an attempt");
@@ -388,65 +392,66 @@ async fn failures_are_told_at_once_and_attempts_come_ever_more_slowly() {
         }
         let mut server = fixture.accept().await;
         attempts.push(begun.elapsed().as_millis());
-        // Pauses of 50, 100, 200 and 400 ms; a timer of tokio may be a millisecond late.
+        // The delays are 50, 100, 200 and 400 ms. A tokio timer may fire a millisecond late.
         for (at, due) in attempts.into_iter().zip([0, 50, 150, 350, 750]) {
             assert!((due..due + 5).contains(&at), "{at} ms, not {due}");
         }
         let request = server.request().await;
-        server.tell(&request, 5).await;
-        assert!(asked.await.expect("no panic").is_ok());
+        server.respond_metadata(&request, 5).await;
+        assert!(pending.await.expect("no panic").is_ok());
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_never_says_what_it_knows_is_left_in_time() {
+async fn the_api_versions_exchange_is_subject_to_the_connect_timeout() {
     locally(async {
         let mut fixture = Fixture::new(|_, _| {});
-        let (hasty, asked) = (fixture.ask(3), fixture.ask(60));
+        let hasty = fixture.send_metadata(3);
+        let pending = fixture.send_metadata(60);
         let begun = Instant::now();
         let (_, _silent) = fixture.connections.recv().await.expect("a connection");
         let error = hasty.await.expect("no panic").expect_err("its own time");
         assert!(matches!(error, CallError::NotSent(_)), "{error}");
         assert_eq!(begun.elapsed().as_secs(), 3);
-        let error = reason(asked.await.expect("no panic"));
-        assert!(error.ends_with("it took longer than 10000 ms"), "{error}");
+        let error = reason(pending.await.expect("no panic"));
+        assert!(error.ends_with("timed out after 10000 ms"), "{error}");
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_than_may_wait_fails_at_once() {
+async fn a_request_fails_immediately_when_the_queue_is_full() {
     locally(async {
         let mut fixture = Fixture::new(|options, _| options.request_bytes_max = 40 * 1024);
-        let asked = [(); 3].map(|()| fixture.ask(10));
+        let pending = [(); 3].map(|()| fixture.send_metadata(10));
         let mut server = fixture.accept().await;
         for number in 0..2 {
             let request = server.request().await;
-            server.tell(&request, number).await;
+            server.respond_metadata(&request, number).await;
         }
-        let results = asked.map(|asked| async { asked.await.expect("no panic").is_ok() });
+        let results = pending.map(|pending| async { pending.await.expect("no panic").is_ok() });
         let [first, second, third] = results;
         assert_eq!(
             (first.await, second.await, third.await),
             (true, true, false)
         );
-        let _again = fixture.ask(10);
+        let _again = fixture.send_metadata(10);
         server.request().await;
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_nobody_uses_is_closed_and_one_without_a_connector_too() {
+async fn the_connection_closes_when_idle_or_when_the_connector_is_dropped() {
     locally(async {
         let mut fixture = Fixture::new(|_, _| {});
         for number in 0..2 {
-            let asked = fixture.ask(10);
+            let pending = fixture.send_metadata(10);
             let mut server = fixture.accept().await;
             let request = server.request().await;
-            server.tell(&request, number).await;
-            assert!(asked.await.expect("no panic").is_ok());
+            server.respond_metadata(&request, number).await;
+            assert!(pending.await.expect("no panic").is_ok());
             let begun = Instant::now();
             if number == 1 {
                 fixture.connector = Fixture::new(|_, _| {}).connector;
@@ -460,7 +465,7 @@ async fn a_connection_that_nobody_uses_is_closed_and_one_without_a_connector_too
 }
 
 #[tokio::test]
-async fn over_a_real_socket_large_bodies_go_and_come_whole() {
+async fn large_bodies_round_trip_over_a_real_socket() {
     locally(async {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.expect("a port");
@@ -478,7 +483,7 @@ async fn over_a_real_socket_large_bodies_go_and_come_whole() {
                 tokio::io::copy_bidirectional(&mut socket, &mut pipe).await
             };
             let serve = async {
-                server.tell_versions((0, 9)).await;
+                server.respond_versions((0, 9)).await;
                 let request = server.request().await;
                 let size = u32::try_from(request.body.len() + 5).expect("small");
                 let head = [
@@ -501,12 +506,12 @@ async fn over_a_real_socket_large_bodies_go_and_come_whole() {
             bytes: expected.len(),
             body: Box::new(move |_| Ok(pieces)),
         };
-        let answer = connector
+        let response = connector
             .send_encoded(request, Duration::from_secs(30))
             .await;
-        let answer = answer.expect("an answer");
-        assert_eq!(answer.version, 9);
-        assert!(answer.body == expected);
+        let response = response.expect("a response");
+        assert_eq!(response.version, 9);
+        assert!(response.body == expected);
         drop(connector);
         serving.await.expect("no panic");
     })
@@ -514,7 +519,7 @@ async fn over_a_real_socket_large_bodies_go_and_come_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_without_an_answer_is_done_when_it_has_left() {
+async fn a_request_without_a_response_completes_once_it_is_written() {
     locally(async {
         let mut fixture = Fixture::new(|_, network| network.pipe_bytes = 300);
         let request = || EncodedRequest {
@@ -525,16 +530,16 @@ async fn a_request_without_an_answer_is_done_when_it_has_left() {
         };
         let timeout = Duration::from_secs(10);
         let first = fixture.connector.send_unanswered(request(), timeout);
-        let asked = fixture.ask(10);
+        let pending = fixture.send_metadata(10);
         let mut server = fixture.accept().await;
         assert_eq!(server.request().await.body.len(), 400);
-        assert_eq!(first.await.map(|answer| answer.body), Ok(Bytes::new()));
-        let question = server.request().await;
-        server.tell(&question, 3).await;
-        asked.await.expect("no panic").expect("its own answer");
+        assert_eq!(first.await.map(|response| response.body), Ok(Bytes::new()));
+        let metadata = server.request().await;
+        server.respond_metadata(&metadata, 3).await;
+        pending.await.expect("no panic").expect("its own response");
         let cut_off = fixture.connector.send_unanswered(request(), timeout);
         drop(server);
-        cut_off.await.expect_err("it has not left whole");
+        cut_off.await.expect_err("it was not fully written");
     })
     .await;
 }

@@ -1,5 +1,4 @@
-//! Which versions of which requests the broker at the other end knows: asked once per connection, with
-//! ApiVersions, before anything else.
+//! API version negotiation. The connector sends ApiVersions once per connection, before any call.
 
 use std::collections::BTreeMap;
 
@@ -12,24 +11,24 @@ use milena_wire::protocol::{
     api_key, decode_body, encode_request, explanation, split_response, supported_versions,
 };
 
-/// Kafka's UNSUPPORTED_VERSION; such an answer has the oldest format and names the versions of
-/// ApiVersions itself (KIP-511).
+/// Kafka's error code. A response with it is encoded in version 0 and lists the supported versions
+/// of ApiVersions itself (KIP-511).
 const UNSUPPORTED_VERSION: i16 = 35;
 /// The first version of ApiVersions that can name the expected cluster and node (KIP-1242).
 const FIRST_WITH_IDENTITY: i16 = 5;
-/// How we call ourselves; Kafka allows letters, digits, dots and hyphens.
+/// The `client_software_name`. Kafka allows letters, digits, dots and hyphens.
 const SOFTWARE: &str = "milena";
 
-/// Our own feature, and the level from which on a broker knows [`api_key::EXPLAIN`].
+/// The feature and minimum level that imply support for [`api_key::EXPLAIN`].
 const OWN_FEATURE: (&str, i16) = ("milena.metadata.version", 2);
 
-/// The lowest and the highest version of each request that the other end knows.
+/// The version range that the peer supports, by API key.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Versions(BTreeMap<i16, (i16, i16)>);
 
 impl Versions {
-    /// The highest version that both know.
-    pub(super) fn agree(&self, api_key: i16, ours: (i16, i16)) -> Option<i16> {
+    /// Returns the highest version that both sides support.
+    pub(super) fn highest_common(&self, api_key: i16, ours: (i16, i16)) -> Option<i16> {
         let theirs = self.0.get(&api_key)?;
         let highest = ours.1.min(theirs.1);
         (highest >= ours.0.max(theirs.0)).then_some(highest)
@@ -37,13 +36,17 @@ impl Versions {
 }
 
 impl From<ApiVersionsResponse> for Versions {
-    fn from(answer: ApiVersionsResponse) -> Versions {
-        let apis = answer.api_keys.iter();
-        let apis = apis.map(|api| (api.api_key, (api.min_version, api.max_version)));
-        // Listed are Kafka's requests alone, so that its clients see what Kafka would say.
+    fn from(response: ApiVersionsResponse) -> Versions {
+        let apis = response
+            .api_keys
+            .iter()
+            .map(|api| (api.api_key, (api.min_version, api.max_version)));
+        // ApiVersions lists only Kafka's APIs, so support for Explain is inferred from a feature.
         let (name, level) = OWN_FEATURE;
-        let mut features = answer.supported_features.iter();
-        let is_ours = features.any(|one| &*one.name == name && one.max_version >= level);
+        let is_ours = response
+            .supported_features
+            .iter()
+            .any(|feature| &*feature.name == name && feature.max_version >= level);
         let ours = is_ours.then_some((api_key::EXPLAIN, explanation::VERSIONS));
         Versions(apis.chain(ours).collect())
     }
@@ -64,19 +67,20 @@ pub(super) enum ConnectError {
 
 /// Sends ApiVersions on a new connection: in our newest version first, and once more in the peer's if it does not
 /// know that one. `expected` is the cluster id and the node id that the peer must have.
-pub(super) async fn ask(
+pub(super) async fn negotiate(
     transport: &mut Transport,
     client_id: &str,
     expected: Option<(&str, BrokerId)>,
 ) -> Result<Versions, ConnectError> {
     let ours = supported_versions(api_key::API_VERSIONS).unwrap_or_default();
     let mut send = async |version| {
-        let response = exchange(transport, client_id, expected, version).await;
-        response.map_err(ConnectError::Failed)
+        exchange(transport, client_id, expected, version)
+            .await
+            .map_err(ConnectError::Failed)
     };
     let mut response = send(ours.1).await?;
     if response.error_code == UNSUPPORTED_VERSION {
-        let older = Versions::from(response).agree(api_key::API_VERSIONS, ours);
+        let older = Versions::from(response).highest_common(api_key::API_VERSIONS, ours);
         response = send(older.unwrap_or(0)).await?;
     }
     match (response.error_code, expected) {
@@ -88,7 +92,7 @@ pub(super) async fn ask(
             })
         }
         (code, _) => Err(ConnectError::Failed(format!(
-            "it answers ApiVersions with error {code}"
+            "ApiVersions failed with error code {code}"
         ))),
     }
 }
@@ -107,9 +111,9 @@ async fn exchange(
         request.cluster_id = Some(cluster_id.into());
         request.node_id = node_id.0;
     }
-    let request = encode_request(0, version, Some(client_id), &request);
-    let request = request.map_err(|error| error.to_string())?;
-    let frame = question::ask(transport, request).await?;
+    let request =
+        encode_request(0, version, Some(client_id), &request).map_err(|error| error.to_string())?;
+    let frame = question::negotiate(transport, request).await?;
     let (_, body) =
         split_response(frame, api_key::API_VERSIONS, version).map_err(|error| error.to_string())?;
     let is_refused = body.starts_with(&UNSUPPORTED_VERSION.to_be_bytes());
@@ -122,30 +126,31 @@ mod tests {
     use milena_wire::protocol::messages::api_versions_response::SupportedFeatureKey;
 
     #[test]
-    fn only_a_milena_that_has_it_is_asked_why_something_is_so() {
-        let knows = |name: &str, level| {
+    fn explain_is_sent_only_to_brokers_with_the_required_feature_level() {
+        let supports = |name: &str, level| {
             let feature = message!(SupportedFeatureKey {
                 name: name.into(),
                 max_version: level,
             });
-            let answer = message!(ApiVersionsResponse {
+            let response = message!(ApiVersionsResponse {
                 supported_features: vec![feature]
             });
-            let agreed = Versions::from(answer).agree(api_key::EXPLAIN, explanation::VERSIONS);
+            let agreed =
+                Versions::from(response).highest_common(api_key::EXPLAIN, explanation::VERSIONS);
             agreed.is_some()
         };
-        assert!(knows("milena.metadata.version", 2));
-        assert!(!knows("milena.metadata.version", 1));
-        assert!(!knows("metadata.version", 33));
+        assert!(supports("milena.metadata.version", 2));
+        assert!(!supports("milena.metadata.version", 1));
+        assert!(!supports("metadata.version", 33));
     }
 
     #[test]
-    fn the_highest_version_of_both_is_taken_and_none_if_they_do_not_meet() {
+    fn the_highest_common_version_is_chosen_if_the_ranges_overlap() {
         let theirs = Versions(BTreeMap::from([(1, (4, 16)), (2, (1, 3)), (3, (9, 9))]));
-        assert_eq!(theirs.agree(1, (4, 18)), Some(16));
-        assert_eq!(theirs.agree(1, (4, 12)), Some(12));
-        assert_eq!(theirs.agree(2, (4, 7)), None);
-        assert_eq!(theirs.agree(3, (0, 9)), Some(9));
-        assert_eq!(theirs.agree(4, (0, 9)), None);
+        assert_eq!(theirs.highest_common(1, (4, 18)), Some(16));
+        assert_eq!(theirs.highest_common(1, (4, 12)), Some(12));
+        assert_eq!(theirs.highest_common(2, (4, 7)), None);
+        assert_eq!(theirs.highest_common(3, (0, 9)), Some(9));
+        assert_eq!(theirs.highest_common(4, (0, 9)), None);
     }
 }

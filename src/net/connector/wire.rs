@@ -1,5 +1,5 @@
-//! One open connection to a peer: writes requests, reads answers, and notices when the peer is gone
-//! without a word.
+//! The I/O of one established connection to a peer: writes requests, reads responses, and detects a
+//! peer that has stalled or disappeared without closing the connection.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -17,10 +17,10 @@ use crate::turn::{TURN, Turn};
 use crate::writer::Writer;
 use milena_wire::protocol::Segment;
 
-/// What counts as progress within the time a peer may stall, in bytes, or the end of a frame.
+/// The number of bytes that resets a stall timeout. The end of a frame also resets it.
 const PROGRESS_BYTES: usize = 16 * 1024;
 
-/// Since when something moved too little.
+/// The start of a stall timeout, and the bytes transferred since then.
 #[derive(Debug, Clone, Copy)]
 struct Progress {
     since: Instant,
@@ -40,20 +40,19 @@ impl Progress {
     }
 }
 
-/// See the module.
 pub(super) struct Wire {
     transport: Transport,
     versions: Versions,
     reader: FrameReader,
     writer: Writer,
-    /// What the peer sends.
+    /// Progress of reading.
     received: Progress,
-    /// What it takes.
+    /// Progress of writing.
     taken: Progress,
-    /// When an answer came or a request was sent last.
+    /// When a request was last sent or a response last received.
     used: Instant,
-    has_answered: bool,
-    /// From when on nothing new is sent, because its login ends.
+    has_responded: bool,
+    /// When to stop sending new requests because the SASL session is about to expire.
     retires: Option<Instant>,
     check: Option<PeerCheck>,
     /// A response came from the wrong node. Requests in flight still get their responses, so that their outcome is known.
@@ -76,7 +75,7 @@ impl Wire {
             received: Progress::from(now),
             taken: Progress::from(now),
             used: now,
-            has_answered: false,
+            has_responded: false,
             retires,
             check: None,
             is_misdirected: false,
@@ -88,17 +87,18 @@ impl Wire {
         Wire { check, ..self }
     }
 
-    /// Bytes that have left.
+    /// The total number of bytes written.
     pub(super) fn written(&self) -> u64 {
         self.writer.written()
     }
 
     /// Whether the expected peer responded on this connection, so that the next one needs no backoff.
     pub(super) fn was_useful(&self) -> bool {
-        self.has_answered && !self.is_misdirected
+        self.has_responded && !self.is_misdirected
     }
 
-    /// Sends what waits, takes what came. Ready with the reason when the connection has to end.
+    /// Sends queued requests and processes responses. Ready with a reason when the connection must
+    /// close.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -113,26 +113,27 @@ impl Wire {
             let is_retired =
                 self.is_misdirected || self.retires.is_some_and(|retires| retires <= now);
             if is_retired && !calls.is_in_flight() {
-                // The next request finds another connection.
-                self.has_answered = true;
-                return Poll::Ready("its login ends".to_owned());
+                // Reconnect without backoff.
+                self.has_responded = true;
+                return Poll::Ready("its SASL session is about to expire".to_owned());
             }
             while !is_retired && let Some(pieces) = calls.next(&self.versions, &options.client_id) {
                 if self.writer.is_empty() {
                     self.taken = Progress::from(now);
                 }
-                let pieces = pieces.into_iter().map(Segment::Bytes);
-                pieces.for_each(|piece| self.writer.push_piece(piece));
+                for piece in pieces {
+                    self.writer.push_piece(Segment::Bytes(piece));
+                }
                 self.used = now;
             }
             if let Err(error) = self.flush(cx, now) {
                 return Poll::Ready(error.to_string());
             }
-            if calls.left(self.writer.written()) {
+            if calls.on_written(self.writer.written()) {
                 continue;
             }
-            match self.poll_answer(cx, now, calls) {
-                // There may be room for another request.
+            match self.poll_response(cx, now, calls) {
+                // The response may have freed an in-flight slot.
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(reason)) => return Poll::Ready(reason),
                 Poll::Pending => break,
@@ -157,8 +158,8 @@ impl Wire {
         }
     }
 
-    /// Reads until an answer is whole.
-    fn poll_answer(
+    /// Reads one complete response and passes it to `calls`.
+    fn poll_response(
         &mut self,
         cx: &mut Context<'_>,
         now: Instant,
@@ -167,22 +168,25 @@ impl Wire {
         loop {
             match self.reader.cut() {
                 Cut::Frame(frame, _) => {
-                    (self.used, self.received) = (now, Progress::from(now));
-                    self.has_answered = true;
+                    self.used = now;
+                    self.received = Progress::from(now);
+                    self.has_responded = true;
                     if let Some(check) = &self.check {
                         self.is_misdirected |= check.is_from_wrong_node(&frame);
                     }
-                    return Poll::Ready(calls.answered(frame));
+                    return Poll::Ready(calls.on_response(frame));
                 }
                 Cut::Refused(claimed) => {
-                    return Poll::Ready(Err(format!("it sends an answer of {claimed} bytes")));
+                    return Poll::Ready(Err(format!("invalid response size of {claimed} bytes")));
                 }
                 Cut::Incomplete => {}
             }
             let had_begun = self.reader.has_begun();
             match self.reader.poll_fill(cx, &mut self.transport) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok(0)) => return Poll::Ready(Err("it closed the connection".into())),
+                Poll::Ready(Ok(0)) => {
+                    return Poll::Ready(Err("the peer closed the connection".into()));
+                }
                 Poll::Ready(Ok(read)) if had_begun => self.received.moved(read, now),
                 Poll::Ready(Ok(_)) => self.received = Progress::from(now),
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error.to_string())),
@@ -190,29 +194,29 @@ impl Wire {
         }
     }
 
-    /// When the connection ends unless something moves, and why.
+    /// Returns the time at which the connection closes unless it makes progress, and the reason.
     pub(super) fn next_deadline(
         &self,
         calls: &Calls,
         options: &ConnectorOptions,
     ) -> Option<(Instant, &'static str)> {
         let after = |since: Instant, limit: Duration, reason| {
-            // A limit beyond what a clock can express is none.
+            // A timeout too large for the clock is treated as infinite.
             since.checked_add(limit).map(|due| (due, reason))
         };
         let taking = (!self.writer.is_empty())
-            .then(|| after(self.taken.since, options.stall, "it does not take requests"));
+            .then(|| after(self.taken.since, options.stall, "the peer stopped reading"));
         let received = self.received.since;
         let receiving = if self.reader.has_begun() {
-            after(received, options.stall, "it stopped within an answer")
-        } else if let Some(due) = calls.answer_due() {
+            after(received, options.stall, "the peer stalled in mid-response")
+        } else if let Some(due) = calls.response_deadline() {
             let since = due.max(received);
-            after(since, options.stall, "it does not answer")
+            after(since, options.stall, "the peer is not responding")
         } else {
-            after(self.used, options.idle, "nobody used it")
+            after(self.used, options.idle, "it was idle")
         };
         let retires = self.retires.filter(|_| !calls.is_in_flight());
-        let retiring = retires.map(|retires| (retires, "its login ends"));
+        let retiring = retires.map(|retires| (retires, "its SASL session is about to expire"));
         [taking.flatten(), receiving, retiring]
             .into_iter()
             .flatten()

@@ -1,7 +1,7 @@
-//! The side of TLS that accepts connections: a listener has a [`TlsAcceptor`].
+//! Server-side TLS. Each TLS listener has a [`TlsAcceptor`].
 //!
-//! The handshake is part of its connection's own task, with a deadline for all of it, so that nobody waits for a
-//! client that is slow or says nothing.
+//! The handshake runs in the connection's own task under a single deadline, so a slow or silent
+//! client blocks no other connection.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::rejection::{
 };
 use super::settings::{ClientAuth, KEYSTORE, TRUSTSTORE, TlsSettings};
 use super::stores::{CertificateChange, LastRead, own_key, trusted};
-use super::stream::{Below, TlsStream};
+use super::stream::{ReadAhead, TlsStream};
 use super::verifying::ClientVerifier;
 use super::{provider, versions};
 use crate::connection::ConnectionContext;
@@ -26,13 +26,13 @@ use milena_security::Principal;
 use milena_security::certificate::Certificate;
 use milena_security::principal_mapping::PrincipalMapping;
 
-/// See the module. Shared by all connections of a listener.
+/// Performs TLS handshakes for all connections of a listener.
 pub struct TlsAcceptor {
     current: ArcSwap<Current>,
     last: LastRead,
 }
 
-/// What the next handshake goes by.
+/// The configuration for new handshakes.
 struct Current {
     config: Arc<ServerConfig>,
     mapping: PrincipalMapping,
@@ -50,12 +50,11 @@ impl Current {
     fn load(settings: TlsSettings) -> Result<Current, TlsError> {
         let key = own_key(&settings)?.ok_or_else(|| {
             TlsError::setting(format!(
-                "a listener with TLS needs a key and a certificate; set {KEYSTORE}"
+                "a TLS listener needs a key and a certificate; set {KEYSTORE}"
             ))
         })?;
         let provider = provider(&settings);
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
-        let builder = builder
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&versions(&settings))
             .map_err(|error| TlsError::setting(format!("ssl.cipher.suites: {error}")))?;
         let builder = match settings.client_auth {
@@ -63,7 +62,7 @@ impl Current {
             auth => {
                 let trusted = trusted(&settings)?.ok_or_else(|| {
                     TlsError::setting(format!(
-                        "ssl.client.auth asks clients for certificates, and none is trusted; set {TRUSTSTORE}"
+                        "ssl.client.auth requires a truststore to verify client certificates; set {TRUSTSTORE}"
                     ))
                 })?;
                 let verifier =
@@ -82,17 +81,16 @@ impl Current {
         })
     }
 
-    /// Whom the certificate names that a client has shown.
+    /// Returns the principal of the client's certificate, or the anonymous one if it presented
+    /// none.
     fn principal(&self, session: &ServerConnection) -> Result<Principal, String> {
-        let shown = session.peer_certificates().and_then(<[_]>::first);
-        let Some(shown) = shown else {
+        let Some(leaf) = session.peer_certificates().and_then(<[_]>::first) else {
             return Ok(Principal::anonymous());
         };
-        let certificate = Certificate::read(shown);
-        let name = certificate.and_then(|certificate| certificate.subject());
-        let name = name.map_err(|_| "its certificate has no readable subject".to_owned())?;
-        let principal = self.mapping.principal(&name);
-        principal.ok_or_else(|| {
+        let name = Certificate::read(leaf)
+            .and_then(|certificate| certificate.subject())
+            .map_err(|_| "the client's certificate has no readable subject".to_owned())?;
+        self.mapping.principal(&name).ok_or_else(|| {
             format!(
                 "ssl.principal.mapping.rules has no rule for {}",
                 milena_wire::model::shown(&name)
@@ -102,30 +100,31 @@ impl Current {
 }
 
 impl TlsAcceptor {
-    /// Reads the files that the settings name.
+    /// Loads the keystore and truststore that the settings name.
     ///
     /// # Errors
-    /// If they cannot be used, or do not go together.
+    /// If the files are unusable or inconsistent with the settings.
     pub fn new(settings: TlsSettings) -> Result<TlsAcceptor, TlsError> {
         let last = LastRead::new(&settings);
         let current = ArcSwap::from_pointee(Current::load(settings)?);
         Ok(TlsAcceptor { current, last })
     }
 
-    /// Whether [`renew`](TlsAcceptor::renew) would take these.
+    /// Checks that [`renew`](TlsAcceptor::renew) would accept these settings.
     ///
     /// # Errors
-    /// As that.
+    /// The error that `renew` would return.
     pub fn check(&self, settings: TlsSettings) -> Result<(), TlsError> {
         self.next(settings).map(drop)
     }
 
-    /// Goes by these settings and their files from the next connection on. Answers whether they were others
-    /// than before.
+    /// Reloads the settings and their files for new connections. Returns whether anything had
+    /// changed.
     ///
     /// # Errors
-    /// As [`TlsAcceptor::new`], and for the certificate of somebody else. Nothing has changed then, and it is not
-    /// tried again before something is different.
+    /// As for [`TlsAcceptor::new`], and if the certificate's subject or names change without
+    /// permission. The old configuration then stays in effect, and the reload is not retried until
+    /// the settings or files change again.
     pub fn renew(&self, settings: TlsSettings) -> Result<bool, TlsError> {
         let is_new = self.last.is_new(&settings);
         if is_new {
@@ -137,12 +136,13 @@ impl TlsAcceptor {
     fn next(&self, settings: TlsSettings) -> Result<Current, TlsError> {
         let next = Current::load(settings)?;
         let owner = &self.current.load().owner;
-        owner.judge(&next.owner, &next.settings)?;
+        owner.check_replacement(&next.owner, &next.settings)?;
         Ok(next)
     }
 
-    /// Does the handshake, and answers who the client is. `None` if there is no connection: the client is
-    /// none of this listener, is too slow, or the broker stops. That is counted and, but for the last, told.
+    /// Performs the handshake and returns the encrypted transport and the client's principal.
+    /// Returns `None` on shutdown, or if the handshake fails or times out; such failures are
+    /// counted and logged.
     pub async fn accept(
         &self,
         transport: Transport,
@@ -153,7 +153,7 @@ impl TlsAcceptor {
         let reason = tokio::select! {
             biased;
             () = context.shutdown.begun() => return None,
-            done = timeout(deadline, self.shake_hands(transport)) => match done {
+            done = timeout(deadline, self.handshake(transport)) => match done {
                 Ok(Ok(connected)) => return Some(connected),
                 Ok(Err(reason)) => reason,
                 Err(_) => "its TLS handshake took longer than milena.frame.stall.ms".to_owned(),
@@ -167,14 +167,14 @@ impl TlsAcceptor {
         None
     }
 
-    /// The error is a sentence about the client.
-    pub(super) async fn shake_hands(
+    /// Performs the handshake without a deadline. The error describes the cause for the log.
+    pub(super) async fn handshake(
         &self,
         transport: Transport,
     ) -> Result<(Transport, Principal), String> {
         let current = self.current.load_full();
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::clone(&current.config));
-        let accepted = acceptor.accept(Below::new(transport)).await;
+        let accepted = acceptor.accept(ReadAhead::new(transport)).await;
         let stream = accepted.map_err(|error| reason(&error))?;
         let principal = current.principal(stream.get_ref().1)?;
         let stream = TlsStream::new(stream.into(), reason);
@@ -182,18 +182,18 @@ impl TlsAcceptor {
     }
 }
 
-/// What is wrong with a client, and what helps.
+/// Describes a TLS error on an accepted connection, with the remedy if one is known.
 fn reason(error: &std::io::Error) -> String {
     let cause = error
         .get_ref()
         .and_then(|cause| cause.downcast_ref::<Error>());
     match cause {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "it speaks without TLS on a listener with TLS; its configuration needs security.protocol=SSL"
+            "the client sent plaintext to a TLS listener; set security.protocol=SSL on the client"
                 .to_owned()
         }
         Some(Error::NoCertificatesPresented) => {
-            "it shows no certificate, and ssl.client.auth=required; it needs a keystore whose certificate is issued by a trusted CA and whose key is RSA, EC P-256, EC P-384 or Ed25519"
+            "the client presented no certificate, but ssl.client.auth=required; it needs a keystore whose certificate is issued by a trusted CA and whose key is RSA, EC P-256, EC P-384 or Ed25519"
                 .to_owned()
         }
         Some(Error::AlertReceived(alert)) if is_certificate_alert(*alert) => format!(
@@ -206,7 +206,7 @@ fn reason(error: &std::io::Error) -> String {
         ),
         Some(error) => describe_handshake_error(error),
         None if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-            "it left during the TLS handshake".to_owned()
+            "the client disconnected during the TLS handshake".to_owned()
         }
         None => format!("the TLS handshake failed: {error}"),
     }

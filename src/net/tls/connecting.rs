@@ -1,6 +1,7 @@
-//! The side of TLS that connects: a [`TlsNetwork`] around any other, whose connections are under TLS.
+//! Client-side TLS: a [`Network`] wrapper that encrypts outgoing connections.
 //!
-//! Clients have one, and brokers for each other. It opens ports as the network below it does.
+//! Used by the Rust clients and between brokers. Listening is delegated to the inner network
+//! unchanged.
 
 use std::fmt;
 use std::io;
@@ -18,7 +19,7 @@ use super::rejection::{
 };
 use super::settings::TlsSettings;
 use super::stores::{LastRead, own_key, trusted, trusted_by_system};
-use super::stream::{Below, TlsStream};
+use super::stream::{ReadAhead, TlsStream};
 use super::trust::TrustStore;
 use super::verifying::ServerVerifier;
 use super::{provider, versions};
@@ -27,16 +28,17 @@ use crate::listener::{ListenOptions, Listener};
 use crate::network::{Connecting, Network};
 use crate::transport::Transport;
 
-/// See the module.
+/// A [`Network`] whose outgoing connections use TLS.
 pub struct TlsNetwork {
-    below: Arc<dyn Network>,
+    inner: Arc<dyn Network>,
     current: ArcSwap<Current>,
     last: LastRead,
 }
 
-/// What the next connection goes by.
+/// The configuration for new connections.
 struct Current {
-    /// Without anybody who is trusted, why there is none: a broker alone needs nobody.
+    /// An error if there are no trusted certificates. It is deferred to `connect`, because a
+    /// standalone broker never connects.
     config: Result<Arc<ClientConfig>, TlsError>,
     settings: TlsSettings,
 }
@@ -56,7 +58,7 @@ impl Current {
         };
         let config = match trusted {
             Ok(trusted) => Ok(Arc::new(client_config(&settings, key, trusted)?)),
-            Err(nobody) => Err(nobody),
+            Err(error) => Err(error),
         };
         Ok(Current { config, settings })
     }
@@ -73,11 +75,9 @@ fn client_config(
         settings.checks_names,
         &provider,
     ));
-    let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder
+    let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions(settings))
-        .map_err(|error| TlsError::setting(format!("ssl.cipher.suites: {error}")))?;
-    let builder = builder
+        .map_err(|error| TlsError::setting(format!("ssl.cipher.suites: {error}")))?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     Ok(match key {
@@ -87,16 +87,17 @@ fn client_config(
 }
 
 impl TlsNetwork {
-    /// Reads the files that the settings name. A keystore is the certificate that is shown to servers which
-    /// ask for one; without a truststore the certificates count that this machine trusts.
+    /// Loads the files that the settings name. The keystore provides the client certificate for
+    /// servers that request one. Without a truststore, the operating system's CA certificates are
+    /// used.
     ///
     /// # Errors
-    /// If they cannot be used.
-    pub fn new(below: Arc<dyn Network>, settings: TlsSettings) -> Result<TlsNetwork, TlsError> {
+    /// If the files are unusable.
+    pub fn new(inner: Arc<dyn Network>, settings: TlsSettings) -> Result<TlsNetwork, TlsError> {
         let last = LastRead::new(&settings);
         let current = ArcSwap::from_pointee(Current::load(settings)?);
         Ok(TlsNetwork {
-            below,
+            inner,
             current,
             last,
         })
@@ -107,11 +108,12 @@ impl TlsNetwork {
         Current::load(settings).map(drop)
     }
 
-    /// Goes by these settings and their files from the next connection on. Answers whether they were others
-    /// than before.
+    /// Reloads the settings and their files for new connections. Returns whether anything had
+    /// changed.
     ///
     /// # Errors
-    /// As [`TlsNetwork::new`]. Nothing has changed then, and it is not tried again before something is different.
+    /// As for [`TlsNetwork::new`]. The old configuration then stays in effect, and the reload is
+    /// not retried until the settings or files change again.
     pub fn renew(&self, settings: TlsSettings) -> Result<bool, TlsError> {
         let is_new = self.last.is_new(&settings);
         if is_new {
@@ -123,23 +125,23 @@ impl TlsNetwork {
 
 impl Network for TlsNetwork {
     fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
-        self.below.resolve(host, port)
+        self.inner.resolve(host, port)
     }
 
     fn listen(&self, address: SocketAddr, options: &ListenOptions) -> Result<Listener, NetError> {
-        self.below.listen(address, options)
+        self.inner.listen(address, options)
     }
 
     fn connect(&self, host: &str, port: u16) -> Connecting {
         let config = self.current.load().config.clone();
-        let connecting = self.below.connect(host, port);
+        let connecting = self.inner.connect(host, port);
         let name = ServerName::try_from(host.to_owned());
         Box::pin(async move {
             let config = config.map_err(io::Error::other)?;
             let transport = connecting.await?;
             let name = name.map_err(io::Error::other)?;
             let connector = tokio_rustls::TlsConnector::from(config);
-            let connected = connector.connect(name, Below::new(transport)).await;
+            let connected = connector.connect(name, ReadAhead::new(transport)).await;
             let stream = connected.map_err(|error| io::Error::new(error.kind(), reason(&error)))?;
             let stream = TlsStream::new(stream.into(), reason);
             Ok(Transport::Stream(Box::new(stream)))
@@ -147,14 +149,14 @@ impl Network for TlsNetwork {
     }
 }
 
-/// What is wrong with a server, and what helps.
+/// Describes a TLS error on an outgoing connection, with the remedy if one is known.
 fn reason(error: &io::Error) -> String {
     let cause = error
         .get_ref()
         .and_then(|cause| cause.downcast_ref::<Error>());
     match cause {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "it speaks without TLS there; security.protocol=PLAINTEXT, or another port".to_owned()
+            "the server does not use TLS on this port; set security.protocol=PLAINTEXT, or connect to a TLS port".to_owned()
         }
         Some(Error::InvalidCertificate(error)) => format!(
             "the server's certificate was rejected: {}",
@@ -166,7 +168,7 @@ fn reason(error: &io::Error) -> String {
         ),
         Some(error) => describe_handshake_error(error),
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
-            "it left during the TLS handshake; perhaps it speaks without TLS there".to_owned()
+            "the server disconnected during the TLS handshake; it may not use TLS on this port".to_owned()
         }
         None => error.to_string(),
     }

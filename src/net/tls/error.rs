@@ -1,25 +1,25 @@
-//! Why settings of TLS cannot be used.
+//! Errors in the TLS configuration.
 
-/// See the module. Each is a sentence with a way out, and names no secret.
+/// Why TLS settings cannot be used. The message never contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
-    /// A value that cannot be, or values that do not go together.
+    /// An invalid value, or a conflict between values.
     #[error("{0}")]
     Setting(String),
-    /// A file that cannot be used.
+    /// An unusable keystore, truststore or revocation list.
     #[error("{key}={file}: {reason}")]
     File {
-        /// The key that names it.
+        /// The configuration key that names the file.
         key: &'static str,
-        /// The file, or that the setting itself has the text.
+        /// The path, or a note that the content is inline.
         file: String,
-        /// What is wrong with it.
+        /// Why the file is unusable.
         reason: String,
     },
 }
 
 impl TlsError {
-    pub(super) fn setting(sentence: impl Into<String>) -> TlsError {
-        TlsError::Setting(sentence.into())
+    pub(super) fn setting(message: impl Into<String>) -> TlsError {
+        TlsError::Setting(message.into())
     }
 }

@@ -1,9 +1,9 @@
-//! TLS around connections, by rustls: who accepts has a [`TlsAcceptor`], who connects a [`TlsNetwork`].
+//! TLS based on rustls: [`TlsAcceptor`] for listeners and [`TlsNetwork`] for outgoing connections.
 //!
-//! Both are made of [`TlsSettings`], which are Kafka's keys `ssl.*` of a broker's listener or of a client, and
-//! of the files named there. Files and settings may change while connections are open: those go on, and the next
-//! one has the new certificates. Invariants: whoever is to show a certificate and does not, or shows one that
-//! nobody trusts, is not connected; a private key is in no text that is shown.
+//! Both are built from [`TlsSettings`], Kafka's `ssl.*` keys, and from the files that those name.
+//! Settings and files can be reloaded: open connections are unaffected, and new ones use the new
+//! certificates. Invariants: a peer that must present a certificate is rejected if it presents none
+//! or an untrusted one, and no message contains a private key.
 
 mod accepting;
 mod connecting;
@@ -31,7 +31,7 @@ pub use error::TlsError;
 pub use settings::{ClientAuth, TlsSettings};
 pub use stores::CertificateChange;
 
-/// What rustls computes with: only what the settings allow.
+/// Returns the crypto provider, restricted to the configured cipher suites.
 #[allow(
     deprecated,
     reason = "it lacks key exchange against quantum computers, as Kafka's Java does"
@@ -39,19 +39,21 @@ pub use stores::CertificateChange;
 fn provider(settings: &TlsSettings) -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     if !settings.cipher_suites.is_empty() {
-        let all = provider.cipher_suites.iter();
-        let allowed = all.filter(|suite| settings.cipher_suites.contains(&suite.suite()));
-        provider.cipher_suites = allowed.copied().collect();
+        provider
+            .cipher_suites
+            .retain(|suite| settings.cipher_suites.contains(&suite.suite()));
     }
     Arc::new(provider)
 }
 
-/// The versions that the settings allow.
+/// Returns the enabled protocol versions.
 fn versions(settings: &TlsSettings) -> Vec<&'static rustls::SupportedProtocolVersion> {
     let all = [
         (settings.allows_tls12, &TLS12),
         (settings.allows_tls13, &TLS13),
     ];
-    let allowed = all.into_iter().filter(|(is_allowed, _)| *is_allowed);
-    allowed.map(|(_, version)| version).collect()
+    all.into_iter()
+        .filter(|(is_allowed, _)| *is_allowed)
+        .map(|(_, version)| version)
+        .collect()
 }

@@ -1,6 +1,7 @@
-//! The keys `ssl.*` of Kafka, which brokers and clients share, read and judged.
+//! Parses and validates Kafka's `ssl.*` keys, for brokers and clients.
 //!
-//! Invariant: settings that exist can be enforced; files are opened elsewhere.
+//! Invariant: a [`TlsSettings`] value contains only settings that can be enforced. This module
+//! opens no files.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -12,31 +13,30 @@ use super::TlsError;
 use milena_security::principal_mapping::PrincipalMapping;
 use milena_security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
 
-/// Whether clients show a certificate, `ssl.client.auth`.
+/// Whether clients must present a certificate: `ssl.client.auth`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No certificate is requested.
     #[default]
     None,
-    /// They are asked, and one who has none is anonymous.
+    /// A certificate is requested. A client without one is anonymous.
     Requested,
-    /// Who has none is not let in.
+    /// A client without a certificate is rejected.
     Required,
 }
 
-/// Where keys or certificates are.
+/// The location of keys or certificates.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) enum Source {
-    /// Nobody said.
+    /// Not configured.
     #[default]
-    Nowhere,
-    /// In a file.
+    Unset,
     File(PathBuf),
-    /// In the setting itself, in PEM.
+    /// Inline PEM in the configuration value.
     Text(String),
 }
 
-/// What a broker's listener or a client says about TLS.
+/// The TLS settings of a listener or a client.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TlsSettings {
     pub(super) keystore: Source,
@@ -49,17 +49,17 @@ pub struct TlsSettings {
     pub(super) client_auth: ClientAuth,
     pub(super) allows_tls12: bool,
     pub(super) allows_tls13: bool,
-    /// None are all there are.
+    /// Empty means all supported suites.
     pub(super) cipher_suites: Vec<CipherSuite>,
-    /// Whether a server must have the name by which it was called.
+    /// Whether the server's host name is verified against its certificate.
     pub(super) checks_names: bool,
     pub(super) mapping_rules: String,
-    /// Whether a certificate may be replaced by that of another subject, or of other names.
+    /// Whether a reload may change the certificate's subject, or drop alternative names.
     pub(super) allows_other_subject: bool,
     pub(super) allows_other_names: bool,
 }
 
-/// Where and whether, but never what.
+/// Prints locations, never keys or passwords.
 impl fmt::Debug for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TlsSettings")
@@ -73,23 +73,24 @@ impl fmt::Debug for TlsSettings {
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Source::Nowhere => f.write_str("nowhere"),
+            Source::Unset => f.write_str("unset"),
             Source::File(path) => path.fmt(f),
-            Source::Text(_) => f.write_str("in the setting"),
+            Source::Text(_) => f.write_str("(inline PEM)"),
         }
     }
 }
 
-/// What is said when PEM in a setting and a file are both given.
-fn twice(key: &str, file: &str) -> TlsError {
-    TlsError::setting(format!("{key} and {file} are both set; leave one out"))
+/// The error for inline PEM that is configured together with a file.
+fn conflict(key: &str, file: &str) -> TlsError {
+    TlsError::setting(format!("{key} and {file} are both set; remove one of them"))
 }
 
 impl TlsSettings {
-    /// Reads the settings; `value` gives the value of a key, or its default. An empty text is none.
+    /// Parses the settings. `value` returns the value or default of a key; an empty value counts as
+    /// unset.
     ///
     /// # Errors
-    /// For what cannot be, or cannot be enforced.
+    /// If a setting is invalid or cannot be enforced.
     pub fn read(value: impl Fn(&str) -> Option<String>) -> Result<TlsSettings, TlsError> {
         let text = |key: &str| value(key).filter(|text| !text.trim().is_empty());
         let (allows_tls12, allows_tls13) = versions(text)?;
@@ -98,10 +99,10 @@ impl TlsSettings {
             .map_err(|error| TlsError::setting(format!("ssl.principal.mapping.rules: {error}")))?;
         let keystore = keystore(text)?;
         let truststore = match (text("ssl.truststore.certificates"), text(TRUSTSTORE)) {
-            (Some(_), Some(_)) => return Err(twice("ssl.truststore.certificates", TRUSTSTORE)),
+            (Some(_), Some(_)) => return Err(conflict("ssl.truststore.certificates", TRUSTSTORE)),
             (Some(text), None) => Source::Text(text),
             (None, Some(path)) => file(TRUSTSTORE, &path)?,
-            (None, None) => Source::Nowhere,
+            (None, None) => Source::Unset,
         };
         let is = |key: &str| text(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
         Ok(TlsSettings {
@@ -110,7 +111,7 @@ impl TlsSettings {
             key_password: value("ssl.key.password"),
             truststore,
             truststore_password: value("ssl.truststore.password"),
-            crl: text(CRL).map_or(Ok(Source::Nowhere), |path| file(CRL, &path))?,
+            crl: text(CRL).map_or(Ok(Source::Unset), |path| file(CRL, &path))?,
             client_auth: client_auth(text)?,
             allows_tls12,
             allows_tls13,
@@ -122,12 +123,12 @@ impl TlsSettings {
         })
     }
 
-    /// The files they name.
+    /// The files that the settings name.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
         let sources = [&self.keystore, &self.truststore, &self.crl];
         sources.into_iter().filter_map(|source| match source {
             Source::File(path) => Some(path),
-            Source::Nowhere | Source::Text(_) => None,
+            Source::Unset | Source::Text(_) => None,
         })
     }
 }
@@ -145,15 +146,16 @@ fn file(key: &str, path: &str) -> Result<Source, TlsError> {
 }
 
 fn keystore(text: impl Fn(&str) -> Option<String>) -> Result<Source, TlsError> {
-    let (key, chain) = ("ssl.keystore.key", "ssl.keystore.certificate.chain");
+    let key = "ssl.keystore.key";
+    let chain = "ssl.keystore.certificate.chain";
     match (text(key), text(chain), text(KEYSTORE)) {
-        (None, None, None) => Ok(Source::Nowhere),
+        (None, None, None) => Ok(Source::Unset),
         (None, None, Some(path)) => file(KEYSTORE, &path),
-        (Some(_), _, Some(_)) => Err(twice(key, KEYSTORE)),
-        (_, Some(_), Some(_)) => Err(twice(chain, KEYSTORE)),
+        (Some(_), _, Some(_)) => Err(conflict(key, KEYSTORE)),
+        (_, Some(_), Some(_)) => Err(conflict(chain, KEYSTORE)),
         (Some(key), Some(chain), None) => Ok(Source::Text(format!("{key}\n{chain}"))),
         _ => Err(TlsError::setting(format!(
-            "{key} and {chain} belong together; set both, or {KEYSTORE}"
+            "only one of {key} and {chain} is set; set both, or use {KEYSTORE}"
         ))),
     }
 }
@@ -166,64 +168,67 @@ fn client_auth(text: impl Fn(&str) -> Option<String>) -> Result<ClientAuth, TlsE
         "requested" => Ok(ClientAuth::Requested),
         "required" => Ok(ClientAuth::Required),
         _ => Err(TlsError::setting(format!(
-            "{key}={value} is none of none, requested and required"
+            "{key}={value} is invalid; use none, requested or required"
         ))),
     }
 }
 
-/// Who does not want it has to say so.
+/// Host name verification is on unless the key is explicitly set to an empty value.
 fn checks_names(value: impl Fn(&str) -> Option<String>) -> Result<bool, TlsError> {
-    let (key, usual) = ("ssl.endpoint.identification.algorithm", "https");
-    match value(key).as_deref().unwrap_or(usual).trim() {
+    let key = "ssl.endpoint.identification.algorithm";
+    let default = "https";
+    match value(key).as_deref().unwrap_or(default).trim() {
         "" => Ok(false),
-        value if value.eq_ignore_ascii_case(usual) => Ok(true),
+        value if value.eq_ignore_ascii_case(default) => Ok(true),
         value => Err(TlsError::setting(format!(
-            "{key}={value} is neither https nor empty, which is not to look at names"
+            "{key}={value} is invalid; use https, or an empty value to disable host name verification"
         ))),
     }
 }
 
 fn entries(text: Option<String>) -> Vec<String> {
-    let text = text.unwrap_or_default();
-    let entries = text.split(',').map(str::trim);
-    entries
+    text.unwrap_or_default()
+        .split(',')
+        .map(str::trim)
         .filter(|entry| !entry.is_empty())
         .map(str::to_owned)
         .collect()
 }
 
-/// Whether TLS 1.2 and 1.3 are allowed. In Kafka `ssl.protocol` is the newest there can be.
+/// Returns whether TLS 1.2 and TLS 1.3 are enabled. As in Kafka, `ssl.protocol` caps the version.
 fn versions(text: impl Fn(&str) -> Option<String>) -> Result<(bool, bool), TlsError> {
-    let (newest, key) = ("ssl.protocol", "ssl.enabled.protocols");
+    let newest = "ssl.protocol";
+    let key = "ssl.enabled.protocols";
     let enabled = entries(text(key));
     if let Some(other) = enabled
         .iter()
         .find(|name| !["TLSv1.2", "TLSv1.3"].contains(&name.as_str()))
     {
         return Err(TlsError::setting(format!(
-            "{key} holds {other}, which is not spoken; TLSv1.2 and TLSv1.3 are"
+            "{key} contains {other}, which is not supported; use TLSv1.2 or TLSv1.3"
         )));
     }
     let has = |name: &str| enabled.is_empty() || enabled.iter().any(|other| other == name);
-    let (tls12, mut tls13) = (has("TLSv1.2"), has("TLSv1.3"));
+    let tls12 = has("TLSv1.2");
+    let mut tls13 = has("TLSv1.3");
     match text(newest).as_deref().map(str::trim) {
         None | Some("TLS" | "TLSv1.3") => {}
         Some("TLSv1.2") => tls13 = false,
         Some(other) => {
             return Err(TlsError::setting(format!(
-                "{newest}={other} is not spoken; TLSv1.2 and TLSv1.3 are"
+                "{newest}={other} is not supported; use TLSv1.2 or TLSv1.3"
             )));
         }
     }
-    match tls12 || tls13 {
-        true => Ok((tls12, tls13)),
-        false => Err(TlsError::setting(format!(
-            "{newest}=TLSv1.2 and {key}=TLSv1.3 leave no version; leave {newest} out"
-        ))),
+    if !tls12 && !tls13 {
+        return Err(TlsError::setting(format!(
+            "{newest}=TLSv1.2 and {key}=TLSv1.3 have no version in common; remove {newest}"
+        )));
     }
+    Ok((tls12, tls13))
 }
 
-/// Java's name of a suite.
+/// Returns the name that Java uses for a cipher suite.
 fn java_name(suite: CipherSuite) -> String {
     let name = suite.as_str().unwrap_or_default();
     name.replace("TLS13_", "TLS_")
@@ -233,12 +238,15 @@ fn cipher_suites(text: impl Fn(&str) -> Option<String>) -> Result<Vec<CipherSuit
     let key = "ssl.cipher.suites";
     let all = || ALL_CIPHER_SUITES.iter().map(|suite| suite.suite());
     let find = |name: String| {
-        let found = all().find(|suite| java_name(*suite).eq_ignore_ascii_case(&name));
-        found.ok_or_else(|| {
-            let names: Vec<String> = all().map(java_name).collect();
-            let names = names.join(", ");
-            TlsError::setting(format!("{key} holds {name}; there are {names}"))
-        })
+        all()
+            .find(|suite| java_name(*suite).eq_ignore_ascii_case(&name))
+            .ok_or_else(|| {
+                let names: Vec<String> = all().map(java_name).collect();
+                let names = names.join(", ");
+                TlsError::setting(format!(
+                    "{key} contains the unknown suite {name}; use {names}"
+                ))
+            })
     };
     entries(text(key)).into_iter().map(find).collect()
 }
@@ -249,14 +257,16 @@ mod tests {
 
     fn read(pairs: &[(&str, &str)]) -> Result<TlsSettings, String> {
         let value = |key: &str| {
-            let found = pairs.iter().find(|(name, _)| *name == key);
-            found.map(|(_, value)| (*value).to_owned())
+            pairs
+                .iter()
+                .find(|(name, _)| *name == key)
+                .map(|(_, value)| (*value).to_owned())
         };
         TlsSettings::read(value).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn suites_and_versions_have_the_names_of_java() {
+    fn suites_and_versions_use_java_names() {
         let suites = "TLS_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384";
         let settings = read(&[("ssl.cipher.suites", suites), ("ssl.protocol", "TLSv1.2")]).unwrap();
         assert_eq!(settings.cipher_suites.len(), 2);
@@ -266,37 +276,37 @@ mod tests {
         );
         let all = read(&[]).unwrap();
         assert_eq!((all.allows_tls12, all.allows_tls13), (true, true));
-        assert!(all.checks_names, "who does not want that says so");
+        assert!(all.checks_names, "host names are verified by default");
     }
 
     #[test]
-    fn what_cannot_be_enforced_is_refused_with_the_way_out() {
-        for (pairs, said) in [
+    fn unsupported_settings_are_rejected_with_a_remedy() {
+        for (pairs, expected) in [
             (
                 &[("ssl.enabled.protocols", "TLSv1.1")][..],
-                "TLSv1.2 and TLSv1.3 are",
+                "use TLSv1.2 or TLSv1.3",
             ),
             (
                 &[("ssl.cipher.suites", "TLS_RSA_WITH_NULL_SHA")],
-                "there are TLS_AES_256_GCM_SHA384",
+                "use TLS_AES_256_GCM_SHA384",
             ),
             (
                 &[("ssl.client.auth", "maybe")],
-                "none, requested and required",
+                "none, requested or required",
             ),
             (&[("ssl.keystore.key", "k")], "set both"),
             (
                 &[("ssl.truststore.certificates", "c"), (TRUSTSTORE, "f")],
-                "leave one out",
+                "remove one of them",
             ),
             (&[("ssl.principal.mapping.rules", "RULE:x")], "is no rule"),
             (
                 &[("ssl.endpoint.identification.algorithm", "LDAPS")],
-                "neither https nor empty",
+                "use https, or an empty value",
             ),
         ] {
             let error = read(pairs).unwrap_err();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 
@@ -309,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_secret_is_shown() {
+    fn debug_output_contains_no_secrets() {
         let settings = read(&[
             ("ssl.keystore.key", "hush"),
             ("ssl.keystore.certificate.chain", "c"),

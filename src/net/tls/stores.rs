@@ -1,6 +1,7 @@
-//! The keys and certificates that settings name, out of their files.
+//! Loads the keystores, truststores and revocation lists that the settings name.
 //!
-//! Files are small and read in place: at the start, for a command, and when they have changed.
+//! The files are small and are read synchronously: at startup, for an admin request, and when they
+//! change.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,27 +22,27 @@ use milena_security::public_key::{KeyType, PublicKey};
 use milena_security::revocation::RevokedCertificates;
 
 const KEY_MISMATCH: &str = "its first certificate does not belong to its private key";
-/// More is no keystore.
+/// Larger files are rejected.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// Where systems have the certificates that everybody trusts.
-const OF_THE_SYSTEM: [&str; 3] = [
+/// The usual locations of the operating system's CA bundle.
+const SYSTEM_CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
 ];
 
-/// By what it is seen that a file is another one: when it was written, and how long it is.
+/// The modification time and length of each file, for detecting changes.
 type Stamps = Vec<Option<(SystemTime, u64)>>;
 
 fn stamps(settings: &TlsSettings) -> Stamps {
     let stamp = |path: &PathBuf| {
-        let about = std::fs::metadata(path).ok()?;
-        Some((about.modified().ok()?, about.len()))
+        let metadata = std::fs::metadata(path).ok()?;
+        Some((metadata.modified().ok()?, metadata.len()))
     };
     settings.files().map(stamp).collect()
 }
 
-/// What was read last, whatever came of it, so that a file that cannot be used is tried once.
+/// The settings and files of the last load attempt, so that an unusable file is tried only once.
 pub(super) struct LastRead(Mutex<(TlsSettings, Stamps)>);
 
 impl LastRead {
@@ -49,8 +50,8 @@ impl LastRead {
         LastRead(Mutex::new((settings.clone(), stamps(settings))))
     }
 
-    /// Whether these are other settings, or a file of theirs is another one by now. It is asked before that is
-    /// read.
+    /// Records the settings and file stamps, and returns whether they differ from the previous
+    /// ones. Call it before reading the files.
     pub(super) fn is_new(&self, settings: &TlsSettings) -> bool {
         let now = (settings.clone(), stamps(settings));
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -60,7 +61,7 @@ impl LastRead {
     }
 }
 
-/// What a certificate says of its owner, to be compared with the one that takes its place.
+/// The subject and alternative names of a certificate, for comparison with its replacement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CertificateChange {
     subject: String,
@@ -79,29 +80,30 @@ impl CertificateChange {
         })
     }
 
-    /// Refuses `next` where it is somebody else's and the settings do not allow that, as Kafka does.
-    pub(super) fn judge(
+    /// Rejects `next` if it changes the subject or drops a name that the settings protect, as Kafka
+    /// does.
+    pub(super) fn check_replacement(
         &self,
         next: &CertificateChange,
         settings: &TlsSettings,
     ) -> Result<(), TlsError> {
         if !settings.allows_other_subject && self.subject != next.subject {
             return Err(TlsError::setting(format!(
-                "the new certificate is that of {}, the one before was that of {}; ssl.allow.dn.changes=true allows it",
+                "the new certificate has the subject {}, but the previous one had {}; set ssl.allow.dn.changes=true to allow this",
                 next.subject, self.subject
             )));
         }
         if !settings.allows_other_names && self.names.iter().any(|name| !next.names.contains(name))
         {
             return Err(TlsError::setting(
-                "the new certificate lacks alternative names of the one before; ssl.allow.san.changes=true allows it",
+                "the new certificate lacks alternative names of the previous one; set ssl.allow.san.changes=true to allow this",
             ));
         }
         Ok(())
     }
 }
 
-/// The key that the settings name, with its certificates.
+/// Loads the private key and its certificate chain; `None` if no keystore is configured.
 pub(super) fn own_key(settings: &TlsSettings) -> Result<Option<Arc<CertifiedKey>>, TlsError> {
     let passwords = Passwords {
         store: settings.keystore_password.as_deref(),
@@ -111,12 +113,15 @@ pub(super) fn own_key(settings: &TlsSettings) -> Result<Option<Arc<CertifiedKey>
         return Ok(None);
     };
     let refuse = |reason: String| refused(KEYSTORE, &settings.keystore, reason);
-    let entry = store.keys.into_iter().next();
-    let entry = entry.ok_or_else(|| refuse("it has no private key".to_owned()))?;
+    let entry = store
+        .keys
+        .into_iter()
+        .next()
+        .ok_or_else(|| refuse("it has no private key".to_owned()))?;
     certified(entry).map(Some).map_err(refuse)
 }
 
-/// The error is a sentence.
+/// Converts a keystore entry for rustls, after checking that the key matches the certificate.
 fn certified(entry: KeyEntry) -> Result<Arc<CertifiedKey>, String> {
     let first = entry
         .chain
@@ -126,8 +131,8 @@ fn certified(entry: KeyEntry) -> Result<Arc<CertifiedKey>, String> {
     if let Some(problem) = unsupported_key(&certificate) {
         return Err(problem);
     }
-    let public_key = PublicKey::parse(certificate.public_key());
-    let public_key = public_key.map_err(|_| "its certificate is damaged")?;
+    let public_key =
+        PublicKey::parse(certificate.public_key()).map_err(|_| "its certificate is damaged")?;
     let key = match (public_key.complete_ec_key(&entry.key), entry.key) {
         (Some(key), _) | (None, PrivateKey::Sec1(key)) => PrivateKeyDer::Sec1(key.into()),
         (None, PrivateKey::Pkcs8(key)) => PrivateKeyDer::Pkcs8(key.into()),
@@ -164,7 +169,7 @@ pub(super) fn trusted(settings: &TlsSettings) -> Result<Option<TrustStore>, TlsE
     };
     let trusted = TrustStore::new(store.anchors(), revoked);
     if trusted.is_empty() {
-        let reason = "it has no certificate to trust".to_owned();
+        let reason = "it contains no usable certificate".to_owned();
         return Err(refused(TRUSTSTORE, &settings.truststore, reason));
     }
     Ok(Some(trusted))
@@ -184,7 +189,7 @@ fn revoked(settings: &TlsSettings) -> Result<Arc<RevokedCertificates>, TlsError>
 /// Loads the operating system's CA certificates, for clients without a truststore.
 pub(super) fn trusted_by_system(settings: &TlsSettings) -> Result<TrustStore, TlsError> {
     let revoked = revoked(settings)?;
-    OF_THE_SYSTEM
+    SYSTEM_CA_BUNDLES
         .iter()
         .filter_map(|path| read_file(Path::new(path)).ok())
         .filter_map(|bytes| Keystore::open(&bytes, Passwords::default()).ok())
@@ -192,7 +197,7 @@ pub(super) fn trusted_by_system(settings: &TlsSettings) -> Result<TrustStore, Tl
         .find(|trusted| !trusted.is_empty())
         .ok_or_else(|| {
             TlsError::setting(format!(
-                "this machine has no certificates to trust; set {TRUSTSTORE}"
+                "the operating system has no CA certificates; set {TRUSTSTORE}"
             ))
         })
 }
@@ -208,22 +213,21 @@ fn open(
     passwords: Passwords<'_>,
 ) -> Result<Option<Keystore>, TlsError> {
     let bytes = match source {
-        Source::Nowhere => return Ok(None),
+        Source::Unset => return Ok(None),
         Source::Text(text) => text.clone().into_bytes(),
         Source::File(path) => {
             read_file(path).map_err(|error| refused(key, source, error.to_string()))?
         }
     };
-    let opened = Keystore::open(&bytes, passwords);
-    opened
+    Keystore::open(&bytes, passwords)
         .map(Some)
         .map_err(|error| refused(key, source, error.to_string()))
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     match std::fs::metadata(path)? {
-        about if !about.is_file() => Err(io::Error::other("it is no file")),
-        about if about.len() > FILE_BYTES_MAX => Err(io::Error::other("it is too large")),
+        metadata if !metadata.is_file() => Err(io::Error::other("it is not a regular file")),
+        metadata if metadata.len() > FILE_BYTES_MAX => Err(io::Error::other("it is too large")),
         _ => std::fs::read(path),
     }
 }

@@ -1,7 +1,7 @@
-//! A connection under TLS, and the plain one below it.
+//! A TLS stream and the transport underneath it.
 //!
-//! rustls reads 4 KiB at a time. Below it a busy connection is read in larger steps, into memory that is given
-//! back as soon as it was taken, so that an idle connection has none.
+//! rustls reads 4 KiB at a time. To save system calls, a busy connection is read ahead in larger
+//! chunks. The buffer is freed as soon as it is consumed, so an idle connection holds none.
 
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,22 +13,22 @@ use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::transport::{Stream, Transport};
 
-/// How much is read at once from a busy connection.
+/// The size of a read-ahead on a busy connection.
 const AHEAD_BYTES: usize = 64 * 1024;
 
-/// The connection below TLS.
+/// The transport underneath TLS, with read-ahead.
 #[derive(Debug)]
-pub(super) struct Below {
+pub(super) struct ReadAhead {
     transport: Transport,
-    /// What was read and not taken yet.
+    /// Bytes that were read but not yet consumed.
     ahead: BytesMut,
-    /// The last read filled all the room it had.
+    /// The last read filled its buffer.
     is_busy: bool,
 }
 
-impl Below {
-    pub(super) fn new(transport: Transport) -> Below {
-        Below {
+impl ReadAhead {
+    pub(super) fn new(transport: Transport) -> ReadAhead {
+        ReadAhead {
             transport,
             ahead: BytesMut::new(),
             is_busy: false,
@@ -36,7 +36,7 @@ impl Below {
     }
 }
 
-impl AsyncRead for Below {
+impl AsyncRead for ReadAhead {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -66,7 +66,7 @@ impl AsyncRead for Below {
     }
 }
 
-impl AsyncWrite for Below {
+impl AsyncWrite for ReadAhead {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -96,45 +96,47 @@ impl AsyncWrite for Below {
     }
 }
 
-/// See the module.
+/// An established TLS connection.
 #[derive(Debug)]
 pub(super) struct TlsStream {
-    inner: tokio_rustls::TlsStream<Below>,
-    /// Says what an error means. Clients hear only after the handshake that their certificate is not taken.
+    inner: tokio_rustls::TlsStream<ReadAhead>,
+    /// Describes a TLS error. A client learns only after the handshake that its certificate was
+    /// rejected.
     explain: fn(&io::Error) -> String,
     peer: SocketAddr,
     local: SocketAddr,
 }
 
 impl TlsStream {
-    /// The handshake is done.
+    /// Wraps a stream whose handshake has completed.
     pub(super) fn new(
-        inner: tokio_rustls::TlsStream<Below>,
+        inner: tokio_rustls::TlsStream<ReadAhead>,
         explain: fn(&io::Error) -> String,
     ) -> TlsStream {
         const NOWHERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
-        let below = &inner.get_ref().0.transport;
+        let transport = &inner.get_ref().0.transport;
         TlsStream {
-            peer: below.peer_address().unwrap_or(NOWHERE),
-            local: below.local_address().unwrap_or(NOWHERE),
+            peer: transport.peer_address().unwrap_or(NOWHERE),
+            local: transport.local_address().unwrap_or(NOWHERE),
             inner,
             explain,
         }
     }
 
     fn explained(&self, error: io::Error) -> io::Error {
-        match error
+        if error
             .get_ref()
             .is_some_and(|cause| cause.is::<rustls::Error>())
         {
-            true => io::Error::new(error.kind(), (self.explain)(&error)),
-            false => error,
+            io::Error::new(error.kind(), (self.explain)(&error))
+        } else {
+            error
         }
     }
 }
 
-/// Many clients end a connection without the word that TLS has for it. What they sent has its length in
-/// front, so nobody can cut it short unnoticed.
+/// Treats a close without `close_notify` as end of stream, because many clients omit it. Frames are
+/// length-prefixed, so truncation is still detected.
 fn is_end(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::UnexpectedEof
 }
@@ -156,11 +158,11 @@ impl Stream for TlsStream {
     }
 
     fn unread_bytes(&self) -> usize {
-        let below = self.inner.get_ref().0;
-        below
+        let read_ahead = self.inner.get_ref().0;
+        read_ahead
             .ahead
             .len()
-            .saturating_add(below.transport.unread_bytes())
+            .saturating_add(read_ahead.transport.unread_bytes())
     }
 }
 
@@ -202,12 +204,12 @@ impl AsyncWrite for TlsStream {
         Pin::new(&mut self.inner).poll_flush(cx)
     }
 
-    /// Says that nothing more comes, if the other end takes that at once: nobody waits for it.
+    /// Sends `close_notify` if that does not block, and shuts the transport down in any case.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.inner).poll_shutdown(cx) {
             Poll::Pending => {
-                let below = self.inner.get_mut().0;
-                Pin::new(below).poll_shutdown(cx)
+                let transport = self.inner.get_mut().0;
+                Pin::new(transport).poll_shutdown(cx)
             }
             done => done,
         }

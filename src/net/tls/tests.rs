@@ -1,4 +1,4 @@
-//! Both sides of TLS with certificates made here, over pipes in memory.
+//! TLS handshakes with generated certificates, over in-memory pipes.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(super) struct Identity {
     pub(super) chain: String,
 }
 
-/// Who signs certificates.
+/// A certificate authority.
 pub(super) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -67,10 +67,10 @@ pub(super) fn settings(
         "ssl.keystore.key" => own.map(|own| own.key.clone()),
         "ssl.keystore.certificate.chain" => own.map(|own| own.chain.clone()),
         "ssl.truststore.certificates" => trusted.clone(),
-        key => {
-            let found = more.iter().find(|(name, _)| *name == key);
-            found.map(|(_, value)| (*value).to_owned())
-        }
+        key => more
+            .iter()
+            .find(|(name, _)| *name == key)
+            .map(|(_, value)| (*value).to_owned()),
     });
     read.expect("settings")
 }
@@ -115,8 +115,8 @@ fn context() -> ConnectionContext {
 
 type Ends = (Result<Transport, String>, Option<(Transport, Principal)>);
 
-/// What both ends have after the client called the host by a name.
-async fn meet(acceptor: &TlsAcceptor, client: TlsSettings, host: &str) -> Ends {
+/// Connects a client to `acceptor` under the name `host`, and returns the result at both ends.
+async fn connect(acceptor: &TlsAcceptor, client: TlsSettings, host: &str) -> Ends {
     let (ours, theirs) = duplex(1 << 16);
     let network = TlsNetwork::new(Arc::new(OnePipe(Mutex::new(Some(ours)))), client);
     let network = network.expect("settings of a client");
@@ -124,7 +124,7 @@ async fn meet(acceptor: &TlsAcceptor, client: TlsSettings, host: &str) -> Ends {
     let accepting = acceptor.accept(Transport::Pipe(theirs), &context);
     let connecting = async {
         let connected = network.connect(host, 9093).await;
-        // In TLS 1.3 a client hears only later that it is not taken.
+        // In TLS 1.3 the client learns of its rejection only on the first read.
         match connected {
             Ok(mut transport) => match transport.read_u8().await {
                 Ok(_) => Ok(transport),
@@ -147,12 +147,10 @@ async fn meet(acceptor: &TlsAcceptor, client: TlsSettings, host: &str) -> Ends {
 }
 
 #[tokio::test]
-async fn a_client_is_whom_its_certificate_names() {
+async fn the_principal_is_the_subject_of_the_client_certificate() {
     let authority = Authority::new();
-    let (broker, alice) = (
-        authority.sign("broker", |_| {}),
-        authority.sign("alice", |_| {}),
-    );
+    let broker = authority.sign("broker", |_| {});
+    let alice = authority.sign("alice", |_| {});
     let trusted = || Some(authority.pem());
     for version in ["TLSv1.2", "TLSv1.3"] {
         let more = [
@@ -161,10 +159,11 @@ async fn a_client_is_whom_its_certificate_names() {
         ];
         let acceptor = TlsAcceptor::new(settings(Some(&broker), trusted(), &more)).unwrap();
         let (connected, accepted) =
-            meet(&acceptor, settings(Some(&alice), trusted(), &[]), HOST).await;
-        let (mut ours, (mut theirs, principal)) = (connected.unwrap(), accepted.unwrap());
+            connect(&acceptor, settings(Some(&alice), trusted(), &[]), HOST).await;
+        let mut ours = connected.unwrap();
+        let (mut theirs, principal) = accepted.unwrap();
         assert_eq!(principal, Principal::user("CN=alice,O=y"));
-        // More than one record of TLS, and than one read.
+        // Larger than one TLS record and than one read.
         let sent: Vec<u8> = (0..300_000).map(|at| at as u8).collect();
         let write = async {
             theirs.write_all(&sent).await.unwrap();
@@ -175,30 +174,31 @@ async fn a_client_is_whom_its_certificate_names() {
         let ((), read) = tokio::join!(write, read);
         read.unwrap();
         assert!(received == sent);
-        // One that leaves without a word has ended, and is no error.
+        // A close without `close_notify` is end of stream, not an error.
         drop(ours);
         assert_eq!(theirs.read(&mut [0; 1]).await.unwrap(), 0);
     }
 }
 
 #[tokio::test]
-async fn who_shows_no_certificate_is_anonymous_or_not_let_in() {
+async fn a_client_without_a_certificate_is_anonymous_unless_one_is_required() {
     let authority = Authority::new();
     let broker = authority.sign("broker", |_| {});
     let trusted = || Some(authority.pem());
-    for (auth, is_let_in) in [("none", true), ("requested", true), ("required", false)] {
+    for (auth, is_accepted) in [("none", true), ("requested", true), ("required", false)] {
         let own = settings(Some(&broker), trusted(), &[("ssl.client.auth", auth)]);
         let acceptor = TlsAcceptor::new(own).unwrap();
-        let (connected, accepted) = meet(&acceptor, settings(None, trusted(), &[]), HOST).await;
-        assert_eq!(connected.is_ok(), is_let_in, "{auth}");
+        let (connected, accepted) = connect(&acceptor, settings(None, trusted(), &[]), HOST).await;
+        assert_eq!(connected.is_ok(), is_accepted, "{auth}");
         let principal = accepted.map(|(_, principal)| principal);
-        assert_eq!(principal, is_let_in.then(Principal::anonymous), "{auth}");
+        assert_eq!(principal, is_accepted.then(Principal::anonymous), "{auth}");
     }
 }
 
 #[tokio::test]
-async fn a_broker_that_cannot_be_trusted_is_not_spoken_with_and_the_reason_is_said() {
-    let (authority, foreign) = (Authority::new(), Authority::new());
+async fn an_untrusted_broker_is_rejected_with_the_reason() {
+    let authority = Authority::new();
+    let foreign = Authority::new();
     let trusted = || Some(authority.pem());
     let fine = authority.sign("broker", |_| {});
     let expired = authority.sign("broker", |params| {
@@ -206,7 +206,7 @@ async fn a_broker_that_cannot_be_trusted_is_not_spoken_with_and_the_reason_is_sa
         params.not_after = date_time_ymd(2002, 1, 1);
     });
     let stranger = foreign.sign("broker", |_| {});
-    for (broker, host, more, said) in [
+    for (broker, host, more, expected) in [
         (&fine, HOST, &[][..], None),
         (
             &fine,
@@ -224,19 +224,20 @@ async fn a_broker_that_cannot_be_trusted_is_not_spoken_with_and_the_reason_is_sa
         (&stranger, HOST, &[], Some("a signature is invalid")),
     ] {
         let acceptor = TlsAcceptor::new(settings(Some(broker), None, &[])).unwrap();
-        let (connected, accepted) = meet(&acceptor, settings(None, trusted(), more), host).await;
-        assert_eq!(accepted.is_some(), said.is_none(), "{said:?}");
-        match (connected, said) {
+        let (connected, accepted) = connect(&acceptor, settings(None, trusted(), more), host).await;
+        assert_eq!(accepted.is_some(), expected.is_none(), "{expected:?}");
+        match (connected, expected) {
             (Ok(_), None) => {}
-            (Err(error), Some(said)) => assert!(error.contains(said), "{error}"),
-            (connected, _) => panic!("{said:?}: {connected:?}"),
+            (Err(error), Some(expected)) => assert!(error.contains(expected), "{error}"),
+            (connected, _) => panic!("{expected:?}: {connected:?}"),
         }
     }
 }
 
 #[tokio::test]
-async fn clients_with_foreign_or_expired_certificates_are_not_let_in() {
-    let (authority, foreign) = (Authority::new(), Authority::new());
+async fn clients_with_untrusted_or_expired_certificates_are_rejected() {
+    let authority = Authority::new();
+    let foreign = Authority::new();
     let trusted = || Some(authority.pem());
     let broker = authority.sign("broker", |_| {});
     let own = settings(
@@ -250,16 +251,16 @@ async fn clients_with_foreign_or_expired_certificates_are_not_let_in() {
     });
     for client in [foreign.sign("alice", |_| {}), expired] {
         let (connected, accepted) =
-            meet(&acceptor, settings(Some(&client), trusted(), &[]), HOST).await;
+            connect(&acceptor, settings(Some(&client), trusted(), &[]), HOST).await;
         assert!(accepted.is_none());
-        let error = connected.expect_err("it is told so");
+        let error = connected.expect_err("the client sees the rejection");
         assert!(!error.is_empty());
     }
 }
 
-/// As `keytool -genkeypair` makes them: signed by themselves, with a name in the subject alone.
+/// `keytool -genkeypair` creates such certificates: self-signed, with the host only in the subject.
 #[tokio::test]
-async fn a_certificate_that_is_trusted_itself_needs_no_authority_and_no_alternative_name() {
+async fn a_directly_trusted_certificate_needs_no_ca_and_no_alternative_name() {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, HOST);
@@ -277,16 +278,17 @@ async fn a_certificate_that_is_trusted_itself_needs_no_authority_and_no_alternat
     );
     let acceptor = TlsAcceptor::new(own).unwrap();
     let client = || settings(Some(&both), Some(chain.clone()), &[]);
-    let (connected, accepted) = meet(&acceptor, client(), HOST).await;
+    let (connected, accepted) = connect(&acceptor, client(), HOST).await;
     connected.unwrap();
     assert!(accepted.is_some());
-    let (connected, _) = meet(&acceptor, client(), "other.example.org").await;
+    let (connected, _) = connect(&acceptor, client(), "other.example.org").await;
     assert!(connected.unwrap_err().contains("not valid for the host"));
 }
 
 #[tokio::test]
-async fn new_certificates_count_for_the_next_connection_and_those_of_others_never() {
-    let (authority, next) = (Authority::new(), Authority::new());
+async fn a_reloaded_certificate_applies_to_new_connections_unless_its_subject_changed() {
+    let authority = Authority::new();
+    let next = Authority::new();
     let file = tempfile::NamedTempFile::new().unwrap();
     let write = |identity: &Identity| {
         let both = format!("{}{}", identity.key, identity.chain);
@@ -297,13 +299,13 @@ async fn new_certificates_count_for_the_next_connection_and_those_of_others_neve
     let own = || settings(None, None, &[("ssl.keystore.location", path)]);
     let acceptor = TlsAcceptor::new(own()).unwrap();
     let client = |authority: &Authority| settings(None, Some(authority.pem()), &[]);
-    let before = meet(&acceptor, client(&authority), HOST).await;
+    let before = connect(&acceptor, client(&authority), HOST).await;
     assert_eq!(acceptor.renew(own()), Ok(false));
-    // Half a file changes nothing, and is told once.
+    // A partially written file changes nothing and is reported once.
     std::fs::write(file.path(), "-----BEGIN").unwrap();
     assert!(acceptor.renew(own()).is_err());
     assert_eq!(acceptor.renew(own()), Ok(false));
-    write(&authority.sign("somebody else", |_| {}));
+    write(&authority.sign("other", |_| {}));
     let error = acceptor.renew(own()).unwrap_err().to_string();
     assert!(error.contains("ssl.allow.dn.changes"), "{error}");
     write(&next.sign("broker", |params| {
@@ -311,15 +313,16 @@ async fn new_certificates_count_for_the_next_connection_and_those_of_others_neve
         params.subject_alt_names.push(more);
     }));
     assert_eq!(acceptor.renew(own()), Ok(true));
-    meet(&acceptor, client(&next), HOST).await.0.unwrap();
-    let (mut ours, (mut theirs, _)) = (before.0.unwrap(), before.1.unwrap());
+    connect(&acceptor, client(&next), HOST).await.0.unwrap();
+    let mut ours = before.0.unwrap();
+    let (mut theirs, _) = before.1.unwrap();
     theirs.write_all(b"still here").await.unwrap();
     theirs.flush().await.unwrap();
     ours.read_exact(&mut [0; 10]).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_says_nothing_is_not_waited_for_for_ever() {
+async fn the_handshake_with_a_silent_client_times_out() {
     let broker = Authority::new().sign("broker", |_| {});
     let acceptor = TlsAcceptor::new(settings(Some(&broker), None, &[])).unwrap();
     let (_silent, theirs) = duplex(1 << 16);
@@ -331,7 +334,7 @@ async fn a_client_that_says_nothing_is_not_waited_for_for_ever() {
 }
 
 #[tokio::test]
-async fn a_client_without_tls_is_told_apart() {
+async fn a_plaintext_client_is_recognized() {
     let broker = Authority::new().sign("broker", |_| {});
     let acceptor = TlsAcceptor::new(settings(Some(&broker), None, &[])).unwrap();
     let (mut plain, theirs) = duplex(1 << 16);
@@ -340,25 +343,23 @@ async fn a_client_without_tls_is_told_apart() {
         .await
         .unwrap();
     let reason = acceptor
-        .shake_hands(Transport::Pipe(theirs))
+        .handshake(Transport::Pipe(theirs))
         .await
         .unwrap_err();
     assert!(reason.contains("security.protocol=SSL"), "{reason}");
 }
 
 #[test]
-fn a_listener_without_a_key_or_with_the_wrong_one_is_refused() {
+fn a_listener_with_a_missing_or_mismatched_key_is_rejected() {
     let authority = Authority::new();
-    let (one, other) = (
-        authority.sign("one", |_| {}),
-        authority.sign("other", |_| {}),
-    );
+    let one = authority.sign("one", |_| {});
+    let other = authority.sign("other", |_| {});
     let mixed = Identity {
         key: one.key.clone(),
         chain: other.chain,
     };
     let required = [("ssl.client.auth", "required")];
-    for (settings, said) in [
+    for (settings, expected) in [
         (settings(None, None, &[]), "set ssl.keystore.location"),
         (
             settings(Some(&mixed), None, &[]),
@@ -370,6 +371,6 @@ fn a_listener_without_a_key_or_with_the_wrong_one_is_refused() {
         ),
     ] {
         let error = TlsAcceptor::new(settings).unwrap_err().to_string();
-        assert!(error.contains(said), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct TrustStore {
     revoked: Arc<RevokedCertificates>,
 }
 
-/// What a peer presented in a handshake.
+/// The certificates that a peer presented in a handshake.
 #[derive(Clone, Copy)]
 pub(super) struct PeerChain<'a> {
     pub(super) leaf: &'a CertificateDer<'a>,

@@ -42,7 +42,7 @@ async fn handshake(
     let (ours, theirs) = duplex(1 << 16);
     let network = TlsNetwork::new(Arc::new(OnePipe(Mutex::new(Some(ours)))), client).unwrap();
     let (accepted, connected) = tokio::join!(
-        acceptor.shake_hands(Transport::Pipe(theirs)),
+        acceptor.handshake(Transport::Pipe(theirs)),
         network.connect(host, 9093)
     );
     let connected = connected.map(drop).map_err(|error| error.to_string());

@@ -207,8 +207,8 @@ try:
         without.write_text("".join(f"{line}\n" for line in config.read_text().splitlines() if "keystore" not in line))
         milena("topics", "--list", bootstrap=alone, config=without, status=2)
         log = nodes[0].log.read_text()
-        true("its configuration needs security.protocol=SSL" in log, log[-600:])
-        true("it shows no certificate" in log, log[-600:])
+        true("set security.protocol=SSL on the client" in log, log[-600:])
+        true("the client presented no certificate" in log, log[-600:])
 
     with check("a broker that was killed comes back into sync"):
         nodes[1].kill()
