@@ -1,7 +1,7 @@
-//! The `milena` command. Everything that is global to the process is set here or in `cli`.
+//! The `milena` binary. Process-wide state is set only here and in `cli`.
 
-/// Messages between actors are many small allocations, often freed by another thread: measured 35 %
-/// cheaper than with the system's allocator.
+/// Actor messages are many small allocations that are often freed on another thread. With mimalloc
+/// they measured 35% cheaper than with the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

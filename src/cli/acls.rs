@@ -1,4 +1,4 @@
-//! `milena acls`: what `kafka-acls` does.
+//! `milena acls`, the equivalent of `kafka-acls.sh`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,77 +13,78 @@ use milena_security::{
     Acl, AclFilter, AclOperation, AclPattern, NameFilter, Permission, Principal, ResourceType,
 };
 
-/// Who may do what. Without an action ACLs are listed.
+/// The arguments of `milena acls`.
 #[derive(Debug, Args)]
 pub(super) struct AclsArguments {
-    /// List ACLs, all or those of the resources that are named
+    /// List all ACLs, or those of the given resources (default)
     #[arg(long, group = "action")]
     list: bool,
     /// Add ACLs
     #[arg(long, group = "action")]
     add: bool,
-    /// Remove ACLs: those that are described, or all of the resources that are named
+    /// Remove the matching ACLs, or all ACLs of the given resources if no principal is given
     #[arg(long, group = "action")]
     remove: bool,
     #[command(flatten)]
     resources: ResourceArguments,
-    /// What is allowed or denied: Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs,
-    /// AlterConfigs, IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All
+    /// Operation to allow or deny: Read, Write, Create, Delete, Alter, Describe, ClusterAction,
+    /// DescribeConfigs, AlterConfigs, IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit
+    /// or All (repeatable)
     #[arg(long, value_name = "OPERATION", value_parser = operation)]
     operation: Vec<AclOperation>,
-    /// Who may: User:alice, or User:* for everybody
+    /// Principal to allow, such as User:alice, or User:* for all users (repeatable)
     #[arg(long, value_name = "PRINCIPAL")]
     allow_principal: Vec<Principal>,
-    /// Who may not, whatever else is allowed
+    /// Principal to deny; a denial overrides any permission (repeatable)
     #[arg(long, value_name = "PRINCIPAL")]
     deny_principal: Vec<Principal>,
-    /// From where they may; everywhere without it
+    /// IP address from which the allowed principals may connect [default: any]
     #[arg(long, value_name = "ADDRESS", requires = "allow_principal", value_parser = address)]
     allow_host: Vec<String>,
-    /// From where they may not; everywhere without it
+    /// IP address from which the denied principals are denied [default: any]
     #[arg(long, value_name = "ADDRESS", requires = "deny_principal", value_parser = address)]
     deny_host: Vec<String>,
-    /// What a producer needs of the topics and transactional ids
+    /// Use the operations that a producer needs on the given topics and transactional IDs
     #[arg(long, requires = "topic", conflicts_with_all = ["operation", "deny_principal", "deny_host", "list"])]
     producer: bool,
-    /// What a consumer needs of the topics and groups
+    /// Use the operations that a consumer needs on the given topics and groups
     #[arg(long, requires = "topic", requires = "group", conflicts_with_all = ["operation", "deny_principal", "deny_host", "list"])]
     consumer: bool,
-    /// With --producer: also to produce idempotently where no topic can be named yet
+    /// With --producer, also include IdempotentWrite on the cluster
     #[arg(long, requires = "producer")]
     idempotent: bool,
-    /// With --list: only the ACLs of these
+    /// With --list, show only the ACLs of this principal (repeatable)
     #[arg(long, value_name = "PRINCIPAL", conflicts_with_all = ["add", "remove"])]
     principal: Vec<Principal>,
-    /// Removes without a question; this command never asks one
+    /// Accepted for compatibility with kafka-acls.sh; this command never prompts
     #[arg(long, hide = true)]
     force: bool,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// What ACLs are about.
+/// The resources that the ACLs apply to.
 #[derive(Debug, Args)]
 struct ResourceArguments {
-    /// A topic; * for all of them
+    /// Topic name, or * for all topics (repeatable)
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// A group
+    /// Consumer group ID (repeatable)
     #[arg(long, value_name = "ID")]
     group: Vec<String>,
-    /// The cluster
+    /// Select the cluster resource
     #[arg(long)]
     cluster: bool,
-    /// A transactional id
+    /// Transactional ID (repeatable)
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// A delegation token
+    /// Delegation token ID (repeatable)
     #[arg(long, value_name = "ID")]
     delegation_token: Vec<String>,
-    /// A user for whom tokens are made or shown: User:alice
+    /// User on whose behalf tokens are created or described, such as User:alice (repeatable)
     #[arg(long, value_name = "PRINCIPAL")]
     user_principal: Vec<String>,
-    /// How the names are meant
+    /// How resource names are matched
     #[arg(
         long,
         value_enum,
@@ -96,27 +97,29 @@ struct ResourceArguments {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 enum PatternType {
-    /// These names
+    /// The exact name
     #[default]
     Literal,
-    /// Names that begin so
+    /// All names with this prefix
     Prefixed,
-    /// ACLs with these names, of either kind; not for --add
+    /// Literal and prefixed ACLs with this name (not with --add)
     Any,
-    /// ACLs that concern resources of these names; not for --add
+    /// All ACLs that apply to the named resource (not with --add)
     Match,
 }
 
-/// An operation in any of Kafka's spellings: `ClusterAction`, `CLUSTER_ACTION`.
+/// Parses an operation in any of Kafka's spellings, such as `ClusterAction` or `CLUSTER_ACTION`.
 fn operation(text: &str) -> Result<AclOperation, String> {
-    let letters = |text: &str| text.replace(['_', '-'], "").to_ascii_lowercase();
-    let mut all = AclOperation::ALL.into_iter();
-    let found = all.find(|(_, name)| letters(name) == letters(text.trim()));
-    let unknown = || "there is no such operation; --help lists them".to_owned();
+    let normalized = |text: &str| text.replace(['_', '-'], "").to_ascii_lowercase();
+    let found = AclOperation::ALL
+        .into_iter()
+        .find(|(_, name)| normalized(name) == normalized(text.trim()));
+    let unknown = || "unknown operation; see --help for the list".to_owned();
     found.map(|(operation, _)| operation).ok_or_else(unknown)
 }
 
-/// What can be allowed of a kind of resource, beside everything (`AclEntry.supportedOperations`).
+/// Returns the operations other than `All` that apply to a resource type
+/// (`AclEntry.supportedOperations`).
 fn supported(resource: ResourceType) -> &'static [AclOperation] {
     use AclOperation::*;
     match resource {
@@ -157,10 +160,9 @@ impl ResourceArguments {
             (ResourceType::DelegationToken, &self.delegation_token),
             (ResourceType::User, &self.user_principal),
         ];
-        let named = named.into_iter().flat_map(|(kind, names)| {
-            let names = names.iter();
-            names.map(move |name| (kind, name.trim().to_owned()))
-        });
+        let named = named
+            .into_iter()
+            .flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.trim().to_owned())));
         let cluster = || (ResourceType::Cluster, CLUSTER_NAME.to_owned());
         named.chain(self.cluster.then(cluster)).collect()
     }
@@ -181,17 +183,19 @@ impl ResourceArguments {
     }
 }
 
-/// Connections are known by their addresses alone: a name or a network would never fit one.
+/// Parses an ACL host. Connections are matched by IP address only, so a host name or a subnet would
+/// never match.
 fn address(text: &str) -> Result<String, String> {
     let text = text.trim();
-    match text == WILDCARD || text.parse::<IpAddr>().is_ok() {
-        true => Ok(text.to_owned()),
-        false => Err("write an address, for example 10.0.0.9, or * for all".to_owned()),
+    if text == WILDCARD || text.parse::<IpAddr>().is_ok() {
+        Ok(text.to_owned())
+    } else {
+        Err("expected an IP address such as 10.0.0.9, or * for any host".to_owned())
     }
 }
 
 impl AclsArguments {
-    /// What is allowed or denied of each resource.
+    /// Returns the operations to allow or deny on each resource.
     fn operations(&self) -> Result<BTreeMap<Resource, BTreeSet<AclOperation>>, Failure> {
         use AclOperation::{All, Create, Describe, IdempotentWrite, Read, Write};
         let mut wanted: BTreeMap<Resource, BTreeSet<AclOperation>> = BTreeMap::new();
@@ -226,13 +230,15 @@ impl AclsArguments {
             want(&cluster, &[IdempotentWrite]);
         }
         for ((kind, _), operations) in &wanted {
-            let possible = |one: &&AclOperation| **one != All && !supported(*kind).contains(*one);
-            if let Some(odd) = operations.iter().find(possible) {
-                let names = supported(*kind).iter().map(|one| one.name());
-                let (kind, names) = (kind.name(), names.collect::<Vec<_>>().join(", "));
+            let is_unsupported =
+                |item: &&AclOperation| **item != All && !supported(*kind).contains(*item);
+            if let Some(unsupported) = operations.iter().find(is_unsupported) {
+                let names = supported(*kind).iter().map(|item| item.name());
+                let kind = kind.name();
+                let names = names.collect::<Vec<_>>().join(", ");
                 return Err(format!(
-                    "{} means nothing for a {kind}; it has ALL, {names}",
-                    odd.name()
+                    "{} is not a valid operation for a {kind}; valid operations are ALL, {names}",
+                    unsupported.name()
                 )
                 .into());
             }
@@ -240,18 +246,18 @@ impl AclsArguments {
         Ok(wanted)
     }
 
-    /// Who may, or may not, and from where.
-    fn who(&self) -> Vec<(Permission, &Principal, &str)> {
+    /// Returns every combination of permission, principal and host in the arguments.
+    fn subjects(&self) -> Vec<(Permission, &Principal, &str)> {
         let sides = [
             (Permission::Allow, &self.allow_principal, &self.allow_host),
             (Permission::Deny, &self.deny_principal, &self.deny_host),
         ];
-        let mut who = Vec::new();
+        let mut subjects = Vec::new();
         for (permission, principals, hosts) in sides {
             for principal in principals {
                 match &hosts[..] {
-                    [] => who.push((permission, principal, WILDCARD)),
-                    hosts => who.extend(
+                    [] => subjects.push((permission, principal, WILDCARD)),
+                    hosts => subjects.extend(
                         hosts
                             .iter()
                             .map(|host| (permission, principal, host.trim())),
@@ -259,11 +265,11 @@ impl AclsArguments {
                 }
             }
         }
-        who
+        subjects
     }
 }
 
-/// Runs the command.
+/// Runs `milena acls`.
 pub(super) fn run(arguments: &AclsArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         match (arguments.add, arguments.remove) {
@@ -275,7 +281,7 @@ pub(super) fn run(arguments: &AclsArguments) -> ExitCode {
 }
 
 fn resources_missing() -> Failure {
-    "which resources? Add --topic NAME, --group ID, --cluster or --transactional-id ID".into()
+    "no resource specified; add --topic NAME, --group ID, --cluster or --transactional-id ID".into()
 }
 
 async fn add(session: &Session, arguments: &AclsArguments) -> Done {
@@ -283,16 +289,18 @@ async fn add(session: &Session, arguments: &AclsArguments) -> Done {
         PatternType::Literal => AclPattern::Literal,
         PatternType::Prefixed => AclPattern::Prefixed,
         PatternType::Any | PatternType::Match => {
-            return Err("an ACL is for names that are literal or prefixed".into());
+            return Err("--add requires --resource-pattern-type literal or prefixed".into());
         }
     };
-    let (wanted, who) = (arguments.operations()?, arguments.who());
+    let wanted = arguments.operations()?;
+    let subjects = arguments.subjects();
     if wanted.is_empty() {
         return Err(resources_missing());
     }
-    if who.is_empty() {
+    if subjects.is_empty() {
         return Err(
-            "for whom? Add --allow-principal User:NAME or --deny-principal User:NAME".into(),
+            "no principal specified; add --allow-principal User:NAME or --deny-principal User:NAME"
+                .into(),
         );
     }
     let mut acls = Vec::new();
@@ -302,7 +310,7 @@ async fn add(session: &Session, arguments: &AclsArguments) -> Done {
             _ => pattern(name),
         };
         for operation in operations {
-            acls.extend(who.iter().map(|(permission, principal, host)| Acl {
+            acls.extend(subjects.iter().map(|(permission, principal, host)| Acl {
                 resource,
                 pattern: pattern.clone(),
                 principal: principal.to_string(),
@@ -326,22 +334,25 @@ async fn add(session: &Session, arguments: &AclsArguments) -> Done {
 }
 
 async fn remove(session: &Session, arguments: &AclsArguments) -> Done {
-    let who = arguments.who();
-    let filters: Vec<AclFilter> = match who.is_empty() {
-        true => {
-            let resources = arguments.resources.all().into_iter();
-            resources
-                .map(|one| arguments.resources.filter(one))
-                .collect()
-        }
-        false => {
-            let wanted = arguments.operations()?.into_iter();
-            let filters = wanted.flat_map(|(resource, operations)| {
+    let subjects = arguments.subjects();
+    let filters: Vec<AclFilter> = if subjects.is_empty() {
+        arguments
+            .resources
+            .all()
+            .into_iter()
+            .map(|item| arguments.resources.filter(item))
+            .collect()
+    } else {
+        arguments
+            .operations()?
+            .into_iter()
+            .flat_map(|(resource, operations)| {
                 let filter = arguments.resources.filter(resource);
-                let who = &who;
+                let subjects = &subjects;
                 operations.into_iter().flat_map(move |operation| {
                     let filter = filter.clone();
-                    who.iter()
+                    subjects
+                        .iter()
                         .map(move |(permission, principal, host)| AclFilter {
                             principal: Some(principal.to_string()),
                             host: Some((*host).to_owned()),
@@ -350,9 +361,8 @@ async fn remove(session: &Session, arguments: &AclsArguments) -> Done {
                             ..filter.clone()
                         })
                 })
-            });
-            filters.collect()
-        }
+            })
+            .collect()
     };
     if filters.is_empty() {
         return Err(resources_missing());
@@ -389,12 +399,15 @@ async fn list(session: &Session, arguments: &AclsArguments) -> Done {
     }
     for principal in &arguments.principal {
         let principal = principal.to_string();
-        let of_one = found.iter().filter(|acl| acl.principal == principal);
-        let of_one: Vec<Acl> = of_one.cloned().collect();
+        let of_principal: Vec<Acl> = found
+            .iter()
+            .filter(|acl| acl.principal == principal)
+            .cloned()
+            .collect();
         if !session.is_json() {
             session.print(&format!("ACLs for principal `{principal}`\n"));
         }
-        show(session, "Current ACLs", &of_one);
+        show(session, "Current ACLs", &of_principal);
     }
     Ok(())
 }
@@ -435,13 +448,14 @@ fn entry(acl: &Acl) -> String {
     let Acl {
         principal, host, ..
     } = acl;
-    let (operation, permission) = (acl.operation.name(), permission(acl));
+    let operation = acl.operation.name();
+    let permission = permission(acl);
     format!(
         "(principal={principal}, host={host}, operation={operation}, permissionType={permission})"
     )
 }
 
-/// ACLs in the words of Kafka's tool, by resource.
+/// Formats ACLs by resource, as Kafka's tool does.
 fn lines(title: &str, acls: &[Acl]) -> String {
     let same = |a: &Acl, b: &Acl| (a.resource, &a.pattern) == (b.resource, &b.pattern);
     let mut lines = String::new();
@@ -454,7 +468,8 @@ fn lines(title: &str, acls: &[Acl]) -> String {
             ResourceType::DelegationToken => "DELEGATION_TOKEN",
             ResourceType::User => "USER",
         };
-        let (name, pattern_type) = (acls[0].pattern.name(), pattern_type(&acls[0]));
+        let name = acls[0].pattern.name();
+        let pattern_type = pattern_type(&acls[0]);
         lines.push_str(&format!(
             "{title} for resource `ResourcePattern(resourceType={kind}, name={name}, patternType={pattern_type})`:\n"
         ));
@@ -480,16 +495,19 @@ mod tests {
 
     fn wanted(line: &str) -> Vec<String> {
         let line = Line::try_parse_from(format!("acls {line}").split(' ')).unwrap();
-        let wanted = line.acls.operations().unwrap().into_iter();
-        let told = wanted.map(|((kind, name), operations)| {
-            let operations: Vec<_> = operations.iter().map(|one| one.name()).collect();
-            format!("{}:{name} {}", kind.name(), operations.join(","))
-        });
-        told.collect()
+        line.acls
+            .operations()
+            .unwrap()
+            .into_iter()
+            .map(|((kind, name), operations)| {
+                let operations: Vec<_> = operations.iter().map(|item| item.name()).collect();
+                format!("{}:{name} {}", kind.name(), operations.join(","))
+            })
+            .collect()
     }
 
     #[test]
-    fn a_producer_and_a_consumer_get_what_kafkas_tool_gives_them() {
+    fn producer_and_consumer_shortcuts_match_kafka_acls() {
         let line = "--add --allow-principal User:a --producer --consumer --topic t --group g --transactional-id x --idempotent";
         let expected = [
             "Topic:t READ,WRITE,CREATE,DESCRIBE",
@@ -505,12 +523,12 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_that_means_nothing_for_a_resource_is_refused() {
+    fn unsupported_operation_for_a_resource_is_rejected() {
         let line = "acls --add --topic t --operation ClusterAction";
         let line = Line::try_parse_from(line.split(' ')).unwrap();
         let error = line.acls.operations().unwrap_err().to_string();
         assert!(
-            error.starts_with("CLUSTER_ACTION means nothing for a Topic"),
+            error.starts_with("CLUSTER_ACTION is not a valid operation for a Topic"),
             "{error}"
         );
     }

@@ -1,4 +1,4 @@
-//! `milena broker-api-versions`: what `kafka-broker-api-versions` does.
+//! `milena broker-api-versions`, the equivalent of `kafka-broker-api-versions.sh`.
 
 use std::process::ExitCode;
 
@@ -8,19 +8,20 @@ use serde_json::{Value, json};
 use super::session::{self, SessionArguments};
 use milena_client::{ApiVersion, Node};
 
-/// Nothing but the cluster.
+/// The arguments of `milena broker-api-versions`.
 #[derive(Debug, Args)]
 pub(super) struct ApiVersionsArguments {
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Runs the command.
+/// Runs `milena broker-api-versions`.
 pub(super) fn run(arguments: &ApiVersionsArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let nodes = session.admin.describe_cluster(false).await?.nodes;
         let mut known = session.admin.api_versions().await?;
-        let (mut text, mut json) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut json = Vec::new();
         for node in nodes {
             match known.remove(&node.id) {
                 Some(Ok(known)) => {
@@ -42,21 +43,27 @@ pub(super) fn run(arguments: &ApiVersionsArguments) -> ExitCode {
 
 fn lines(node: &Node, known: &[ApiVersion]) -> String {
     let rack = node.rack.as_deref().unwrap_or("null");
-    let (host, port, id) = (&node.host, node.port, node.id);
+    let host = &node.host;
+    let port = node.port;
+    let id = node.id;
     let fenced = node.is_fenced;
-    let known = known.iter().map(|api| {
-        let name = api.name.unwrap_or("UNKNOWN");
-        let versions = match api.min == api.max {
-            true => api.min.to_string(),
-            false => format!("{} to {}", api.min, api.max),
-        };
-        let usable = match api.usable {
-            Some(usable) => format!("usable: {usable}"),
-            None => "unusable: node too new or too old".to_owned(),
-        };
-        format!("\t{name}({}): {versions} [{usable}]", api.api_key)
-    });
-    let known = known.collect::<Vec<_>>().join(",\n");
+    let known = known
+        .iter()
+        .map(|api| {
+            let name = api.name.unwrap_or("UNKNOWN");
+            let versions = if api.min == api.max {
+                api.min.to_string()
+            } else {
+                format!("{} to {}", api.min, api.max)
+            };
+            let usable = match api.usable {
+                Some(usable) => format!("usable: {usable}"),
+                None => "unusable: node too new or too old".to_owned(),
+            };
+            format!("\t{name}({}): {versions} [{usable}]", api.api_key)
+        })
+        .collect::<Vec<_>>()
+        .join(",\n");
     format!("{host}:{port} (id: {id} rack: {rack} isFenced: {fenced}) -> (\n{known}\n)\n")
 }
 

@@ -1,4 +1,4 @@
-//! `milena brokers`: what `kafka-cluster` does.
+//! `milena brokers`, the equivalent of `kafka-cluster.sh`.
 
 use std::process::ExitCode;
 
@@ -9,7 +9,7 @@ use super::session::{self, Done, Session, SessionArguments};
 use super::table::Table;
 use milena_wire::model::BrokerId;
 
-/// What is asked of a cluster. Without an action its brokers are listed.
+/// The arguments of `milena brokers`. Without a subcommand it lists the brokers.
 #[derive(Debug, Args)]
 pub(super) struct BrokersArguments {
     #[command(subcommand)]
@@ -20,23 +20,23 @@ pub(super) struct BrokersArguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Print the id of the cluster.
+    /// Print the cluster ID.
     ClusterId,
-    /// Show where each broker listens.
+    /// List the brokers and their addresses (default).
     ListEndpoints {
-        /// Also those that start, have stopped or are silent
+        /// Include fenced brokers, which are starting, stopped or unresponsive
         #[arg(long)]
         include_fenced_brokers: bool,
     },
-    /// Forget a broker that will not come back.
+    /// Unregister a broker that has been permanently removed.
     Unregister {
-        /// Its node.id
+        /// ID of the broker (node.id)
         #[arg(long, short)]
         id: i32,
     },
 }
 
-/// Runs the command.
+/// Runs `milena brokers`.
 pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         match arguments.action {
@@ -74,9 +74,10 @@ async fn list(session: &Session, with_fenced: bool) -> Done {
             "broker".to_owned(),
         ]);
     }
-    match session.is_json() {
-        true => session.print_json(&table.json(&["ID", "PORT"])),
-        false => session.print_table(&table),
+    if session.is_json() {
+        session.print_json(&table.json(&["ID", "PORT"]))
+    } else {
+        session.print_table(&table)
     }
     Ok(())
 }

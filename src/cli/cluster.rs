@@ -1,8 +1,8 @@
-//! `milena cluster`: several brokers on this machine that are one cluster, each a process of its own, so
-//! that one of them can be killed.
+//! `milena cluster`: runs a local cluster with one process per broker, so that brokers can be
+//! killed individually.
 //!
-//! Writes a `server.properties` for each at the first start and finds them at the next; `milena FILE`
-//! runs one of them alone. Invariant: no broker outlives this process.
+//! The first start writes a properties file for each broker and later starts reuse them.
+//! `milena FILE` runs a single one of these brokers. No broker outlives this process.
 
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -19,49 +19,50 @@ use super::fail;
 use super::stops::Stops;
 use crate::config::properties::parse;
 
-/// How many there are where nobody says otherwise.
+/// The default number of brokers.
 const BROKERS: u16 = 3;
-/// The first port for clients, and that for other brokers.
+/// The first port to try for client listeners and for controller listeners.
 const FIRST_PORTS: (u16, u16) = (9092, 19092);
-/// How often it is looked whether a broker has ended.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The interval at which the broker processes are checked for exit.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What brokers log here: not their whole configuration, which is in their files.
+/// The default log filter. It hides each broker's configuration dump, since the settings are in its
+/// file.
 const LOG_LEVEL: &str = "info,milena::cli=warn";
 
-/// How a cluster is run.
+/// The arguments of `milena cluster`.
 #[derive(Debug, Args)]
 pub(super) struct ClusterArguments {
-    /// How many brokers [default: as many as DIR has, or 3]
+    /// Number of brokers [default: the number already in DIR, or 3]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=99))]
     nodes: Option<u16>,
-    /// Where their data and their server.properties files are kept, and found again
+    /// Directory for the brokers' data and properties files; reused on the next start
     #[arg(long, value_name = "DIR", default_value = "milena-cluster")]
     dir: PathBuf,
-    /// A key for all of them; may be repeated
+    /// Set a configuration key on all brokers (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
-    /// What they log: error, warn, info, debug, trace or off, or by module
+    /// Log level of the brokers: error, warn, info, debug, trace or off, optionally per module
     #[arg(long, value_name = "LEVEL", default_value = LOG_LEVEL)]
     log_level: String,
 }
 
-/// Runs the cluster until it is told to stop, or has ended.
+/// Runs the cluster until a stop signal arrives or all brokers have exited.
 pub(super) fn run(arguments: &ClusterArguments) -> ExitCode {
     let files = match find_files(arguments) {
-        Ok(files) if files.is_empty() => make_files(arguments),
+        Ok(files) if files.is_empty() => create_files(arguments),
         found => found,
     };
     let files = match files {
         Ok(files) => files,
-        Err(sentence) => return fail(&sentence),
+        Err(message) => return fail(&message),
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     match runtime {
-        Ok(runtime) => runtime.block_on(watch(arguments, files)),
-        Err(error) => fail(&format!("the cluster cannot be watched: {error}")),
+        Ok(runtime) => runtime.block_on(supervise(arguments, files)),
+        Err(error) => fail(&format!("cannot start the async runtime: {error}")),
     }
 }
 
@@ -69,33 +70,38 @@ fn file_of(directory: &Path, id: u16) -> PathBuf {
     directory.join(format!("broker-{id}.properties"))
 }
 
-/// The files of an earlier start, if there are any. The error is a sentence.
+/// Returns the properties files of an earlier start, if there are any.
 fn find_files(arguments: &ClusterArguments) -> Result<Vec<PathBuf>, String> {
-    let all = (1..).map(|id| file_of(&arguments.dir, id));
-    let found: Vec<PathBuf> = all.take_while(|file| file.exists()).collect();
+    let found: Vec<PathBuf> = (1..)
+        .map(|id| file_of(&arguments.dir, id))
+        .take_while(|file| file.exists())
+        .collect();
     let wanted = arguments.nodes.map_or(found.len(), usize::from);
     match found.len() {
         0 => Ok(found),
         count if count == wanted => Ok(found),
         count => Err(format!(
-            "{} has a cluster of {count} brokers; leave out --nodes, or name another --dir",
+            "{} already contains a cluster of {count} brokers; omit --nodes, or choose another --dir",
             arguments.dir.display()
         )),
     }
 }
 
-/// Chooses ports, and writes a file for each broker.
-fn make_files(arguments: &ClusterArguments) -> Result<Vec<PathBuf>, String> {
+/// Chooses free ports and writes a properties file for each broker.
+fn create_files(arguments: &ClusterArguments) -> Result<Vec<PathBuf>, String> {
     let directory = std::path::absolute(&arguments.dir).unwrap_or_else(|_| arguments.dir.clone());
     let brokers = arguments.nodes.unwrap_or(BROKERS);
     let ports = |first: u16| -> Vec<u16> {
-        let free = (first..).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
-        free.take(usize::from(brokers)).collect()
+        (first..)
+            .filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+            .take(usize::from(brokers))
+            .collect()
     };
-    let (clients, voters) = (ports(FIRST_PORTS.0), ports(FIRST_PORTS.1));
+    let clients = ports(FIRST_PORTS.0);
+    let voters = ports(FIRST_PORTS.1);
     std::fs::create_dir_all(&directory).map_err(|error| {
         format!(
-            "{} cannot be made: {error}; name another --dir",
+            "cannot create {}: {error}; choose another --dir",
             directory.display()
         )
     })?;
@@ -103,7 +109,7 @@ fn make_files(arguments: &ClusterArguments) -> Result<Vec<PathBuf>, String> {
         let file = file_of(&arguments.dir, id);
         std::fs::write(&file, properties(id, port, &voters, &directory)).map_err(|error| {
             format!(
-                "{} cannot be written: {error}; name another --dir",
+                "cannot write {}: {error}; choose another --dir",
                 file.display()
             )
         })?;
@@ -112,7 +118,7 @@ fn make_files(arguments: &ClusterArguments) -> Result<Vec<PathBuf>, String> {
     (1..).zip(clients).map(write).collect()
 }
 
-/// The configuration of one broker.
+/// Returns the contents of one broker's properties file.
 fn properties(id: u16, port: u16, voters: &[u16], directory: &Path) -> String {
     let voter = |(id, port): (usize, &u16)| format!("{}@127.0.0.1:{port}", id + 1);
     let all: Vec<String> = voters.iter().enumerate().map(voter).collect();
@@ -126,7 +132,7 @@ node.id={id}
 listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{own}
 log.dirs={log_dir}
 
-# The same on every broker: who takes part, and how safe records are.
+# Identical on every broker: the quorum voters and the replication defaults.
 controller.quorum.voters={}
 default.replication.factor={replicas}
 min.insync.replicas={}
@@ -136,19 +142,19 @@ min.insync.replicas={}
     )
 }
 
-/// Where clients reach a broker, as its file says.
+/// Returns the client address from a broker's properties file.
 fn client_address(file: &Path) -> Option<String> {
     let bytes = std::fs::read(file).ok()?;
     let properties = parse(&file.display().to_string(), &bytes).ok()?;
     let listeners = properties
         .into_iter()
         .rev()
-        .find(|one| one.name == "listeners")?;
+        .find(|item| item.name == "listeners")?;
     let (_, address) = listeners.value.split(',').next()?.split_once("://")?;
     Some(address.to_owned())
 }
 
-/// A broker's process.
+/// A broker child process.
 struct Broker {
     id: usize,
     file: PathBuf,
@@ -157,7 +163,8 @@ struct Broker {
 }
 
 impl Broker {
-    /// Starts it; what it says is written with its name in front, and its ready line is told.
+    /// Spawns a broker, forwards its output with a prefix, and sends its id to `ready` when it
+    /// prints its ready line.
     fn start(
         id: usize,
         file: PathBuf,
@@ -170,7 +177,7 @@ impl Broker {
         for text in &arguments.overrides {
             command.args(["--override", text]);
         }
-        // Ctrl-C is for this process, which then stops them.
+        // A separate process group keeps Ctrl-C from reaching the brokers; this process stops them.
         command.process_group(0).stdin(Stdio::null());
         let mut process = command
             .stdout(Stdio::piped())
@@ -178,14 +185,14 @@ impl Broker {
             .spawn()?;
         let ready = ready.clone();
         if let Some(output) = process.stdout.take() {
-            let tell = move || {
-                // Nobody waits for it once the cluster stops.
+            let on_line = move || {
+                // The receiver is gone once the cluster is stopping.
                 let _ = ready.send(id);
             };
-            pass_on(id, output, std::io::stdout(), tell);
+            forward_output(id, output, std::io::stdout(), on_line);
         }
         if let Some(errors) = process.stderr.take() {
-            pass_on(id, errors, std::io::stderr(), || ());
+            forward_output(id, errors, std::io::stderr(), || ());
         }
         Ok(Broker {
             id,
@@ -196,14 +203,14 @@ impl Broker {
     }
 
     fn stop(&self) {
-        // Until its end was seen its number is given to nobody else.
+        // The pid cannot be reused until the child has been reaped.
         if !self.has_ended {
             let _ = kill_process(Pid::from_child(&self.process), Signal::TERM);
         }
     }
 
-    /// Whether it has ended now, and how.
-    fn look(&mut self) -> Option<std::process::ExitStatus> {
+    /// Returns the exit status once, on the first call after the process has exited.
+    fn reap(&mut self) -> Option<std::process::ExitStatus> {
         let status = self
             .process
             .try_wait()
@@ -215,33 +222,34 @@ impl Broker {
     }
 }
 
-/// Writes each line of a broker with its name in front, and tells of it, on a thread of its own.
-fn pass_on(
+/// Spawns a thread that copies a broker's output, prefixing each line with its name and running a
+/// callback per line.
+fn forward_output(
     id: usize,
     from: impl Read + Send + 'static,
     mut to: impl Write + Send + 'static,
-    told: impl Fn() + Send + 'static,
+    on_line: impl Fn() + Send + 'static,
 ) {
     std::thread::spawn(move || {
         for line in BufReader::new(from).lines().map_while(Result::ok) {
-            // Nobody has to read it.
+            // The reader may have closed the pipe.
             let _ = writeln!(to, "broker-{id} | {line}");
-            told();
+            on_line();
         }
     });
 }
 
-fn say(sentence: &str) {
-    let _ = writeln!(std::io::stdout().lock(), "{sentence}");
+fn print_line(message: &str) {
+    let _ = writeln!(std::io::stdout().lock(), "{message}");
 }
 
-/// All brokers of this process.
+/// The brokers that this process supervises.
 struct Cluster {
     brokers: Vec<Broker>,
-    /// Where clients reach it.
+    /// The bootstrap addresses for clients.
     addresses: String,
     directory: PathBuf,
-    /// How many are not ready yet.
+    /// The number of brokers that are not ready yet.
     starting: usize,
     is_stopping: bool,
     has_failed: bool,
@@ -253,11 +261,11 @@ impl Cluster {
         self.brokers.iter().for_each(Broker::stop);
     }
 
-    fn one_is_ready(&mut self) {
+    fn handle_ready(&mut self) {
         self.starting = self.starting.saturating_sub(1);
         if self.starting == 0 && !self.is_stopping {
-            say(&format!(
-                "{} brokers are one cluster: clients connect to {}; data and configuration are in {}; Ctrl-C stops all",
+            print_line(&format!(
+                "cluster of {} brokers is ready: clients connect to {}; data and configuration are in {}; press Ctrl-C to stop",
                 self.brokers.len(),
                 self.addresses,
                 self.directory.display()
@@ -265,10 +273,10 @@ impl Cluster {
         }
     }
 
-    /// Looks who has ended, and says whether all have.
-    fn look(&mut self) -> bool {
+    /// Handles the brokers that have exited, and returns whether all of them have.
+    fn reap(&mut self) -> bool {
         let ended = self.brokers.iter_mut().filter_map(|broker| {
-            let status = broker.look()?;
+            let status = broker.reap()?;
             Some((broker.id, broker.file.display().to_string(), status))
         });
         for (id, file, status) in ended.collect::<Vec<_>>() {
@@ -277,13 +285,13 @@ impl Cluster {
                 continue;
             }
             if self.starting > 0 {
-                say(&format!(
-                    "broker-{id} did not start, and says why above; the others are stopped"
+                print_line(&format!(
+                    "broker-{id} failed to start (see its log above); stopping the other brokers"
                 ));
                 self.stop();
             } else {
-                say(&format!(
-                    "broker-{id} has ended ({status}); milena {file} starts it again"
+                print_line(&format!(
+                    "broker-{id} exited ({status}); restart it with: milena {file}"
                 ));
             }
         }
@@ -291,13 +299,13 @@ impl Cluster {
     }
 }
 
-async fn watch(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCode {
+async fn supervise(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCode {
     let mut stops = match Stops::listen() {
         Ok(stops) => stops,
-        Err(error) => return fail(&format!("signals cannot be caught: {error}")),
+        Err(error) => return fail(&format!("cannot install signal handlers: {error}")),
     };
     let addresses = files.iter().filter_map(|file| client_address(file));
-    let (tell_ready, mut ready) = mpsc::unbounded_channel();
+    let (ready_sender, mut ready) = mpsc::unbounded_channel();
     let mut cluster = Cluster {
         brokers: Vec::new(),
         addresses: addresses.collect::<Vec<_>>().join(","),
@@ -307,28 +315,29 @@ async fn watch(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCode {
         has_failed: false,
     };
     for (id, file) in (1..).zip(files) {
-        match Broker::start(id, file, arguments, &tell_ready) {
+        match Broker::start(id, file, arguments, &ready_sender) {
             Ok(broker) => cluster.brokers.push(broker),
             Err(error) => {
                 cluster.stop();
-                return fail(&format!("broker-{id} cannot be started: {error}"));
+                return fail(&format!("cannot start broker-{id}: {error}"));
             }
         }
     }
-    while !cluster.look() {
+    while !cluster.reap() {
         tokio::select! {
             biased;
             (name, _) = stops.next() => {
-                say(&format!("{name}: all brokers stop; a second one ends them at once"));
+                print_line(&format!("received {name}: stopping all brokers; send it again to stop them immediately"));
                 cluster.stop();
             }
-            Some(_) = ready.recv() => cluster.one_is_ready(),
-            () = tokio::time::sleep(LOOK_AGAIN) => {}
+            Some(_) = ready.recv() => cluster.handle_ready(),
+            () = tokio::time::sleep(EXIT_POLL_INTERVAL) => {}
         }
     }
-    match cluster.has_failed {
-        true => ExitCode::FAILURE,
-        false => ExitCode::SUCCESS,
+    if cluster.has_failed {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
     }
 }
 
@@ -337,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_files_that_are_written_are_those_in_config() {
+    fn generated_files_match_the_examples_in_config() {
         let shipped = [
             include_str!("../../config/broker-1.properties"),
             include_str!("../../config/broker-2.properties"),

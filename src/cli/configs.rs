@@ -1,5 +1,5 @@
-//! `milena configs`: what `kafka-configs` does for topics, brokers, loggers, groups and client metrics, and
-//! with `quotas` and `users` for users, client ids and addresses.
+//! `milena configs`, the equivalent of `kafka-configs.sh`. Client quotas are handled by `quotas`
+//! and SCRAM credentials by `users`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,61 +18,61 @@ use milena_client::{
 };
 use milena_security::QuotaName;
 
-/// Whose configuration is shown or changed. Without an action it is shown.
+/// The arguments of `milena configs`.
 #[derive(Debug, Args)]
 pub(super) struct ConfigsArguments {
-    /// Show the values that were set
+    /// Show the values that are set for the entity (default)
     #[arg(long, group = "action")]
     describe: bool,
-    /// Change values
+    /// Set or delete values
     #[arg(long, group = "action")]
     alter: bool,
-    /// Show every key, also those with their defaults
+    /// Show all keys, including those with default values
     #[arg(long)]
     all: bool,
     #[command(flatten)]
     entity: EntityArguments,
-    /// Values to be set: k1=v1,k2=[v2,v3]
+    /// Values to set, as k1=v1,k2=[v2,v3] (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     add_config: Vec<String>,
-    /// A properties file with values to be set
+    /// Properties file with values to set
     #[arg(long, value_name = "FILE")]
     add_config_file: Option<PathBuf>,
-    /// Keys that get their defaults again, with commas in between
+    /// Comma-separated keys to reset to their defaults
     #[arg(long, value_name = "KEYS", value_delimiter = ',')]
     delete_config: Vec<String>,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Whose configuration.
+/// Selects the entity to describe or alter.
 #[derive(Debug, Args)]
 struct EntityArguments {
-    /// What kind of thing, all of them without a name; users and clients may stand together
+    /// Entity type; without a name, all entities of the type. Users and clients can be combined
     #[arg(long, value_enum, value_name = "TYPE")]
     entity_type: Vec<EntityType>,
-    /// Its name, or a broker's id
+    /// Entity name, or the ID of a broker
     #[arg(long, value_name = "NAME", requires = "entity_type")]
     entity_name: Vec<String>,
-    /// What holds for all that have nothing of their own
+    /// Select the defaults for the entity type
     #[arg(long, requires = "entity_type", action = ArgAction::Count)]
     entity_default: u8,
-    /// The same as --entity-type topics --entity-name
+    /// Shorthand for --entity-type topics --entity-name NAME
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// The same as --entity-type brokers --entity-name
+    /// Shorthand for --entity-type brokers --entity-name ID
     #[arg(long, value_name = "ID")]
     broker: Option<String>,
-    /// The same as --entity-type brokers --entity-default
+    /// Shorthand for --entity-type brokers --entity-default
     #[arg(long)]
     broker_defaults: bool,
-    /// The same as --entity-type broker-loggers --entity-name
+    /// Shorthand for --entity-type broker-loggers --entity-name ID
     #[arg(long, value_name = "ID")]
     broker_logger: Option<String>,
-    /// The same as --entity-type groups --entity-name
+    /// Shorthand for --entity-type groups --entity-name ID
     #[arg(long, value_name = "ID")]
     group: Option<String>,
-    /// The same as --entity-type client-metrics --entity-name
+    /// Shorthand for --entity-type client-metrics --entity-name NAME
     #[arg(long, value_name = "NAME")]
     client_metrics: Option<String>,
     #[command(flatten)]
@@ -91,7 +91,7 @@ enum EntityType {
     Ips,
 }
 
-/// What things of a type have.
+/// Whether an entity type has a configuration or client quotas.
 enum Has {
     Configs(ConfigResourceType),
     Quotas(QuotaKind),
@@ -112,7 +112,7 @@ impl EntityType {
     }
 }
 
-/// Runs the command.
+/// Runs `milena configs`.
 pub(super) fn run(arguments: &ConfigsArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let is_change = arguments.alter
@@ -121,10 +121,15 @@ pub(super) fn run(arguments: &ConfigsArguments) -> ExitCode {
             || arguments.add_config_file.is_some();
         let quotas = arguments.entity.quotas(std::env::args())?;
         match (quotas, is_change && !arguments.describe) {
-            (Some(named), true) => match (&named[..], arguments.is_about_passwords()) {
+            (Some(named), true) => match (&named[..], arguments.alters_credentials()) {
                 ([(QuotaKind::Users, Some(QuotaName::Named(user)))], true) => {
-                    let (added, deleted) = (&arguments.add_config, &arguments.delete_config);
-                    users::alter(session, user, added, deleted).await
+                    users::alter(
+                        session,
+                        user,
+                        &arguments.add_config,
+                        &arguments.delete_config,
+                    )
+                    .await
                 }
                 _ => quotas::alter(session, &named, changes(arguments)?).await,
             },
@@ -136,19 +141,21 @@ pub(super) fn run(arguments: &ConfigsArguments) -> ExitCode {
 }
 
 impl ConfigsArguments {
-    /// Whether it is about what users log in with, not about quotas.
-    fn is_about_passwords(&self) -> bool {
-        let mut given = self.add_config.iter().chain(&self.delete_config);
-        given.any(|text| text.trim_start().starts_with("SCRAM-"))
+    /// Returns whether the arguments change SCRAM credentials rather than quotas.
+    fn alters_credentials(&self) -> bool {
+        self.add_config
+            .iter()
+            .chain(&self.delete_config)
+            .any(|text| text.trim_start().starts_with("SCRAM-"))
     }
 }
 
-const ONE_AT_A_TIME: &str =
-    "one thing at a time: leave out all but one of --topic, --broker, --group and --entity-type";
+const MULTIPLE_ENTITIES: &str =
+    "more than one entity specified; use only one of --topic, --broker, --group and --entity-type";
 
 impl EntityArguments {
-    /// Whose quotas, if it is about quotas. Names and defaults belong to the types in the order of the command
-    /// line, as in Kafka's tool.
+    /// Returns the quota entity, if the arguments select one. As in Kafka's tool, names and
+    /// defaults are paired with entity types in command-line order.
     fn quotas(&self, line: impl Iterator<Item = String>) -> Result<Option<Named>, Failure> {
         let mut names = self.entity_name.iter().cloned().map(QuotaName::Named);
         let mut given = line.filter_map(|argument| match argument.split('=').next() {
@@ -160,14 +167,16 @@ impl EntityArguments {
         for entity in &self.entity_type {
             match entity.has() {
                 Has::Quotas(kind) => named.push((kind, given.next())),
-                Has::Configs(_) if self.entity_type.len() > 1 => return Err(ONE_AT_A_TIME.into()),
+                Has::Configs(_) if self.entity_type.len() > 1 => {
+                    return Err(MULTIPLE_ENTITIES.into());
+                }
                 Has::Configs(_) => {}
             }
         }
         Ok(Some(named).filter(|named| !named.is_empty()))
     }
 
-    /// What kind of thing, and which of them; `None` is all.
+    /// Returns the selected resource type and name. `None` selects all resources of the type.
     fn find(&self) -> Result<(ConfigResourceType, Option<&str>), Failure> {
         let named = [
             (ConfigResourceType::Topic, &self.topic),
@@ -176,15 +185,19 @@ impl EntityArguments {
             (ConfigResourceType::Group, &self.group),
             (ConfigResourceType::ClientMetrics, &self.client_metrics),
         ];
-        let named = named.into_iter();
-        let named = named.filter_map(|(kind, name)| Some((kind, Some(name.as_deref()?))));
-        let named: Vec<_> = named.collect();
+        let named: Vec<_> = named
+            .into_iter()
+            .filter_map(|(kind, name)| Some((kind, Some(name.as_deref()?))))
+            .collect();
         let mut names = named
             .iter()
             .filter_map(|(_, name)| *name)
             .chain(self.entity_name.iter().map(String::as_str));
         if names.any(str::is_empty) {
-            return Err("an empty name means nothing; --broker-defaults is for all brokers".into());
+            return Err(
+                "the entity name is empty; use --broker-defaults for the defaults of all brokers"
+                    .into(),
+            );
         }
         let defaults = (ConfigResourceType::Broker, Some(""));
         let by_type = self.entity_type.first().and_then(|entity| {
@@ -199,13 +212,13 @@ impl EntityArguments {
         let mut all = named.into_iter().chain(defaults).chain(by_type);
         match (all.next(), all.next()) {
             (Some(found), None) => Ok(found),
-            (None, _) => Err("whose configuration? Add --topic NAME, --broker ID, --broker-defaults or --group ID".into()),
-            (Some(_), Some(_)) => Err(ONE_AT_A_TIME.into()),
+            (None, _) => Err("no entity specified; add --topic NAME, --broker ID, --broker-defaults or --group ID".into()),
+            (Some(_), Some(_)) => Err(MULTIPLE_ENTITIES.into()),
         }
     }
 }
 
-/// How Kafka's tool calls a thing.
+/// Returns the name that Kafka's tool prints for a resource.
 fn title(resource: &ConfigResource) -> String {
     let kind = match resource.resource_type {
         ConfigResourceType::Topic => "topic",
@@ -220,8 +233,8 @@ fn title(resource: &ConfigResource) -> String {
     format!("{kind} {}", resource.name)
 }
 
-/// All things of a kind.
-async fn everything(
+/// Lists all resources of a type.
+async fn all_resources(
     session: &Session,
     kind: ConfigResourceType,
 ) -> Result<Vec<ConfigResource>, Failure> {
@@ -239,10 +252,15 @@ async fn everything(
         }
         ConfigResourceType::Group => {
             let groups = admin.list_groups(GroupFilter::default()).await?;
-            let groups = groups.into_values().flatten().flatten();
-            let running = groups.map(|group| group.group_id);
-            let configured = admin.list_config_resources(vec![ConfigResourceType::Group]);
-            let configured = configured.await?.into_iter().map(|one| one.name);
+            let running = groups
+                .into_values()
+                .flatten()
+                .flatten()
+                .map(|group| group.group_id);
+            let configured = admin
+                .list_config_resources(vec![ConfigResourceType::Group])
+                .await?;
+            let configured = configured.into_iter().map(|item| item.name);
             let mut names: Vec<String> = running.chain(configured).collect();
             names.sort();
             names.dedup();
@@ -251,14 +269,14 @@ async fn everything(
         ConfigResourceType::ClientMetrics => {
             let types = vec![ConfigResourceType::ClientMetrics];
             let found = admin.list_config_resources(types).await?;
-            found.into_iter().map(|one| one.name).collect()
+            found.into_iter().map(|item| item.name).collect()
         }
     };
     let resource = |name| ConfigResource::new(kind, name);
     Ok(names.into_iter().map(resource).collect())
 }
 
-/// Whether a value was set for this thing, not for all or by nobody.
+/// Returns whether a value is set on this resource itself, rather than inherited.
 fn is_own(resource: &ConfigResource, source: ConfigSource) -> bool {
     match resource.resource_type {
         ConfigResourceType::Topic => source == ConfigSource::DynamicTopicConfig,
@@ -276,17 +294,18 @@ async fn describe(session: &Session, arguments: &ConfigsArguments) -> Done {
     let (kind, name) = arguments.entity.find()?;
     let resources = match name {
         Some(name) => vec![ConfigResource::new(kind, name)],
-        None => everything(session, kind).await?,
+        None => all_resources(session, kind).await?,
     };
     if let (ConfigResourceType::Topic, Some(name)) = (kind, name) {
         let topics = session.admin.list_topics().await?;
         let names: Vec<String> = topics.into_iter().map(|topic| topic.name).collect();
-        if !names.iter().any(|one| one == name) {
+        if !names.iter().any(|item| item == name) {
             return Err(missing("topic", name, &names).into());
         }
     }
     let mut described = session.admin.describe_configs(resources.clone()).await?;
-    let (mut text, mut json) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut json = Vec::new();
     for resource in resources {
         let entries = match described.remove(&resource) {
             Some(Ok(entries)) => entries,
@@ -296,9 +315,10 @@ async fn describe(session: &Session, arguments: &ConfigsArguments) -> Done {
             }
             None => Vec::new(),
         };
-        let shown = entries.into_iter();
-        let shown = shown.filter(|entry| arguments.all || is_own(&resource, entry.source));
-        let shown: Vec<ConfigEntry> = shown.collect();
+        let shown: Vec<ConfigEntry> = entries
+            .into_iter()
+            .filter(|entry| arguments.all || is_own(&resource, entry.source))
+            .collect();
         text.push_str(&lines(&resource, arguments.all, &shown));
         json.push(to_json(&resource, &shown));
     }
@@ -316,14 +336,15 @@ fn lines(resource: &ConfigResource, is_all: bool, entries: &[ConfigEntry]) -> St
         (false, true) => "Default",
         (false, false) => "Dynamic",
     };
-    // A secret has no value.
+    // Sensitive entries have no value.
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
     let mut lines = format!("{which} configs for {} are:\n", title(resource));
     for entry in entries {
-        let synonyms = entry.synonyms.iter();
-        let synonyms =
-            synonyms.map(|one| format!("{}:{}={}", one.source, one.name, value(&one.value)));
-        let synonyms: Vec<String> = synonyms.collect();
+        let synonyms: Vec<String> = entry
+            .synonyms
+            .iter()
+            .map(|item| format!("{}:{}={}", item.source, item.name, value(&item.value)))
+            .collect();
         lines.push_str(&format!(
             "  {}={} sensitive={} synonyms={{{}}}\n",
             entry.name,
@@ -351,14 +372,14 @@ fn to_json(resource: &ConfigResource, entries: &[ConfigEntry]) -> Value {
     })
 }
 
-/// What is to become of each key.
+/// Collects the requested operation for each key.
 fn changes(arguments: &ConfigsArguments) -> Result<BTreeMap<String, AlterConfigOp>, Failure> {
     let mut changes = BTreeMap::new();
     if let Some(path) = &arguments.add_config_file {
         let name = path.display().to_string();
         let found = properties::parse(&name, &read_file(path)?);
-        for one in found.map_err(|error| error.to_string())? {
-            changes.insert(one.name, AlterConfigOp::Set(one.value));
+        for item in found.map_err(|error| error.to_string())? {
+            changes.insert(item.name, AlterConfigOp::Set(item.value));
         }
     }
     for text in &arguments.add_config {
@@ -370,23 +391,25 @@ fn changes(arguments: &ConfigsArguments) -> Result<BTreeMap<String, AlterConfigO
         changes.insert(key.trim().to_owned(), AlterConfigOp::Delete);
     }
     if changes.is_empty() {
-        return Err("what is to change? Add --add-config KEY=VALUE or --delete-config KEY".into());
+        return Err("nothing to change; add --add-config KEY=VALUE or --delete-config KEY".into());
     }
     Ok(changes)
 }
 
 async fn alter(session: &Session, arguments: &ConfigsArguments) -> Done {
     let (kind, name) = arguments.entity.find()?;
-    let name =
-        name.ok_or("which one? Add --entity-name NAME, or --entity-default for all brokers")?;
+    let name = name.ok_or(
+        "no entity name specified; add --entity-name NAME, or --entity-default for all brokers",
+    )?;
     let resource = ConfigResource::new(kind, name);
     let changes = BTreeMap::from([(resource, changes(arguments)?)]);
     let altered = session.admin.incremental_alter_configs(changes, false);
     for (resource, altered) in altered.await? {
         altered?;
-        let default = match resource.name.is_empty() {
-            true => "default ",
-            false => "",
+        let default = if resource.name.is_empty() {
+            "default "
+        } else {
+            ""
         };
         let title = title(&resource);
         session.print(&format!(
@@ -396,26 +419,31 @@ async fn alter(session: &Session, arguments: &ConfigsArguments) -> Done {
     Ok(())
 }
 
-/// `k1=v1,k2=[v2,v3]`: commas in brackets belong to the value. The error is a sentence.
+/// Parses `k1=v1,k2=[v2,v3]`. Commas inside brackets belong to the value.
 fn assignments(text: &str) -> Result<Vec<(String, String)>, String> {
-    let (mut parts, mut part, mut is_list) = (Vec::new(), String::new(), false);
-    for letter in text.chars() {
-        match letter {
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut is_list = false;
+    for character in text.chars() {
+        match character {
             '[' => is_list = true,
             ']' => is_list = false,
             ',' if !is_list => parts.push(std::mem::take(&mut part)),
-            _ => part.push(letter),
+            _ => part.push(character),
         }
     }
     parts.push(part);
     let pair = |part: String| {
         // The error does not quote the part, which may be the rest of a password with a comma.
-        let sentence = "an entry of --add-config is not key=value; put a value that contains commas in brackets, as in cleanup.policy=[compact,delete]";
-        let (key, value) = part.split_once('=').ok_or(sentence)?;
+        let message = "an entry of --add-config is not key=value; put a value that contains commas in brackets, as in cleanup.policy=[compact,delete]";
+        let (key, value) = part.split_once('=').ok_or(message)?;
         Ok((key.trim().to_owned(), value.trim().to_owned()))
     };
-    let parts = parts.into_iter().filter(|part| !part.trim().is_empty());
-    parts.map(pair).collect()
+    parts
+        .into_iter()
+        .filter(|part| !part.trim().is_empty())
+        .map(pair)
+        .collect()
 }
 
 #[cfg(test)]
@@ -423,7 +451,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_belong_to_the_types_of_quotas_in_their_order() {
+    fn entity_names_pair_with_quota_types_in_order() {
         #[derive(clap::Parser)]
         struct Line {
             #[command(flatten)]
@@ -435,11 +463,9 @@ mod tests {
             parsed.entity.quotas(line).unwrap_or_default()
         };
         let name = |name: &str| Some(QuotaName::Named(name.to_owned()));
-        let (users, clients, default) = (
-            QuotaKind::Users,
-            QuotaKind::Clients,
-            Some(QuotaName::Default),
-        );
+        let users = QuotaKind::Users;
+        let clients = QuotaKind::Clients;
+        let default = Some(QuotaName::Default);
         assert_eq!(
             find("x --entity-type users --entity-default --entity-type clients --entity-name=c"),
             Some(vec![(users, default.clone()), (clients, name("c"))])
@@ -456,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_stand_in_brackets() {
+    fn bracketed_values_may_contain_commas() {
         let found = assignments("retention.ms=5, cleanup.policy=[delete,compact],a=").unwrap();
         let expected = [
             ("retention.ms", "5"),

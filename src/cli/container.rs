@@ -57,7 +57,7 @@ pub(super) fn secret_variables(explicit: &[Variable]) -> Result<Vec<Variable>, S
 
 /// Returns a warning if the image's default log directory contains data that the configuration does not use.
 pub(super) fn unused_volume(defaults: &[Variable], log_dirs: &LogDirsConfig) -> Option<Notice> {
-    let default = defaults.iter().find(|one| one.key == "log.dirs")?;
+    let default = defaults.iter().find(|item| item.key == "log.dirs")?;
     let volume = Path::new(&default.value).canonicalize().ok()?;
     let is_used = log_dirs
         .directories

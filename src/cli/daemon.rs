@@ -24,10 +24,10 @@ const START_SCRIPT: &str = "kafka-server-start";
 /// Selects the brokers to stop.
 #[derive(Debug, Args)]
 pub(super) struct StopArguments {
-    /// Only the node with this node.id
+    /// Stop only the node with this node.id
     #[arg(long, value_name = "ID")]
     node_id: Option<String>,
-    /// Only nodes with these process.roles
+    /// Stop only nodes with these process.roles
     #[arg(long, value_name = "ROLES")]
     process_role: Option<String>,
 }
@@ -87,7 +87,8 @@ fn spawn(log: &Path) -> std::io::Result<u32> {
     Ok(child.id())
 }
 
-/// Sends `$SIGNAL`, or SIGTERM, to the selected brokers. As Kafka's script, it does not wait for their end.
+/// Sends `$SIGNAL`, or SIGTERM, to the selected brokers. Like Kafka's script, it does not wait for
+/// them to exit.
 pub(super) fn stop(arguments: &StopArguments) -> ExitCode {
     let name = std::env::var("SIGNAL").unwrap_or_default();
     let signal = match name.trim_start_matches("SIG") {
@@ -148,7 +149,7 @@ impl Process {
         Some(Process {
             pid,
             arguments: arguments
-                .map(|one| OsStr::from_bytes(one).to_owned())
+                .map(|item| OsStr::from_bytes(item).to_owned())
                 .collect(),
         })
     }
@@ -158,8 +159,10 @@ impl Process {
     }
 
     fn all() -> impl Iterator<Item = Process> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries
+        fs::read_dir("/proc")
+            .into_iter()
+            .flatten()
+            .flatten()
             .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
             .filter_map(Pid::from_raw)
             .filter_map(Process::read)
@@ -170,8 +173,11 @@ impl Process {
     }
 
     fn is_start_script(&self) -> bool {
-        let program = self.arguments.first().map(Path::new);
-        program.and_then(names::script_name) == Some(START_SCRIPT)
+        self.arguments
+            .first()
+            .map(Path::new)
+            .and_then(names::script_name)
+            == Some(START_SCRIPT)
     }
 
     /// Returns the directory of the link through which the process was started.

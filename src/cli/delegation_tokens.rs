@@ -1,4 +1,5 @@
-//! `milena delegation-tokens`: what `kafka-delegation-tokens` does. Times are in UTC.
+//! `milena delegation-tokens`, the equivalent of `kafka-delegation-tokens.sh`. Times are printed in
+//! UTC.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,59 +14,57 @@ use milena_client::DelegationToken;
 use milena_security::Principal;
 use milena_wire::model::Timestamp;
 
-/// What is to be done with which token. Without an action they are described.
+/// The arguments of `milena delegation-tokens`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
 pub(super) struct TokensArguments {
-    /// Make a token
+    /// Create a token
     #[arg(long, group = "action")]
     create: bool,
-    /// Have a token hold for longer
+    /// Renew a token, extending its expiry time
     #[arg(long, group = "action", requires = "hmac")]
     renew: bool,
-    /// End a token
+    /// Expire a token
     #[arg(long, group = "action", requires = "hmac")]
     expire: bool,
-    /// Show the tokens that one may see
+    /// List the tokens that you are authorized to describe (default)
     #[arg(long, group = "action")]
     describe: bool,
-    /// Whose token it is, as User:alice; may be repeated with --describe
+    /// Owner of the token, such as User:alice (repeatable with --describe)
     #[arg(long, value_name = "PRINCIPAL", conflicts_with = "hmac")]
     owner_principal: Vec<Principal>,
-    /// With --create: who else may renew it; may be repeated
+    /// With --create, an additional principal that may renew the token (repeatable)
     #[arg(long, value_name = "PRINCIPAL", requires = "action", conflicts_with_all = ["renew", "expire", "describe"])]
     renewer_principal: Vec<Principal>,
-    /// The secret of the token
+    /// HMAC of the token to renew or expire
     #[arg(long, requires = "action", conflicts_with_all = ["create", "describe"])]
     hmac: Option<String>,
-    /// With --create: when it ends in any case; -1 is as late as brokers allow
+    /// With --create, the maximum lifetime in milliseconds; -1 uses the brokers' maximum
     #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["renew", "expire", "describe"])]
     max_life_time_period: i64,
-    /// With --renew: for how long; -1 is as long as brokers allow
+    /// With --renew, the renewal period in milliseconds; -1 uses the brokers' maximum
     #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["create", "expire", "describe"])]
     renew_time_period: i64,
-    /// With --expire: after how long; -1 is at once
+    /// With --expire, the delay in milliseconds; -1 expires the token immediately
     #[arg(long, value_name = "MS", default_value_t = -1, requires = "action", conflicts_with_all = ["create", "renew", "describe"])]
     expiry_time_period: i64,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Runs the command.
+/// Runs `milena delegation-tokens`.
 pub(super) fn run(arguments: &TokensArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let (admin, hmac) = (
-            &session.admin,
-            arguments.hmac.as_deref().unwrap_or_default(),
-        );
+        let admin = &session.admin;
+        let hmac = arguments.hmac.as_deref().unwrap_or_default();
         if arguments.create {
             create(session, arguments).await?;
         } else if arguments.renew {
             let renewed = admin.renew_delegation_token(hmac, period(arguments.renew_time_period));
-            tell_end(session, "renew", renewed.await?);
+            print_expiry(session, "renew", renewed.await?);
         } else if arguments.expire {
             let expired = admin.expire_delegation_token(hmac, period(arguments.expiry_time_period));
-            tell_end(session, "expire", expired.await?);
+            print_expiry(session, "expire", expired.await?);
         } else {
             let owners = arguments.owner_principal.clone();
             let tokens = admin.describe_delegation_tokens(owners).await?;
@@ -78,7 +77,7 @@ pub(super) fn run(arguments: &TokensArguments) -> ExitCode {
 
 async fn create(session: &Session, arguments: &TokensArguments) -> Done {
     let owner = match &arguments.owner_principal[..] {
-        [_, _, ..] => return Err("a token has one --owner-principal".into()),
+        [_, _, ..] => return Err("--create accepts only one --owner-principal".into()),
         owner => owner.first().cloned(),
     };
     let renewers = arguments.renewer_principal.clone();
@@ -103,13 +102,14 @@ fn date(time: Timestamp) -> String {
     })
 }
 
-fn tell_end(session: &Session, action: &str, expires: Timestamp) {
+fn print_expiry(session: &Session, action: &str, expires: Timestamp) {
     let expires = date(expires);
     let line = format!("Completed {action} operation. New expiry date : {expires}");
     session.tell(&line, &json!({ "EXPIRYDATE": expires }));
 }
 
-/// Never cut to fit a terminal: half a secret is none.
+/// Prints tokens as a table. It is never truncated to the terminal width, because that would cut
+/// off the HMAC.
 fn show(session: &Session, title: &str, tokens: Vec<DelegationToken>) {
     let columns = [
         "TOKENID",

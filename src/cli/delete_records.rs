@@ -1,4 +1,5 @@
-//! `milena delete-records`: what `kafka-delete-records` does, also without a file.
+//! `milena delete-records`, the equivalent of `kafka-delete-records.sh`. It also accepts a topic
+//! instead of a file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,33 +12,36 @@ use super::partition_files;
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_wire::model::{Offset, TopicPartition};
 
-/// Which records go: those before an offset.
+/// The arguments of `milena delete-records`.
 #[derive(Debug, Args)]
 pub(super) struct DeleteRecordsArguments {
-    /// A file: {"version":1,"partitions":[{"topic":"letters","partition":0,"offset":3}]}
+    /// JSON file with offsets:
+    /// {"version":1,"partitions":[{"topic":"orders","partition":0,"offset":3}]}
     #[arg(long, value_name = "FILE")]
     offset_json_file: Option<PathBuf>,
-    /// A topic instead
+    /// Topic to delete records from, instead of --offset-json-file
     #[arg(long, value_name = "NAME", conflicts_with = "offset_json_file")]
     topic: Option<String>,
-    /// One partition of it [default: all]
+    /// Delete only from this partition [default: all partitions]
     #[arg(long, value_name = "NUMBER", requires = "topic")]
     partition: Option<i32>,
-    /// The first offset that stays [default: all that is there goes]
+    /// Delete the records before this offset [default: all records]
     #[arg(long, value_name = "OFFSET", requires = "topic")]
     offset: Option<i64>,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Runs the command.
+/// Runs `milena delete-records`.
 pub(super) fn run(arguments: &DeleteRecordsArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let before = match (&arguments.offset_json_file, &arguments.topic) {
             (Some(path), _) => of_file(partition_files::read(path)?)?,
             (None, Some(topic)) => of_topic(session, arguments, topic).await?,
             (None, None) => {
-                return Err("which records? Add --topic NAME, or --offset-json-file FILE".into());
+                return Err(
+                    "no records specified; add --topic NAME or --offset-json-file FILE".into(),
+                );
             }
         };
         delete(session, before).await
@@ -47,14 +51,20 @@ pub(super) fn run(arguments: &DeleteRecordsArguments) -> ExitCode {
 fn of_file(
     entries: Vec<partition_files::Entry>,
 ) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
-    let before = entries.into_iter().map(|entry| {
-        let offset = entry.field("offset").and_then(Value::as_i64);
-        let at = &entry.at;
-        let offset =
-            offset.ok_or_else(|| format!("{}-{} has no `offset` there", at.topic, at.partition))?;
-        Ok((entry.at, Offset(offset)))
-    });
-    before.collect()
+    entries
+        .into_iter()
+        .map(|entry| {
+            let offset = entry.field("offset").and_then(Value::as_i64);
+            let at = &entry.at;
+            let offset = offset.ok_or_else(|| {
+                format!(
+                    "the entry for {}-{} has no `offset`",
+                    at.topic, at.partition
+                )
+            })?;
+            Ok((entry.at, Offset(offset)))
+        })
+        .collect()
 }
 
 async fn of_topic(
@@ -64,30 +74,36 @@ async fn of_topic(
 ) -> Result<BTreeMap<TopicPartition, Offset>, Failure> {
     let numbers = match arguments.partition {
         Some(number) => vec![number],
-        None => {
-            let described = session.admin.describe_topics(vec![topic.to_owned()]);
-            let mut topics = described.await?.into_values();
-            let partitions = topics.next().transpose()?.map(|topic| topic.partitions);
-            let partitions = partitions.unwrap_or_default().into_iter();
-            partitions.map(|info| info.partition).collect()
-        }
+        None => session
+            .admin
+            .describe_topics(vec![topic.to_owned()])
+            .await?
+            .into_values()
+            .next()
+            .transpose()?
+            .map(|topic| topic.partitions)
+            .unwrap_or_default()
+            .into_iter()
+            .map(|info| info.partition)
+            .collect(),
     };
     let offset = arguments.offset.map_or(Offset::NONE, Offset);
-    let before = numbers.into_iter();
-    let before = before.map(|number| (TopicPartition::new(topic, number), offset));
-    Ok(before.collect())
+    Ok(numbers
+        .into_iter()
+        .map(|number| (TopicPartition::new(topic, number), offset))
+        .collect())
 }
 
 async fn delete(session: &Session, before: BTreeMap<TopicPartition, Offset>) -> Done {
     if !session.is_json() {
         session.print("Executing records delete operation\n");
     }
-    let told = session.admin.delete_records(before).await?;
+    let results = session.admin.delete_records(before).await?;
     if !session.is_json() {
         session.print("Records delete operation completed:\n");
     }
     let mut json = Vec::new();
-    for (at, result) in told {
+    for (at, result) in results {
         let name = format!("{}-{}", at.topic, at.partition);
         match result {
             Ok(offset) => {

@@ -1,6 +1,6 @@
-//! `milena dump-log`: what `kafka-dump-log` does with the files of a partition.
+//! `milena dump-log`, the equivalent of `kafka-dump-log.sh`.
 //!
-//! Invariant: nothing is changed, and a file that is damaged is shown as far as it can be read.
+//! It never modifies a file, and prints a damaged file as far as it is readable.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,15 +21,15 @@ use milena_wire::record::{
     Scratch, TimestampType, batches, next_sequence, records, verify_crc,
 };
 
-/// The records of a batch may come to so many bytes.
+/// The maximum decompressed size of one batch.
 const BATCH_BYTES_MAX: usize = 1 << 30;
-/// Letters of a key or a value that are shown.
-const LETTERS_MAX: usize = 1 << 20;
+/// The maximum number of characters printed for a key or value.
+const CHARS_MAX: usize = 1 << 20;
 
-/// Which files are shown, and how much of them.
+/// The arguments of `milena dump-log`.
 #[derive(Debug, Args)]
 pub(super) struct DumpLogArguments {
-    /// Files of a partition (.log, .index, .timeindex, .txnindex, .snapshot), with commas in between
+    /// Comma-separated files to dump (.log, .index, .timeindex, .txnindex or .snapshot)
     #[arg(
         long,
         value_name = "FILES",
@@ -37,39 +37,39 @@ pub(super) struct DumpLogArguments {
         required_unless_present = "paths"
     )]
     files: Vec<PathBuf>,
-    /// The same, one after the other
+    /// Files to dump, as an alternative to --files
     #[arg(value_name = "FILE", conflicts_with = "files")]
     paths: Vec<PathBuf>,
-    /// Show each record, not only batches
+    /// Print each record, not just the batch headers
     #[arg(long)]
     deep_iteration: bool,
-    /// Show keys and values, too
+    /// Print record keys and values
     #[arg(long)]
     print_data_log: bool,
-    /// Show keys and values without what goes with them
+    /// Omit record metadata such as the offset and timestamp
     #[arg(long)]
     skip_record_metadata: bool,
-    /// Show keys and values as records of `__consumer_offsets`
+    /// Decode keys and values as `__consumer_offsets` records
     #[arg(long, group = "decoder")]
     offsets_decoder: bool,
-    /// Show keys and values as records of `__transaction_state`
+    /// Decode keys and values as `__transaction_state` records
     #[arg(long, group = "decoder")]
     transaction_log_decoder: bool,
-    /// Compare indexes with their log, instead of showing them
+    /// Verify index files against their log segment instead of printing them
     #[arg(long, alias = "verify-index-only")]
     index_sanity_check: bool,
-    /// Read no more than this of each log
+    /// Read at most this many bytes of each log segment
     #[arg(long, value_name = "BYTES", default_value_t = usize::MAX, hide_default_value = true)]
     max_bytes: usize,
 }
 
-/// Runs the command.
+/// Runs `milena dump-log`.
 pub(super) fn run(arguments: &DumpLogArguments) -> ExitCode {
     let mut status = ExitCode::SUCCESS;
     for path in arguments.files.iter().chain(&arguments.paths) {
         print(&format!("Dumping {}\n", path.display()));
-        if let Err(sentence) = arguments.dump(path) {
-            status = fail(&sentence);
+        if let Err(message) = arguments.dump(path) {
+            status = fail(&message);
         }
     }
     status
@@ -126,7 +126,7 @@ impl DumpLogArguments {
                 Ok(())
             }
             _ => Err(format!(
-                "{} is no file that can be shown: .log, .index, .timeindex, .txnindex and .snapshot can",
+                "{} has an unsupported file type: expected .log, .index, .timeindex, .txnindex or .snapshot",
                 path.display()
             )),
         }
@@ -146,8 +146,8 @@ impl DumpLogArguments {
             let (header, batch) = batch.map_err(|error| damaged(position, error.to_string()))?;
             print(&batch_line(&header, batch, position));
             if self.deep_iteration || self.print_data_log || self.decoder().is_some() {
-                let told = self.records(&header, batch, &mut scratch);
-                told.map_err(|error| damaged(position, error.to_string()))?;
+                self.records(&header, batch, &mut scratch)
+                    .map_err(|error| damaged(position, error.to_string()))?;
             }
             position = all.whole_bytes();
         }
@@ -178,7 +178,7 @@ impl DumpLogArguments {
             } else if self.print_data_log && !header.is_control() {
                 let text = |bytes: &[u8]| {
                     let text = String::from_utf8_lossy(bytes).into_owned();
-                    shown(text).up_to(LETTERS_MAX).to_string()
+                    shown(text).up_to(CHARS_MAX).to_string()
                 };
                 fields.extend(record.key.map(|key| format!("key: {}", text(key))));
                 fields.extend(
@@ -204,23 +204,24 @@ fn decoded(topic: InternalTopic, record: &RecordView<'_>) -> String {
             let value = value.map_or("<DELETE>".to_owned(), |value| part("version", value));
             format!("key: {} payload: {value}", part("type", key))
         }
-        Ok(None) => "key: of a type that is not known here".to_owned(),
-        Err(why) => format!("key: not readable: {why}"),
+        Ok(None) => "key: unknown record type".to_owned(),
+        Err(why) => format!("key: cannot be decoded: {why}"),
     }
 }
 
-/// The error is a sentence.
+/// Verifies an index file against its log segment.
 fn check_index(path: &Path) -> Result<(), String> {
     let digits = path.file_stem().unwrap_or_default().as_encoded_bytes();
     let is_segments = digits.len() == 20 && digits.iter().all(u8::is_ascii_digit);
     if !is_segments || !path.with_extension("log").is_file() {
         return Err(format!(
-            "{} is checked only beside its .log, under the name that the broker gave it",
+            "cannot check {}: the index must have its original name and be next to its .log file",
             path.display()
         ));
     }
     let whole = std::path::absolute(path).map_err(|error| error.to_string())?;
-    let (disk, mut damage): (Arc<dyn Disk>, _) = (Arc::new(SystemDisk), None);
+    let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
+    let mut damage = None;
     let checked = verify_partition(&disk, whole.parent().unwrap_or(&whole), &mut |finding| {
         if finding.path == whole && finding.weight == Weight::Damage {
             damage.get_or_insert(finding.to_string());
@@ -232,7 +233,7 @@ fn check_index(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// `None` if not all of it could be read.
+/// Prints a transaction index. Returns `None` if part of it is unreadable.
 fn aborted_transactions(bytes: &[u8]) -> Option<()> {
     let (entries, rest) = bytes.as_chunks();
     for entry in entries {
@@ -248,7 +249,7 @@ fn aborted_transactions(bytes: &[u8]) -> Option<()> {
     rest.is_empty().then_some(())
 }
 
-/// The error is a sentence.
+/// Prints a producer state snapshot.
 fn producers(snapshot: &[u8]) -> Result<(), String> {
     for (id, entry) in decode_snapshot(snapshot).map_err(|error| error.to_string())? {
         let last = entry.last_batch().map(|batch| {
@@ -274,7 +275,7 @@ fn producers(snapshot: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// As Java prints it.
+/// Formats a value like Java's `OptionalLong`.
 fn optional(number: Option<i64>) -> String {
     number.map_or("OptionalLong.empty".to_owned(), |number| {
         format!("OptionalLong[{number}]")
@@ -348,19 +349,22 @@ fn record_fields(header: &BatchHeader, record: &RecordView<'_>) -> String {
     fields
 }
 
-/// A number of Kafka's files, which have the highest byte first.
+/// Decodes a big-endian integer.
 fn number(bytes: &[u8]) -> i64 {
     bytes
         .iter()
         .fold(0, |number, byte| number << 8 | i64::from(*byte))
 }
 
-/// Shows the entries of an index; behind the last one there may be zeros.
+/// Prints the entries of an index, ignoring the zero padding at its end.
 fn index<const SIZE: usize>(bytes: &[u8], line: impl Fn(&[u8; SIZE]) -> String) {
     let (entries, rest) = bytes.as_chunks::<SIZE>();
-    let used = entries.iter().enumerate();
-    let used = used.take_while(|(at, entry)| *at == 0 || entry.iter().any(|byte| *byte != 0));
-    let lines: String = used.map(|(_, entry)| line(entry)).collect();
+    let lines: String = entries
+        .iter()
+        .enumerate()
+        .take_while(|(at, entry)| *at == 0 || entry.iter().any(|byte| *byte != 0))
+        .map(|(_, entry)| line(entry))
+        .collect();
     print(&lines);
     if !rest.is_empty() {
         print(&format!("Found {} invalid bytes at the end\n", rest.len()));

@@ -1,4 +1,4 @@
-//! `milena elect-leaders`: what `kafka-leader-election` does.
+//! `milena elect-leaders`, the equivalent of `kafka-leader-election.sh`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -12,22 +12,22 @@ use super::session::{self, Failure, SessionArguments};
 use milena_client::ElectionType;
 use milena_wire::model::{ErrorCode, TopicPartition};
 
-/// Which leaders are elected anew.
+/// The arguments of `milena elect-leaders`.
 #[derive(Debug, Args)]
 pub(super) struct ElectLeadersArguments {
-    /// Who may lead
+    /// Type of election
     #[arg(long, value_enum, ignore_case = true)]
     election_type: Election,
-    /// All partitions that need it
+    /// Elect leaders for all partitions that need one
     #[arg(long, group = "which")]
     all_topic_partitions: bool,
-    /// A partition of this topic
+    /// Topic of the partition to elect a leader for
     #[arg(long, value_name = "NAME", group = "which", requires = "partition")]
     topic: Option<String>,
-    /// Its number
+    /// Partition to elect a leader for
     #[arg(long, value_name = "NUMBER", requires = "topic")]
     partition: Option<i32>,
-    /// A file: {"partitions":[{"topic":"letters","partition":0}]}
+    /// JSON file with partitions: {"partitions":[{"topic":"orders","partition":0}]}
     #[arg(long, value_name = "FILE", group = "which")]
     path_to_json_file: Option<PathBuf>,
     #[command(flatten)]
@@ -36,31 +36,32 @@ pub(super) struct ElectLeadersArguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Election {
-    /// The first replica, if it is in sync
+    /// Elect the preferred (first) replica if it is in the ISR
     Preferred,
-    /// Any replica, if none that is in sync is alive; records may be lost
+    /// Elect any live replica if no ISR member is available; records may be lost
     Unclean,
 }
 
 impl ElectLeadersArguments {
-    /// The partitions that are meant; `None` is all.
+    /// Returns the selected partitions, or `None` for all.
     fn partitions(&self) -> Result<Option<BTreeSet<TopicPartition>>, Failure> {
         if let (Some(topic), Some(partition)) = (&self.topic, self.partition) {
-            let one = TopicPartition::new(topic.as_str(), partition);
-            return Ok(Some(BTreeSet::from([one])));
+            let item = TopicPartition::new(topic.as_str(), partition);
+            return Ok(Some(BTreeSet::from([item])));
         }
         if let Some(path) = &self.path_to_json_file {
             let entries = partition_files::read(path)?.into_iter();
             return Ok(Some(entries.map(|entry| entry.at).collect()));
         }
-        match self.all_topic_partitions {
-            true => Ok(None),
-            false => Err("which partitions? Add --topic and --partition, --path-to-json-file, or --all-topic-partitions".into()),
+        if self.all_topic_partitions {
+            Ok(None)
+        } else {
+            Err("no partitions specified; add --topic and --partition, --path-to-json-file, or --all-topic-partitions".into())
         }
     }
 }
 
-/// Runs the command.
+/// Runs `milena elect-leaders`.
 pub(super) fn run(arguments: &ElectLeadersArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let partitions = arguments.partitions()?;
@@ -68,19 +69,20 @@ pub(super) fn run(arguments: &ElectLeadersArguments) -> ExitCode {
             Election::Preferred => (ElectionType::Preferred, "PREFERRED"),
             Election::Unclean => (ElectionType::Unclean, "UNCLEAN"),
         };
-        let (mut elected, mut needless) = (Vec::new(), Vec::new());
+        let mut elected = Vec::new();
+        let mut not_needed = Vec::new();
         for (at, result) in session.admin.elect_leaders(kind, partitions).await? {
             let at = format!("{}-{}", at.topic, at.partition);
             match result {
                 Ok(()) => elected.push(at),
                 Err(error) if error.code() == Some(ErrorCode::ElectionNotNeeded) => {
-                    needless.push(at);
+                    not_needed.push(at);
                 }
                 Err(error) => session.failed(at, &error),
             }
         }
         if session.is_json() {
-            session.print_json(&json!({"elected": elected, "notNeeded": needless}));
+            session.print_json(&json!({"elected": elected, "notNeeded": not_needed}));
             return Ok(());
         }
         if !elected.is_empty() {
@@ -89,8 +91,8 @@ pub(super) fn run(arguments: &ElectLeadersArguments) -> ExitCode {
                 "Successfully completed leader election ({name}) for partitions {all}\n"
             ));
         }
-        if !needless.is_empty() {
-            let all = needless.join(", ");
+        if !not_needed.is_empty() {
+            let all = not_needed.join(", ");
             session.print(&format!(
                 "Valid replica already elected for partitions {all}\n"
             ));

@@ -1,4 +1,4 @@
-//! `milena features`: what `kafka-features` does.
+//! `milena features`, the equivalent of `kafka-features.sh`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -9,18 +9,19 @@ use serde_json::{Value, json};
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_client::{FeatureUpdate, UpgradeType};
 
-/// The feature whose versions have names.
+/// The only feature whose levels have names.
 const METADATA_VERSION: &str = "metadata.version";
-/// The level of the first of these names.
+/// The level of the first entry in [`METADATA_VERSIONS`].
 const FIRST_LEVEL: i16 = 7;
-/// What Kafka calls the levels of `metadata.version` (`MetadataVersion`).
+/// Kafka's names for the levels of `metadata.version` (`MetadataVersion`).
 const METADATA_VERSIONS: &[&str] = &[
     "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2",
     "3.7-IV0", "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0",
     "4.0-IV1", "4.0-IV2", "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0",
     "4.4-IV0", "4.4-IV1", "4.4-IV2",
 ];
-/// From which level of `metadata.version` on a release has another level of a feature.
+/// For each other feature, pairs of a `metadata.version` level and the feature level that releases
+/// use from then on.
 const OTHERS: &[(&str, &[(i16, i16)])] = &[
     ("kraft.version", &[(21, 1)]),
     ("group.version", &[(22, 1)]),
@@ -30,7 +31,7 @@ const OTHERS: &[(&str, &[(i16, i16)])] = &[
     ("streams.version", &[(29, 1)]),
 ];
 
-/// What is to be done with features.
+/// The arguments of `milena features`.
 #[derive(Debug, Args)]
 pub(super) struct FeaturesArguments {
     #[command(subcommand)]
@@ -41,69 +42,78 @@ pub(super) struct FeaturesArguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show the versions that the cluster could have, and those it has.
+    /// Show the supported and finalized version of each feature (default).
     Describe,
-    /// Go to higher versions.
+    /// Upgrade features to higher levels.
     Upgrade(Versions),
-    /// Go back to lower versions.
+    /// Downgrade features to lower levels.
     Downgrade(Versions),
-    /// Go back to version 0.
+    /// Disable features by downgrading them to level 0.
     Disable {
-        /// The feature; may be repeated
+        /// Feature to disable (repeatable)
         #[arg(long, value_name = "NAME", required = true)]
         feature: Vec<String>,
         #[command(flatten)]
-        how: How,
+        options: UpdateOptions,
     },
 }
 
 #[derive(Debug, Args)]
 struct Versions {
-    /// A feature and its version: transaction.version=2; may be repeated
+    /// Feature and target level, such as transaction.version=2 (repeatable)
     #[arg(long, value_name = "NAME=LEVEL")]
     feature: Vec<String>,
-    /// All features as a release of Kafka has them, such as 4.4
+    /// Set all features to their levels in this Kafka release, such as 4.4
     #[arg(long, value_name = "RELEASE", conflicts_with = "feature")]
     release_version: Option<String>,
     #[command(flatten)]
-    how: How,
+    options: UpdateOptions,
 }
 
 #[derive(Debug, Args)]
-struct How {
-    /// Only tell whether it would do
+struct UpdateOptions {
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Go to lower versions whatever is lost
+    /// Allow a downgrade even if it loses metadata
     #[arg(long = "unsafe")]
     is_unsafe: bool,
 }
 
-/// Runs the command.
+/// Runs `milena features`.
 pub(super) fn run(arguments: &FeaturesArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let down = |how: &How| match how.is_unsafe {
-            true => UpgradeType::UnsafeDowngrade,
-            false => UpgradeType::SafeDowngrade,
+        let down = |options: &UpdateOptions| {
+            if options.is_unsafe {
+                UpgradeType::UnsafeDowngrade
+            } else {
+                UpgradeType::SafeDowngrade
+            }
         };
         match &arguments.action {
             None | Some(Action::Describe) => describe(session).await,
             Some(Action::Upgrade(versions)) => {
                 let supported = session.admin.describe_features().await?.supported;
                 let mut levels = versions.levels()?;
-                // A release may know features that this cluster does not have.
+                // The release may include features that this cluster does not support.
                 if versions.release_version.is_some() {
                     levels.retain(|name, level| *level > 0 && supported.contains_key(name));
                 }
-                update(session, levels, UpgradeType::Upgrade, versions.how.dry_run).await
+                update(
+                    session,
+                    levels,
+                    UpgradeType::Upgrade,
+                    versions.options.dry_run,
+                )
+                .await
             }
             Some(Action::Downgrade(versions)) => {
-                let how = &versions.how;
-                update(session, versions.levels()?, down(how), how.dry_run).await
+                let options = &versions.options;
+                update(session, versions.levels()?, down(options), options.dry_run).await
             }
-            Some(Action::Disable { feature, how }) => {
+            Some(Action::Disable { feature, options }) => {
                 let levels = feature.iter().map(|name| (name.clone(), 0)).collect();
-                update(session, levels, down(how), how.dry_run).await
+                update(session, levels, down(options), options.dry_run).await
             }
         }
     })
@@ -116,7 +126,7 @@ impl Versions {
         }
         if self.feature.is_empty() {
             return Err(
-                "which features? Add --feature NAME=LEVEL, or --release-version 4.4".into(),
+                "no features specified; add --feature NAME=LEVEL or --release-version 4.4".into(),
             );
         }
         Ok(self
@@ -132,7 +142,7 @@ pub(super) fn parse_level(text: &str) -> Result<(String, i16), String> {
     text.split_once('=')
         .and_then(|(name, level)| Some((name.trim().to_owned(), level.trim().parse().ok()?)))
         .ok_or_else(|| {
-            format!("--feature {text} is no feature with a version, such as transaction.version=2")
+            format!("invalid --feature {text}: expected NAME=LEVEL, such as transaction.version=2")
         })
 }
 
@@ -142,15 +152,15 @@ pub(super) fn of_latest_release() -> BTreeMap<String, i16> {
     of_release(latest).unwrap_or_default()
 }
 
-/// The levels of all features in a release of Kafka. The error is a sentence.
+/// Returns the levels of all features in a Kafka release.
 pub(super) fn of_release(release: &str) -> Result<BTreeMap<String, i16>, String> {
     let named = (FIRST_LEVEL..).zip(METADATA_VERSIONS);
-    // The last level of a release is what that was released with.
-    let is_meant = |name: &str| name == release || name.starts_with(&format!("{release}-"));
-    let found = named.filter(|(_, name)| is_meant(name)).last();
+    // A release ships with the last of its levels.
+    let is_selected = |name: &str| name == release || name.starts_with(&format!("{release}-"));
+    let found = named.filter(|(_, name)| is_selected(name)).last();
     let (level, _) = found.ok_or_else(|| {
         let last = METADATA_VERSIONS.last().copied().unwrap_or_default();
-        format!("{release} is no release that is known here: they go from 3.3 to {last}")
+        format!("unknown release {release}: expected 3.3 to {last}")
     })?;
     let others = OTHERS.iter().map(|(name, steps)| {
         let step = steps.iter().rev().find(|(from, _)| level >= *from);
@@ -160,7 +170,7 @@ pub(super) fn of_release(release: &str) -> Result<BTreeMap<String, i16>, String>
     Ok(others.chain(metadata).collect())
 }
 
-/// How Kafka's tool shows a level.
+/// Formats a level as Kafka's tool does.
 fn shown_level(feature: &str, level: i16) -> String {
     if feature != METADATA_VERSION {
         return level.to_string();
@@ -175,7 +185,8 @@ async fn describe(session: &Session) -> Done {
     let epoch = features
         .finalized_epoch
         .map_or("-".to_owned(), |epoch| epoch.to_string());
-    let (mut text, mut json) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut json = Vec::new();
     for (name, range) in &features.supported {
         let level = features.finalized.get(name).map_or(0, |levels| levels.max);
         let shown = |level| shown_level(name, level);
@@ -235,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_means_its_last_level_and_what_came_with_it() {
+    fn release_maps_to_its_last_metadata_version_and_feature_levels() {
         let levels = of_release("4.4").unwrap();
         assert_eq!(levels[METADATA_VERSION], 33);
         assert_eq!(
@@ -247,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_of_the_metadata_have_names() {
+    fn metadata_version_levels_are_shown_by_name() {
         assert_eq!(shown_level(METADATA_VERSION, 33), "4.4-IV2");
         assert_eq!(shown_level(METADATA_VERSION, 99), "UNKNOWN 99");
         assert_eq!(shown_level("group.version", 1), "1");

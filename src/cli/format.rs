@@ -1,7 +1,8 @@
-//! `milena storage format`: what `kafka-storage format` does before the first start, as far as it is needed here.
+//! `milena storage format`, the equivalent of `kafka-storage.sh format`.
 //!
-//! Milena makes its directories itself. This one names the cluster beforehand, and gives it the users of whom the first
-//! has to be there before anybody can log in. Invariant: directories that were in use are left alone.
+//! Formatting is optional, because Milena creates its directories on the first start. It is used to
+//! choose the cluster id and to add the first SCRAM users, without which no client could
+//! authenticate. Directories that are already formatted are never modified.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,30 +25,31 @@ use milena_storage::log_dir::{
 };
 use milena_wire::model::Uuid;
 
-/// What is formatted, and what it begins with.
+/// The arguments of `milena storage format`.
 #[derive(Debug, Args)]
 pub(super) struct FormatArguments {
     #[command(flatten)]
     sources: SourceArguments,
-    /// The cluster's id, the same on all its nodes; without one the first start finds it
+    /// Cluster ID, which must be the same on all nodes [default: chosen at the first start]
     #[arg(short = 't', long, value_name = "ID")]
     cluster_id: Option<String>,
-    /// A user who can log in from the start: SCRAM-SHA-256=[name=alice,password=SECRET]; may be repeated
+    /// Add an initial SCRAM user, as SCRAM-SHA-256=[name=alice,password=SECRET] (repeatable)
     #[arg(short = 'S', long, value_name = "USER")]
     add_scram: Vec<String>,
-    /// Leave directories alone that are formatted already, and call that no mistake
+    /// Succeed without changes if the directories are already formatted
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
-    /// The Kafka release of the initial feature levels; prints how to set those below the highest
+    /// Kafka release for the initial feature levels; prints the command to apply any that are below
+    /// the highest
     #[arg(short = 'r', long, value_name = "RELEASE")]
     release_version: Option<String>,
-    /// An initial feature level, as for --release-version; may be repeated
+    /// Initial level of one feature, handled like --release-version (repeatable)
     #[arg(short = 'f', long, value_name = "NAME=LEVEL")]
     feature: Vec<String>,
-    /// The first voters, which must match controller.quorum.voters
+    /// Initial voters, which must match controller.quorum.voters
     #[arg(short = 'I', long, value_name = "ID@HOST:PORT:DIRECTORY", value_delimiter = ',', conflicts_with_all = ["standalone", "no_initial_controllers"])]
     initial_controllers: Vec<String>,
-    /// Who votes stands in the configuration
+    /// Accepted for compatibility; the voters come from the configuration
     #[arg(short = 's', long, hide = true)]
     standalone: bool,
     #[arg(short = 'N', long, hide = true)]
@@ -58,7 +60,7 @@ pub(super) struct FormatArguments {
 pub(super) fn run(arguments: &FormatArguments) -> ExitCode {
     match format(arguments) {
         Ok(text) => super::print(&text),
-        Err(sentence) => super::fail(&sentence),
+        Err(message) => super::fail(&message),
     }
 }
 
@@ -76,19 +78,20 @@ fn format(arguments: &FormatArguments) -> Result<String, String> {
     check_initial_controllers(&arguments.initial_controllers, &config)?;
     let lower_levels = lower_feature_levels(arguments)?;
     let metadata = config.log_dirs.absolute_metadata();
-    let found = read_meta_properties(disk, &metadata).map_err(sentence)?;
+    let found = read_meta_properties(disk, &metadata).map_err(message)?;
     if found.is_some() {
         let place = metadata.display();
-        return match arguments.ignore_formatted {
-            true => Ok(format!("{place} is formatted already\n")),
-            false => Err(format!(
-                "{place} is formatted already; add --ignore-formatted to leave it so, or delete it if what it has is not needed"
-            )),
+        return if arguments.ignore_formatted {
+            Ok(format!("{place} is already formatted\n"))
+        } else {
+            Err(format!(
+                "{place} is already formatted; add --ignore-formatted to keep it, or delete it if its data is not needed"
+            ))
         };
     }
-    disk.create_dir_all(&metadata).map_err(sentence)?;
+    disk.create_dir_all(&metadata).map_err(message)?;
     if !users.is_empty() {
-        first_users::leave(disk, &metadata, users).map_err(sentence)?;
+        first_users::leave(disk, &metadata, users).map_err(message)?;
     }
     if let Some(cluster) = &arguments.cluster_id {
         name_cluster(disk, &config, cluster)?;
@@ -167,20 +170,20 @@ fn check_initial_controllers(controllers: &[String], config: &ServerConfig) -> R
     ))
 }
 
-fn sentence(error: StorageError) -> String {
+fn message(error: StorageError) -> String {
     error.to_string()
 }
 
-/// Writes into every directory whose it is.
+/// Writes `meta.properties`, with the cluster id and node id, into every log directory.
 fn name_cluster(disk: &dyn Disk, config: &ServerConfig, cluster: &str) -> Result<(), String> {
     if cluster.parse::<Uuid>().is_err() {
         return Err(format!(
-            "{cluster} is no cluster id; milena storage random-uuid makes one"
+            "invalid cluster id {cluster}; generate one with milena storage random-uuid"
         ));
     }
     let metadata = config.log_dirs.absolute_metadata();
     let quorum = metadata.join(QUORUM_DIRECTORY);
-    disk.create_dir_all(&quorum).map_err(sentence)?;
+    disk.create_dir_all(&quorum).map_err(message)?;
     let mut directories: Vec<PathBuf> = config.log_dirs.absolute();
     directories.retain(|directory| *directory != metadata);
     directories.push(metadata);
@@ -190,8 +193,8 @@ fn name_cluster(disk: &dyn Disk, config: &ServerConfig, cluster: &str) -> Result
         directory_id: None,
     };
     for directory in directories {
-        disk.create_dir_all(&directory).map_err(sentence)?;
-        write_meta_properties(disk, &directory, &properties).map_err(sentence)?;
+        disk.create_dir_all(&directory).map_err(message)?;
+        write_meta_properties(disk, &directory, &properties).map_err(message)?;
     }
     Ok(())
 }
@@ -199,17 +202,19 @@ fn name_cluster(disk: &dyn Disk, config: &ServerConfig, cluster: &str) -> Result
 fn users(written: &[String], environment: &Environment) -> Result<Vec<FirstUser>, String> {
     let mut users = Vec::new();
     for text in written {
-        for (name, one) in credentials(text)? {
-            let mut all = ScramMechanism::ALL.into_iter();
-            let mechanism = all.find(|mechanism| mechanism.name() == name);
-            let mechanism = mechanism
-                .ok_or_else(|| format!("{name} is neither SCRAM-SHA-256 nor SCRAM-SHA-512"))?;
-            let user = one.name.filter(|user| !user.is_empty());
-            let user =
-                user.ok_or("--add-scram wants a name: SCRAM-SHA-256=[name=alice,password=SECRET]")?;
+        for (name, item) in credentials(text)? {
+            let mechanism = ScramMechanism::ALL
+                .into_iter()
+                .find(|mechanism| mechanism.name() == name);
+            let mechanism = mechanism.ok_or_else(|| {
+                format!("unknown SCRAM mechanism {name}: expected SCRAM-SHA-256 or SCRAM-SHA-512")
+            })?;
+            let user = item.name.filter(|user| !user.is_empty()).ok_or(
+                "--add-scram requires a name, as in SCRAM-SHA-256=[name=alice,password=SECRET]",
+            )?;
             let salt = new_salt((environment.random)());
             let credential =
-                ScramCredential::of_password(mechanism, &one.password, salt, one.iterations);
+                ScramCredential::of_password(mechanism, &item.password, salt, item.iterations);
             users.push((user, mechanism, credential));
         }
     }

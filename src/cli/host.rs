@@ -1,10 +1,11 @@
-//! What the command asks of the machine and of whoever started it: names, limits, variables, signals.
+//! Access to the process environment: host name, resource limits, variables and signal
+//! dispositions.
 
 use std::ffi::OsString;
 
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
-/// The machine's name, which clients are told for a listener on every address.
+/// Returns the host name, which is advertised for a listener bound to all addresses.
 pub(super) fn name() -> String {
     let uname = rustix::system::uname();
     match uname.nodename().to_str() {
@@ -13,8 +14,8 @@ pub(super) fn name() -> String {
     }
 }
 
-/// Raises the number of files and sockets this process may have open to what the system allows it,
-/// as a JVM does for Kafka, and gives that number; `None` is no limit.
+/// Raises the soft limit on open files to the hard limit, as the JVM does for Kafka. Returns the
+/// resulting limit, or `None` if unlimited.
 pub(super) fn raise_open_files() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
@@ -27,14 +28,16 @@ pub(super) fn raise_open_files() -> Option<u64> {
     }
 }
 
-/// Has this process stop when the one that started it ends, however that happens.
+/// Arranges for this process to receive SIGTERM when its parent exits for any reason.
 pub(super) fn end_with_parent() {
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::TERM)) {
-        log::warn!("this process goes on when the one that started it has ended: {error}");
+        log::warn!(
+            "cannot set the parent death signal; this process may outlive its parent: {error}"
+        );
     }
 }
 
-/// The variables of the environment that are text.
+/// Returns the environment variables that are valid UTF-8.
 pub(super) fn environment() -> impl Iterator<Item = (String, String)> {
     let text = |(name, value): (OsString, OsString)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -42,13 +45,13 @@ pub(super) fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().filter_map(text)
 }
 
-/// Whether this process was started to survive the end of its terminal, as `nohup` does. Where the system
-/// does not tell, it was not.
+/// Returns whether SIGHUP was ignored when this process started, as under `nohup`. Returns `false`
+/// if that cannot be determined.
 pub(super) fn ignores_hangup() -> bool {
     std::fs::read_to_string("/proc/self/status").is_ok_and(|status| is_hangup_ignored(&status))
 }
 
-/// The signals that a process ignores are a mask, the first signal its lowest bit.
+/// Parses the `SigIgn` mask, in which the lowest bit is SIGHUP.
 fn is_hangup_ignored(status: &str) -> bool {
     const HANGUP: u64 = 1;
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,8 +1,9 @@
-//! `milena storage import`: a stopped Apache Kafka node becomes a Milena.
+//! `milena storage import`: converts the data of a stopped Apache Kafka node into a Milena log
+//! directory.
 //!
-//! Looks at Kafka's directories, tells what it would do, and with `--execute` copies the partitions and
-//! starts a broker on them once, which looks over every batch. Invariants: what cannot come along is named; Kafka's
-//! files are never changed, and what was copied is gone again unless everything went well.
+//! It inspects Kafka's directories and prints a plan. With `--execute` it copies the partitions and
+//! starts a broker on them once, which validates every batch. Anything that cannot be imported is
+//! listed. Kafka's files are never modified, and the copy is removed if the import fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,39 +29,39 @@ use milena_storage::log_dir::{
 use milena_telemetry::log_setup;
 use milena_wire::model::{Offset, TopicPartition};
 
-/// The files that say where logs begin, and up to where Kafka had flushed them.
+/// The checkpoint files with the log start offsets and Kafka's recovery points.
 const OFFSETS: [&str; 2] = [LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT];
 
-/// What is imported, and where to.
+/// The arguments of `milena storage import`.
 #[derive(Debug, Args)]
 pub(super) struct ImportArguments {
-    /// Kafka's log directories: all of `log.dirs`, and `metadata.log.dir` if there is one
+    /// Kafka's log directories: all of log.dirs, and metadata.log.dir if it is set
     #[arg(value_name = "DIR", required = true)]
     from: Vec<PathBuf>,
-    /// The new log directory
+    /// Log directory to create; must be empty or not exist
     #[arg(long, value_name = "DIR", default_value = "./milena-data")]
     to: PathBuf,
-    /// Do it, instead of telling what would be done
+    /// Perform the import instead of printing the plan
     #[arg(long)]
     execute: bool,
 }
 
-/// What was found in Kafka's directories.
+/// The contents of Kafka's directories.
 struct Found {
     properties: MetaProperties,
     cluster: KafkaCluster,
-    /// Where each partition is.
+    /// The directory of each partition.
     partitions: BTreeMap<TopicPartition, PathBuf>,
     offsets: [BTreeMap<TopicPartition, Offset>; 2],
-    /// Held as long as nobody else may use the directories.
+    /// Keeps other processes out of the directories during the import.
     _locks: Vec<Arc<dyn DiskFile>>,
 }
 
-/// Tells what would be done, or does it.
+/// Runs `milena storage import`.
 pub(super) fn run(arguments: &ImportArguments) -> ExitCode {
     match import(arguments) {
         Ok(text) => super::print(&text),
-        Err(sentence) => super::fail(&sentence),
+        Err(message) => super::fail(&message),
     }
 }
 
@@ -70,12 +71,13 @@ fn import(arguments: &ImportArguments) -> Result<String, String> {
     if fs::read_dir(&to).is_ok_and(|mut entries| entries.next().is_some()) {
         let to = to.display();
         return Err(format!(
-            "{to} is not empty; name another directory with --to"
+            "{to} is not empty; choose another directory with --to"
         ));
     }
     let node = found.properties.node_id;
-    let (directory, id) = (to.display().to_string(), node.to_string());
-    // Nothing is deleted before the broker has the settings of its own.
+    let directory = to.display().to_string();
+    let id = node.to_string();
+    // Disable retention and compaction, because the broker does not have its real settings yet.
     let settings = [
         ("log.dirs", &*directory),
         ("node.id", &*id),
@@ -83,50 +85,56 @@ fn import(arguments: &ImportArguments) -> Result<String, String> {
         ("log.cleaner.enable", "false"),
     ];
     let config = ServerConfig::embedded(&settings).map_err(|error| error.to_string())?;
-    let (topics, count) = (found.cluster.topics_count(), found.partitions.len());
+    let topics = found.cluster.topics_count();
+    let count = found.partitions.len();
     let cluster_id = &found.properties.cluster_id;
     let (records, left) = found.cluster.into_records(node, &config.tables());
     let mut text =
         format!("cluster {cluster_id}, node {node}: {topics} topics, {count} partitions\n");
     for what in left {
-        text.push_str(&format!("does not come along: {what}\n"));
+        text.push_str(&format!("not imported: {what}\n"));
     }
     if !arguments.execute {
         text.push_str(&format!(
-            "would be copied to {directory}; add --execute to do it\n"
+            "dry run: add --execute to copy the data to {directory}\n"
         ));
         return Ok(text);
     }
-    // Whoever waits for the files to be copied should know what for.
-    let told = io::stdout().lock().write_all(text.as_bytes());
-    told.map_err(|error| error.to_string())?;
-    // What recovery does is told, and not that nothing is compacted meanwhile.
+    // Print the plan before the copy, which can take a long time.
+    io::stdout()
+        .lock()
+        .write_all(text.as_bytes())
+        .map_err(|error| error.to_string())?;
+    // Show warnings from log recovery, but not the one about the disabled cleaner.
     log_setup::install(Some("warn,milena::actors::cleaner=error"))?;
     let copied = Copied::begin(&found.partitions, &to)?;
     let records = records.into();
     let imported = begin(config, &to, &found.properties, &found.offsets, records)?;
     copied.keep();
     Ok(format!(
-        "{imported} records are in {directory}. Start the broker with Kafka's own file, in which retention and other defaults are:\n    \
+        "imported {imported} records into {directory}. Start the broker with Kafka's configuration file, which has your retention and other defaults:\n    \
          milena KAFKA/config/server.properties --override log.dirs={directory} --override node.id={node}\n"
     ))
 }
 
-/// Looks at everything before anything is done.
+/// Locks and validates Kafka's directories without modifying them.
 fn look(directories: &[PathBuf]) -> Result<Found, String> {
-    let (disk, sentence) = (SystemDisk, |error: StorageError| error.to_string());
-    let (mut properties, mut metadata, mut locks) = (None, None, Vec::new());
+    let disk = SystemDisk;
+    let message = |error: StorageError| error.to_string();
+    let mut properties = None;
+    let mut metadata = None;
+    let mut locks = Vec::new();
     let mut partitions: BTreeMap<String, PathBuf> = BTreeMap::new();
     let mut offsets = [BTreeMap::new(), BTreeMap::new()];
     for directory in directories {
-        let found = read_meta_properties(&disk, directory).map_err(sentence)?;
+        let found = read_meta_properties(&disk, directory).map_err(message)?;
         let place = directory.display();
         let found = found
-            .ok_or_else(|| format!("{place} is no log directory: it has no meta.properties"))?;
+            .ok_or_else(|| format!("{place} is not a log directory: it has no meta.properties"))?;
         let first: &MetaProperties = properties.get_or_insert(found.clone());
         if (&first.cluster_id, first.node_id) != (&found.cluster_id, found.node_id) {
             return Err(format!(
-                "{place} belongs to another node than the first directory"
+                "{place} belongs to a different node than the first directory"
             ));
         }
         locks.extend(super::storage::take(&disk, directory)?);
@@ -135,20 +143,20 @@ fn look(directories: &[PathBuf]) -> Result<Found, String> {
             metadata = Some(kraft);
         }
         for (found, file) in offsets.iter_mut().zip(OFFSETS) {
-            let listed = read_offsets(&disk, &directory.join(file)).map_err(sentence)?;
+            let listed = read_offsets(&disk, &directory.join(file)).map_err(message)?;
             let here = |at: &TopicPartition| directory.join(at.to_string()).is_dir();
             found.extend(listed.into_iter().filter(|(at, _)| here(at)));
         }
         note_partitions(directory, &mut partitions)?;
     }
     let metadata = metadata.ok_or_else(|| {
-        format!("{KAFKA_METADATA} is in none of these directories; name `metadata.log.dir` as well. Clusters with ZooKeeper have none")
+        format!("{KAFKA_METADATA} is in none of these directories; also pass `metadata.log.dir`. ZooKeeper-based clusters cannot be imported")
     })?;
-    let properties = properties.ok_or("no directory was named")?;
+    let properties = properties.ok_or("no directory specified")?;
     let cluster = import::read(&disk, &metadata)?;
     if let Some(partition) = cluster.elsewhere(properties.node_id) {
         return Err(format!(
-            "{partition} is not on node {} alone; only a cluster of one node can be imported",
+            "{partition} has replicas on nodes other than {}; only a single-node cluster can be imported",
             properties.node_id
         ));
     }
@@ -159,7 +167,7 @@ fn look(directories: &[PathBuf]) -> Result<Found, String> {
     let place = |partition: TopicPartition| {
         let path = partitions.remove(&partition.to_string());
         let path = path.ok_or_else(|| {
-            format!("the directory of {partition} is missing; name all of `log.dirs`")
+            format!("the directory of {partition} is missing; pass all directories of `log.dirs`")
         });
         path.map(|path| (partition, path))
     };
@@ -172,7 +180,7 @@ fn look(directories: &[PathBuf]) -> Result<Found, String> {
     })
 }
 
-/// Notes the directories in a log directory by name.
+/// Adds the subdirectories of a log directory to `partitions`, by name.
 fn note_partitions(
     directory: &Path,
     partitions: &mut BTreeMap<String, PathBuf>,
@@ -185,14 +193,15 @@ fn note_partitions(
             continue;
         }
         if let Some(other) = partitions.insert(name.into_owned(), path.clone()) {
-            let (one, other) = (path.display(), other.display());
-            return Err(format!("{one} and {other} are the same partition"));
+            let item = path.display();
+            let other = other.display();
+            return Err(format!("{item} and {other} are the same partition"));
         }
     }
     Ok(())
 }
 
-/// What was copied. Dropped before [`Copied::keep`], it is removed.
+/// A guard that removes the copied data on drop, unless [`Copied::keep`] is called.
 struct Copied {
     to: PathBuf,
     is_kept: bool,
@@ -208,8 +217,8 @@ impl Copied {
         let mut progress = Progress::new(partitions.len() as u64, "partitions");
         for ((partition, from), count) in partitions.iter().zip(0..) {
             progress.show(count);
-            let done = copy(from, &to.join(partition.to_string()));
-            done.map_err(|error| format!("{} cannot be copied: {error}", from.display()))?;
+            copy(from, &to.join(partition.to_string()))
+                .map_err(|error| format!("cannot copy {}: {error}", from.display()))?;
         }
         Ok(copied)
     }
@@ -224,12 +233,15 @@ impl Drop for Copied {
         if !self.is_kept
             && let Err(error) = fs::remove_dir_all(&self.to)
         {
-            log::warn!("{} is left: {error}", self.to.display());
+            log::warn!(
+                "cannot remove the incomplete import in {}: {error}",
+                self.to.display()
+            );
         }
     }
 }
 
-/// Copies the files of a partition to the device; links are not followed, as by the broker.
+/// Copies and syncs the files of a partition. Like the broker, it ignores symbolic links.
 fn copy(from: &Path, into: &Path) -> io::Result<()> {
     fs::create_dir(into)?;
     for entry in fs::read_dir(from)? {
@@ -243,8 +255,8 @@ fn copy(from: &Path, into: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes it the log directory of a cluster of the same name, and has a broker look over the partitions and take
-/// the metadata; how many records there are.
+/// Formats `to` with Kafka's cluster id and runs a broker on it, which recovers the partitions and
+/// applies the metadata. Returns the number of records.
 fn begin(
     config: ServerConfig,
     to: &Path,
@@ -252,16 +264,16 @@ fn begin(
     offsets: &[BTreeMap<TopicPartition, Offset>; 2],
     records: FirstRecords,
 ) -> Result<i64, String> {
-    let sentence = |error: StorageError| error.to_string();
+    let message = |error: StorageError| error.to_string();
     let properties = MetaProperties {
         directory_id: None,
         ..properties.clone()
     };
     let quorum = to.join(QUORUM_DIRECTORY);
-    SystemDisk.create_dir_all(&quorum).map_err(sentence)?;
-    write_meta_properties(&SystemDisk, to, &properties).map_err(sentence)?;
+    SystemDisk.create_dir_all(&quorum).map_err(message)?;
+    write_meta_properties(&SystemDisk, to, &properties).map_err(message)?;
     for (offsets, file) in offsets.iter().zip(OFFSETS) {
-        write_offsets(&SystemDisk, &to.join(file), offsets).map_err(sentence)?;
+        write_offsets(&SystemDisk, &to.join(file), offsets).map_err(message)?;
     }
     let [_, flushed] = offsets;
     let system = actix_rt::System::new();
@@ -274,7 +286,8 @@ fn begin(
     })
 }
 
-/// How many records all partitions have. Each must have been opened, and have what Kafka had flushed.
+/// Counts the records of all partitions. Fails if a partition did not open or ends before Kafka's
+/// recovery point.
 async fn count(
     broker: &BrokerHandle,
     flushed: &BTreeMap<TopicPartition, Offset>,

@@ -1,4 +1,4 @@
-//! `milena log-dirs`: what `kafka-log-dirs` does.
+//! `milena log-dirs`, the equivalent of `kafka-log-dirs.sh`.
 
 use std::process::ExitCode;
 
@@ -10,27 +10,30 @@ use super::table::{NOTHING, Table};
 use milena_client::LogDirDescription;
 use milena_wire::model::BrokerId;
 
-/// Whose log directories are shown, and which topics in them.
+/// The arguments of `milena log-dirs`.
 #[derive(Debug, Args)]
 pub(super) struct LogDirsArguments {
-    /// Show them; the only thing there is to do
+    /// Describe the log directories (default)
     #[arg(long)]
     describe: bool,
-    /// Only these brokers, with commas in between
+    /// Comma-separated broker IDs to query [default: all]
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     broker_list: Vec<i32>,
-    /// Only these topics, with commas in between
+    /// Comma-separated topics to show [default: all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     topic_list: Vec<String>,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Runs the command.
+/// Runs `milena log-dirs`.
 pub(super) fn run(arguments: &LogDirsArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let brokers = arguments.broker_list.iter().map(|id| BrokerId(*id));
-        let brokers: Vec<BrokerId> = brokers.collect();
+        let brokers: Vec<BrokerId> = arguments
+            .broker_list
+            .iter()
+            .map(|id| BrokerId(*id))
+            .collect();
         let brokers = Some(brokers).filter(|brokers| !brokers.is_empty());
         let mut found = Vec::new();
         for (broker, directories) in session.admin.describe_log_dirs(brokers).await? {
@@ -56,7 +59,7 @@ fn print(
         session.print_table(&arguments.table(found));
         return Ok(());
     }
-    // Scripts take the last line.
+    // Match Kafka's output, from which scripts take the last line.
     let ids: Vec<String> = found.iter().map(|(broker, _)| broker.to_string()).collect();
     session.print(&format!(
         "Querying brokers for log directories information\n\
@@ -68,28 +71,30 @@ fn print(
 }
 
 impl LogDirsArguments {
-    fn is_meant(&self, topic: &str) -> bool {
+    fn is_selected(&self, topic: &str) -> bool {
         self.topic_list.is_empty() || self.topic_list.iter().any(|name| name == topic)
     }
 
-    /// The JSON of Kafka's tool, with the sizes of file systems beside.
+    /// Returns the JSON of Kafka's tool, extended with the file system sizes.
     fn json(&self, found: &[(BrokerId, Vec<LogDirDescription>)]) -> Value {
-        let directory = |one: &LogDirDescription| {
-            let replicas = one.replicas.iter();
-            let replicas = replicas.filter(|(at, _)| self.is_meant(&at.topic));
-            let partitions = replicas.map(|(at, replica)| {
-                json!({
-                    "partition": format!("{}-{}", at.topic, at.partition),
-                    "size": replica.size,
-                    "offsetLag": replica.offset_lag,
-                    "isFuture": replica.is_future,
-                })
-            });
+        let directory = |item: &LogDirDescription| {
+            let partitions = item
+                .replicas
+                .iter()
+                .filter(|(at, _)| self.is_selected(&at.topic))
+                .map(|(at, replica)| {
+                    json!({
+                        "partition": format!("{}-{}", at.topic, at.partition),
+                        "size": replica.size,
+                        "offsetLag": replica.offset_lag,
+                        "isFuture": replica.is_future,
+                    })
+                });
             json!({
-                "logDir": one.path,
-                "error": one.error.map(|error| format!("{error:?}")),
-                "totalBytes": one.total_bytes,
-                "usableBytes": one.usable_bytes,
+                "logDir": item.path,
+                "error": item.error.map(|error| format!("{error:?}")),
+                "totalBytes": item.total_bytes,
+                "usableBytes": item.usable_bytes,
                 "partitions": partitions.collect::<Vec<_>>(),
             })
         };
@@ -123,12 +128,13 @@ impl LogDirsArguments {
                 let (id, path) = name();
                 table.row([id, path, nothing(), nothing(), nothing(), state]);
                 for (at, replica) in &directory.replicas {
-                    if !self.is_meant(&at.topic) {
+                    if !self.is_selected(&at.topic) {
                         continue;
                     }
-                    let state = match replica.is_future {
-                        true => "moving here",
-                        false => NOTHING,
+                    let state = if replica.is_future {
+                        "moving here"
+                    } else {
+                        NOTHING
                     };
                     let (id, path) = name();
                     table.row([
@@ -146,12 +152,12 @@ impl LogDirsArguments {
     }
 }
 
-/// A number of bytes in the largest unit of which there is one.
+/// Formats a size in the largest binary unit that fits.
 fn bytes(count: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     let unit = units.iter().find(|(bits, _)| count >> bits > 0);
     match unit {
-        // One digit behind the point.
+        // One decimal place.
         Some((bits, name)) => {
             let tenths = (u128::from(count) * 10) >> bits;
             format!("{}.{} {name}", tenths / 10, tenths % 10)
@@ -165,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_short() {
+    fn sizes_use_binary_units() {
         assert_eq!(bytes(0), "0 B");
         assert_eq!(bytes(1536), "1.5 KiB");
         assert_eq!(bytes(u64::MAX), "16777215.9 TiB");

@@ -1,7 +1,7 @@
-//! The `milena` command: arguments in, exit status out.
+//! The `milena` command line: parses the arguments, runs a command and returns its exit status.
 //!
-//! `main` calls [`main`]. Invariant: a mistake in arguments or configuration is one sentence on
-//! standard error and status 1, and only this module reads files named on the command line.
+//! The binary calls [`main`]. An invalid argument or configuration prints one message to standard
+//! error and exits with status 1. Files named on the command line are read only in this module.
 
 mod acls;
 mod api_versions;
@@ -58,9 +58,9 @@ use self::sources::SourceArguments;
 use self::terminal::Style;
 use crate::config::{Notice, Place, StaticValues};
 
-/// An Apache-Kafka-compatible broker, and the tools for it and for any other Kafka.
+/// An Apache Kafka-compatible broker, with command-line tools for any Kafka cluster.
 ///
-/// Without a command it runs a broker.
+/// Without a command, milena runs a broker.
 #[derive(Debug, Parser)]
 #[command(
     name = "milena",
@@ -77,96 +77,97 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a broker. The same as no command at all.
+    /// Run a broker (the default command).
     Serve {
         #[command(flatten)]
         serve: ServeArguments,
     },
-    /// Run several brokers on this machine as one cluster.
+    /// Run a multi-broker cluster on this machine.
     ///
-    /// Each is a process of its own. Ports are chosen at the first start; the files that it writes are
-    /// found at the next one, and each starts its broker alone: milena milena-cluster/broker-2.properties
+    /// Each broker runs in its own process. The first start chooses free ports and writes a
+    /// properties file for each broker, and later starts reuse those files. To run one of the
+    /// brokers on its own: milena milena-cluster/broker-2.properties
     Cluster {
         #[command(flatten)]
         cluster: cluster::ClusterArguments,
     },
-    /// Show the brokers of a cluster and its id, and have it forget one.
+    /// List brokers, print the cluster ID, or unregister a broker.
     Brokers(Box<brokers::BrokersArguments>),
-    /// List, make, describe, change and delete topics.
+    /// List, create, describe, alter and delete topics.
     Topics(Box<topics::TopicsArguments>),
-    /// Show and change configurations of topics, brokers, loggers, groups and client metrics.
+    /// Describe and alter configurations, client quotas and SCRAM credentials.
     Configs(Box<configs::ConfigsArguments>),
-    /// Say who may do what: list, add and remove ACLs.
+    /// List, add and remove access control lists (ACLs).
     Acls(Box<acls::AclsArguments>),
-    /// Make, renew, end and show tokens by which a user lends his name.
+    /// Create, renew, expire and describe delegation tokens.
     DelegationTokens(Box<delegation_tokens::TokensArguments>),
-    /// List, describe and delete consumer groups, and have them go on elsewhere.
+    /// List, describe and delete consumer groups, and reset their offsets.
     Groups(Box<groups::GroupsArguments>),
-    /// Print where partitions begin and end.
+    /// Print the earliest, latest or timestamp-based offsets of partitions.
     Offsets(Box<offsets::OffsetsArguments>),
-    /// Delete the records before an offset.
+    /// Delete the records before a given offset.
     DeleteRecords(Box<delete_records::DeleteRecordsArguments>),
-    /// Send lines of standard input as records.
+    /// Produce records from lines of standard input.
     Produce(Box<produce::ProduceArguments>),
-    /// Print the records of topics, alone or as a member of a group.
+    /// Consume records and print them to standard output.
     Consume(Box<consume::ConsumeArguments>),
-    /// Move replicas to other brokers, or to other directories.
+    /// Move partition replicas between brokers or log directories.
     Reassign(Box<reassign::ReassignArguments>),
-    /// Measure how fast a cluster takes and gives records.
+    /// Measure producer and consumer throughput and latency.
     Perf {
         #[command(subcommand)]
         action: perf::PerfAction,
     },
-    /// Send numbers, and tell what became of each as JSON, for tests.
+    /// Produce sequential numbers and report each result as JSON, for system tests.
     VerifiableProducer(Box<verifiable::producer::VerifiableProducerArguments>),
-    /// Read as a member of a group, and tell everything that happens as JSON, for tests.
+    /// Consume in a group and report each event as JSON, for system tests.
     VerifiableConsumer(Box<verifiable::consumer::VerifiableConsumerArguments>),
-    /// Show what lies in the log directories of brokers.
+    /// Show the log directories of brokers and the size of each replica.
     LogDirs(Box<log_dirs::LogDirsArguments>),
-    /// Elect leaders of partitions anew.
+    /// Trigger preferred or unclean leader elections.
     ElectLeaders(Box<elect_leaders::ElectLeadersArguments>),
-    /// Look at transactions, and end those that hang.
+    /// Inspect transactions, and find and abort hanging ones.
     Transactions(Box<transactions::TransactionsArguments>),
-    /// Show and change the versions that a cluster has agreed on.
+    /// Describe, upgrade and downgrade the cluster's feature levels.
     Features(Box<features::FeaturesArguments>),
-    /// Look at the metadata quorum, and change who votes.
+    /// Describe the metadata quorum, and add or remove controllers.
     Quorum(Box<quorum::QuorumArguments>),
-    /// Show which requests brokers know.
+    /// Show the API versions that each broker supports.
     BrokerApiVersions(Box<api_versions::ApiVersionsArguments>),
-    /// Walk through a cluster as through directories.
+    /// Browse cluster metadata in an interactive, file-system-like shell.
     Shell(Box<shell::ShellArguments>),
-    /// Tell why something is as it is: what happened to it, and how it is now.
+    /// Explain the state and recent history of a group, partition or transaction.
     Why(Box<why::WhyArguments>),
-    /// Show the files of a partition: batches, records, indexes.
+    /// Print the contents of log segment, index and snapshot files.
     DumpLog(Box<dump_log::DumpLogArguments>),
-    /// Print a script that completes these commands in a shell.
+    /// Generate a shell completion script.
     ///
-    /// For bash: source <(milena completions bash)
+    /// To enable completion in bash, run: source <(milena completions bash)
     Completions {
-        /// The shell.
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// Write man pages for all of these commands into a directory.
+    /// Generate man pages for all commands.
     ManPages {
-        /// An existing directory, for example /usr/local/share/man/man1.
+        /// Existing output directory, such as /usr/local/share/man/man1
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Create links with the names of Kafka's scripts, such as kafka-topics.sh, in a directory.
+    /// Create symbolic links named after Kafka's scripts, such as kafka-topics.sh.
     LinkScripts {
-        /// An existing directory, for example /opt/kafka/bin.
+        /// Existing directory for the links, such as /opt/kafka/bin
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Stop the brokers of the kafka-server-start.sh link in the same directory.
+    /// Stop the brokers started through the kafka-server-start.sh link in the same directory.
     #[command(hide = true)]
     ServerStop(daemon::StopArguments),
-    /// Check a configuration, or print every key there is.
+    /// Validate a broker configuration, or print the configuration reference.
     Config {
         #[command(subcommand)]
         action: ConfigAction,
     },
-    /// Look at a stopped broker's directories.
+    /// Format, inspect, verify and import the log directories of a stopped broker.
     Storage {
         #[command(subcommand)]
         action: StorageAction,
@@ -175,79 +176,83 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum StorageAction {
-    /// List every damaged place: file, bytes, offsets, what is wrong. Changes nothing.
+    /// Check a log directory for corruption, without modifying it.
     ///
-    /// Status 0: nothing is damaged; 1: something is; 2: it could not be looked at.
+    /// Each finding shows the file, the byte range, the offsets and the problem. The exit status is
+    /// 0 if no damage was found, 1 if there is damage, and 2 if the check could not run.
     Verify {
-        /// A log directory, or the directory of one partition in it; Kafka's will do.
+        /// Log directory or partition directory, written by Milena or by Kafka
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Take over what a stopped Apache Kafka node has stored.
+    /// Import the data of a stopped Apache Kafka node.
     ///
-    /// Topics with their configurations, records, group offsets, transactions, producers, users, ACLs, quotas. Without --execute it
-    /// only tells what would be done. For a cluster of one node, in KRaft mode.
+    /// Imports topics and their configurations, records, group offsets, transactions, producer
+    /// state, users, ACLs and quotas from a single-node cluster in KRaft mode. Without --execute,
+    /// only prints what would be imported.
     Import {
         #[command(flatten)]
         import: import::ImportArguments,
     },
-    /// Name a cluster, and give it users, before its first start.
+    /// Set the cluster ID and the initial SCRAM users before the first start.
     ///
-    /// A node that needs neither is started without it.
+    /// Formatting is optional: a node that needs neither can be started directly.
     Format {
         #[command(flatten)]
         format: Box<format::FormatArguments>,
     },
-    /// Show whether the directories of a configuration are formatted, and for which cluster and node.
+    /// Show whether the configured log directories are formatted, and for which cluster and node.
     Info {
         #[command(flatten)]
         sources: SourceArguments,
     },
-    /// Print an id for a new cluster.
+    /// Generate a random cluster ID.
     RandomUuid,
 }
 
 #[derive(Debug, Subcommand)]
 enum ConfigAction {
-    /// Tell what a broker would make of a configuration, and start none.
+    /// Validate a configuration without starting a broker.
     ///
-    /// Every value that is set, and where, goes to standard output, warnings to standard error. All other
-    /// keys have their defaults. Status 1: a broker would not start.
+    /// Prints each explicitly set value and its source to standard output, and warnings to standard
+    /// error. All other keys have their defaults. The exit status is 1 if a broker would not start
+    /// with this configuration.
     Check {
         #[command(flatten)]
         sources: SourceArguments,
     },
-    /// Print every key with its default and what it does, in Markdown.
+    /// Print all configuration keys, with defaults and descriptions, as Markdown.
     Reference,
 }
 
-/// How a broker is run.
+/// The arguments of `milena serve`.
 #[derive(Debug, Args)]
 struct ServeArguments {
     #[command(flatten)]
     sources: SourceArguments,
-    /// What to log: error, warn, info, debug, trace or off, or by module: info,milena::net=debug
+    /// Log level: error, warn, info, debug, trace or off, optionally per module, as in
+    /// info,milena::net=debug
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// Run in the background, with the log in $LOG_DIR/kafkaServer.out
+    /// Run in the background and log to $LOG_DIR/kafkaServer.out
     #[arg(long)]
     daemon: bool,
-    /// Stop when the process that started this one ends
+    /// Stop when the parent process exits
     #[arg(long, hide = true)]
     with_parent: bool,
 }
 
-/// Runs the command this process was started with.
+/// Parses the process's arguments, runs the command and returns its exit status.
 pub fn main() -> ExitCode {
     let words = match names::words(std::env::args_os(), Arguments::command()) {
         Ok(words) => words,
-        Err(sentence) => return fail(&sentence),
+        Err(message) => return fail(&message),
     };
     let arguments = match Arguments::try_parse_from(words) {
         Ok(arguments) => arguments,
         Err(error) => {
-            // Help and version come this way too, and are no mistake. Nothing can be done where
-            // they cannot be printed.
+            // clap also reports --help and --version as errors, which exit with status 0. A failure
+            // to print cannot be reported.
             let _ = error.print();
             return ExitCode::from(u8::from(error.use_stderr()));
         }
@@ -320,7 +325,7 @@ fn run(arguments: Arguments) -> ExitCode {
     }
 }
 
-/// Prints what completes the commands in a shell.
+/// Prints the completion script for a shell.
 fn complete(shell: clap_complete::Shell) -> ExitCode {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "milena", &mut script);
@@ -331,17 +336,17 @@ fn write_man_pages(directory: &Path) -> ExitCode {
     match clap_mangen::generate_to(Arguments::command(), directory) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&format!(
-            "man pages cannot be written into {}: {error}",
+            "cannot write man pages to {}: {error}",
             directory.display()
         )),
     }
 }
 
-/// Tells what a broker would make of a configuration.
+/// Runs `milena config check`.
 fn check(sources: &SourceArguments) -> ExitCode {
     let config = match sources.read() {
         Ok(config) => config,
-        Err(sentence) => return fail(&sentence),
+        Err(message) => return fail(&message),
     };
     let mut errors = std::io::stderr().lock();
     for notice in &config.notices {
@@ -352,34 +357,39 @@ fn check(sources: &SourceArguments) -> ExitCode {
     }
     let _ = writeln!(
         errors,
-        "a broker would start with this; every other key has its default"
+        "the configuration is valid; keys that are not listed have their defaults"
     );
     print(&values_set(&config.values))
 }
 
-/// The values that somebody set, and those that follow from them, a line each.
+/// Formats the explicitly set values and those derived directly from them, one per line.
 fn values_set(values: &StaticValues) -> String {
     let place = |name: &str| values.get_set(name).map(|set| &set.place);
-    let lines = values.table().iter().filter_map(|key| {
-        let place = match place(key.name)? {
-            Place::Derived(from) if matches!(place(from), Some(Place::Derived(_))) => return None,
-            place => place,
-        };
-        Some(format!("{} = {} ({place})\n", key.name, values.shown(key)))
-    });
-    lines.collect()
+    values
+        .table()
+        .iter()
+        .filter_map(|key| {
+            let place = match place(key.name)? {
+                Place::Derived(from) if matches!(place(from), Some(Place::Derived(_))) => {
+                    return None;
+                }
+                place => place,
+            };
+            Some(format!("{} = {} ({place})\n", key.name, values.shown(key)))
+        })
+        .collect()
 }
 
-/// Prints a page; a reader that went away (`| head`) is no mistake.
+/// Prints to standard output. A closed pipe (`| head`) is not an error.
 fn print(text: &str) -> ExitCode {
     let mut output = std::io::stdout().lock();
-    // A prompt has no end of line.
+    // Flush, because a prompt does not end with a newline.
     match output
         .write_all(text.as_bytes())
         .and_then(|()| output.flush())
     {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            fail(&format!("standard output cannot be written: {error}"))
+            fail(&format!("cannot write to standard output: {error}"))
         }
         _ => ExitCode::SUCCESS,
     }
@@ -390,11 +400,11 @@ fn warn(message: &str) {
     let _ = writeln!(std::io::stderr().lock(), "warning: {message}");
 }
 
-/// One sentence on standard error, and status 1.
-fn fail(sentence: &str) -> ExitCode {
+/// Prints an error message to standard error and returns exit status 1.
+fn fail(message: &str) -> ExitCode {
     let mut errors = std::io::stderr().lock();
     let name = Style::Red.of("milena:", &errors);
-    let _ = writeln!(errors, "{name} {sentence}");
+    let _ = writeln!(errors, "{name} {message}");
     ExitCode::FAILURE
 }
 
@@ -407,12 +417,12 @@ mod tests {
     }
 
     #[test]
-    fn the_arguments_are_consistent() {
+    fn clap_definitions_are_consistent() {
         Arguments::command().debug_assert();
     }
 
     #[test]
-    fn nothing_means_serve() {
+    fn serve_is_the_default_command() {
         let arguments = parse("milena --override node.id=2 --override log.dirs=/a");
         assert!(arguments.command.is_none());
         let sources = arguments.serve.sources;
@@ -420,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_may_stand_alone_as_for_kafkas_own_script() {
+    fn configuration_file_can_be_positional_as_in_kafka() {
         for line in [
             "milena serve a.properties --override a=b",
             "milena a.properties --override a=b",
@@ -440,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn two_files_are_a_mistake() {
+    fn two_configuration_files_are_rejected() {
         for line in [
             "milena serve a --config b",
             "milena a --config b",

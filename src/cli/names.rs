@@ -1,5 +1,5 @@
-//! The names under which people know commands: those of Kafka's scripts, for a binary that is linked or
-//! copied as `kafka-topics.sh`, and words of old notes that have changed since.
+//! Compatibility with Kafka's scripts: dispatches on the program name (a link or copy named
+//! `kafka-topics.sh`, for example), accepts single-dash options, and explains removed options.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -9,7 +9,7 @@ use clap::{Arg, Command};
 
 use crate::config::nearest;
 
-/// Kafka's scripts, and the words that do the same here.
+/// Kafka's scripts and the equivalent subcommands.
 const SCRIPTS: &[(&str, &[&str])] = &[
     ("kafka-server-start", &["serve"]),
     ("kafka-server-stop", &["server-stop"]),
@@ -66,63 +66,64 @@ const UNSUPPORTED_SCRIPTS: &[&str] = &[
     "zookeeper-shell",
 ];
 
-/// Options that Kafka's tools had once or that have no meaning here, the commands that do have one of that name,
-/// and what is written instead.
-const EXPLAINED: &[(&str, &[&str], &str)] = &[
+/// Unsupported options of Kafka's tools: the option, the commands in which it is still valid, and
+/// the error message.
+const UNSUPPORTED_OPTIONS: &[(&str, &[&str], &str)] = &[
     (
         "--zookeeper",
         &[],
-        "there is no ZooKeeper any more: write --bootstrap-server HOST:9092, the address of a broker",
+        "ZooKeeper is not used; pass a broker address with --bootstrap-server HOST:9092",
     ),
     (
         "--broker-list",
         &["log-dirs", "reassign"],
-        "write --bootstrap-server, with the same addresses",
+        "use --bootstrap-server with the same addresses",
     ),
     (
         "--new-consumer",
         &[],
-        "leave it out: there is no other consumer any more",
+        "omit this option; the old consumer no longer exists",
     ),
-    ("--whitelist", &[], "write --include"),
+    ("--whitelist", &[], "use --include"),
     (
         "--blacklist",
         &[],
-        "write --include with a pattern that fits the others",
+        "use --include with a pattern that matches the other topics",
     ),
     (
         "--delete-config",
         &["configs"],
-        "that is for milena configs --alter --topic NAME",
+        "use this option with milena configs --alter --topic NAME",
     ),
     (
         "--bootstrap-controller",
         &[],
-        "write --bootstrap-server: a broker asks the controller",
+        "use --bootstrap-server; brokers forward requests to the controller",
     ),
     (
         "--socket-buffer-size",
         &[],
-        "leave it out: the system tunes the buffers of sockets",
+        "omit this option; the operating system tunes socket buffers",
     ),
     (
         "--max-message-size",
         &[],
-        "leave it out: batches of any size are read",
+        "omit this option; batches of any size can be read",
     ),
     (
         "--cluster-metadata-decoder",
         &[],
-        "milena shell shows the metadata of a cluster that runs",
+        "use milena shell to inspect the metadata of a running cluster",
     ),
-    ("--print-metrics", &[], OF_JAVA),
-    ("--date-format", &[], OF_JAVA),
-    ("--line-reader", &[], OF_JAVA),
-    ("--key-decoder-class", &[], OF_JAVA),
-    ("--value-decoder-class", &[], OF_JAVA),
+    ("--print-metrics", &[], JAVA_ONLY),
+    ("--date-format", &[], JAVA_ONLY),
+    ("--line-reader", &[], JAVA_ONLY),
+    ("--key-decoder-class", &[], JAVA_ONLY),
+    ("--value-decoder-class", &[], JAVA_ONLY),
 ];
 
-const OF_JAVA: &str = "leave it out: it needs classes of Java, which only Kafka's own script has";
+const JAVA_ONLY: &str =
+    "omit this option; it requires Java classes that only Kafka's own script can load";
 
 /// Rewrites a command line of Kafka's scripts into one that `root` parses. The error is a message for the user.
 pub(super) fn words(
@@ -153,7 +154,9 @@ pub(super) fn words(
     let command = words.get(1).and_then(text).unwrap_or_default();
     for word in words.iter().filter_map(text) {
         let option = word.split_once('=').map_or(&*word, |(option, _)| option);
-        let known = EXPLAINED.iter().find(|(name, ..)| *name == option);
+        let known = UNSUPPORTED_OPTIONS
+            .iter()
+            .find(|(name, ..)| *name == option);
         if let Some((_, still, instead)) = known
             && !still.contains(&&*command)
         {
@@ -165,7 +168,7 @@ pub(super) fn words(
         let near = nearest(&command, commands.into_iter());
         if let Some(near) = near {
             return Err(format!(
-                "{command} is no command; did you mean milena {near}?"
+                "unknown command {command}; did you mean milena {near}?"
             ));
         }
     }
@@ -199,8 +202,10 @@ fn add_second_dashes(words: &mut [OsString], root: &Command) {
             continue;
         };
         let option = find_option(command, name);
-        let is_explained = EXPLAINED.iter().any(|(old, ..)| old[2..] == *name);
-        if one_dash.is_some() && (option.is_some() || is_explained) {
+        let is_unsupported = UNSUPPORTED_OPTIONS
+            .iter()
+            .any(|(old, ..)| old[2..] == *name);
+        if one_dash.is_some() && (option.is_some() || is_unsupported) {
             *word = OsString::from(format!("-{text}"));
         }
         let values = option.and_then(Arg::get_num_args);
@@ -259,7 +264,7 @@ pub(super) fn link_scripts(directory: &Path) -> ExitCode {
 mod tests {
     use super::*;
 
-    fn told(line: &str) -> Result<String, String> {
+    fn rewritten(line: &str) -> Result<String, String> {
         let given = line.split(' ').map(OsString::from);
         let words = words(
             given,
@@ -270,29 +275,35 @@ mod tests {
     }
 
     #[test]
-    fn a_link_with_the_name_of_a_script_does_what_that_does() {
+    fn link_named_after_a_script_runs_the_equivalent_command() {
         for name in [
             "/opt/bin/kafka-topics.sh",
             "kafka-topics",
             "kafka-topics.bat",
         ] {
-            let line = told(&format!("{name} --list")).unwrap();
+            let line = rewritten(&format!("{name} --list")).unwrap();
             assert_eq!(line, format!("{name} topics --list"));
         }
-        assert_eq!(told("milena a.properties").unwrap(), "milena a.properties");
+        assert_eq!(
+            rewritten("milena a.properties").unwrap(),
+            "milena a.properties"
+        );
     }
 
     #[test]
-    fn no_other_script_starts_a_broker() {
+    fn unsupported_script_name_does_not_start_a_broker() {
         for name in [
             "kafka-run-class",
             "zookeeper-server-start.sh",
             "kafka-new-tool.bat",
         ] {
-            assert!(told(name).unwrap_err().contains("no command for"), "{name}");
+            assert!(
+                rewritten(name).unwrap_err().contains("no command for"),
+                "{name}"
+            );
         }
         assert_eq!(
-            told("kafka-broker a.properties").unwrap(),
+            rewritten("kafka-broker a.properties").unwrap(),
             "kafka-broker a.properties"
         );
     }
@@ -315,28 +326,28 @@ mod tests {
             ),
             ("-daemon -- -env", "--daemon -- -env"),
         ] {
-            let line = told(&format!("milena {given}")).unwrap();
+            let line = rewritten(&format!("milena {given}")).unwrap();
             assert_eq!(line, format!("milena {expected}"));
         }
         assert!(
-            told("milena topics -zookeeper a:1")
+            rewritten("milena topics -zookeeper a:1")
                 .unwrap_err()
                 .contains("ZooKeeper")
         );
     }
 
     #[test]
-    fn old_options_say_what_is_written_now() {
-        let error = told("milena topics --list --zookeeper=here:2181").unwrap_err();
+    fn removed_options_name_their_replacement() {
+        let error = rewritten("milena topics --list --zookeeper=here:2181").unwrap_err();
         assert!(error.contains("--bootstrap-server"), "{error}");
-        assert!(told("milena groups --broker-list a:1").is_err());
-        assert!(told("milena log-dirs --broker-list 1,2").is_ok());
+        assert!(rewritten("milena groups --broker-list a:1").is_err());
+        assert!(rewritten("milena log-dirs --broker-list 1,2").is_ok());
     }
 
     #[test]
-    fn a_mistyped_command_is_told_the_nearest() {
-        let error = told("milena topcis --list").unwrap_err();
-        assert_eq!(error, "topcis is no command; did you mean milena topics?");
-        assert!(told("milena nothing-like-it").is_ok());
+    fn mistyped_command_suggests_the_nearest() {
+        let error = rewritten("milena topcis --list").unwrap_err();
+        assert_eq!(error, "unknown command topcis; did you mean milena topics?");
+        assert!(rewritten("milena nothing-like-it").is_ok());
     }
 }

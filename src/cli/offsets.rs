@@ -1,4 +1,4 @@
-//! `milena offsets`: what `kafka-get-offsets` does.
+//! `milena offsets`, the equivalent of `kafka-get-offsets.sh`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,23 +12,24 @@ use super::session::{self, Done, SessionArguments};
 use milena_client::{IsolationLevel, OffsetSpec};
 use milena_wire::model::{Timestamp, TopicPartition};
 
-/// Which offsets of which partitions.
+/// The arguments of `milena offsets`.
 #[derive(Debug, Args)]
 pub(super) struct OffsetsArguments {
-    /// A topic, or a pattern [default: all]
+    /// Topic name or regular expression [default: all topics]
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// Partitions of it, with commas in between [default: all]
+    /// Comma-separated partitions [default: all]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
     partitions: Vec<i32>,
-    /// Topics and partitions together: letters:1,answers:0-3,parcels
+    /// Comma-separated topics with optional partitions or ranges, as in
+    /// orders:1,payments:0-3,audit. The end of a range is exclusive
     #[arg(long, value_name = "LIST", conflicts_with_all = ["topic", "partitions"])]
     topic_partitions: Option<String>,
-    /// earliest, latest, max-timestamp, earliest-local, latest-tiered, earliest-pending-upload, or the
-    /// first record since a time, in milliseconds since 1970
+    /// Offset to look up: earliest, latest, max-timestamp, earliest-local, latest-tiered,
+    /// earliest-pending-upload, or a timestamp in milliseconds since the Unix epoch
     #[arg(long, value_name = "WHEN", default_value = "latest", allow_hyphen_values = true, value_parser = offset_spec)]
     time: OffsetSpec,
-    /// Leave out the topics that Kafka uses itself
+    /// Exclude internal topics
     #[arg(long)]
     exclude_internal_topics: bool,
     #[command(flatten)]
@@ -44,48 +45,53 @@ fn offset_spec(text: &str) -> Result<OffsetSpec, String> {
         "latest-tiered" | "-5" => OffsetSpec::LatestTiered,
         "earliest-pending-upload" | "-6" => OffsetSpec::EarliestPendingUpload,
         _ => {
-            let time = text.parse().ok().filter(|time| *time >= 0);
-            let time = time.ok_or("this is neither a word nor milliseconds since 1970")?;
+            let time = text.parse().ok().filter(|time| *time >= 0).ok_or("expected a keyword such as earliest or latest, or milliseconds since the Unix epoch")?;
             OffsetSpec::ForTimestamp(Timestamp(time))
         }
     })
 }
 
-/// Runs the command.
+/// Runs `milena offsets`.
 pub(super) fn run(arguments: &OffsetsArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let topics = session.admin.list_topics().await?.into_iter();
-        let topics =
-            topics.filter(|topic| !(arguments.exclude_internal_topics && topic.is_internal));
+        let topics = session
+            .admin
+            .list_topics()
+            .await?
+            .into_iter()
+            .filter(|topic| !(arguments.exclude_internal_topics && topic.is_internal));
         let names: Vec<String> = topics.map(|topic| topic.name).collect();
         let rules = arguments.rules()?;
-        let mut meant = Vec::new();
+        let mut selected = Vec::new();
         for (topic, range) in &rules {
             let found = select(names.clone(), topic)?;
-            meant.extend(found.into_iter().map(|name| (name, range)));
+            selected.extend(found.into_iter().map(|name| (name, range)));
         }
-        let topics = meant.iter().map(|(name, _)| name.clone()).collect();
-        let mut asked = BTreeMap::new();
+        let topics = selected.iter().map(|(name, _)| name.clone()).collect();
+        let mut requested = BTreeMap::new();
         for (name, topic) in session.admin.describe_topics(topics).await? {
-            let ranges = meant.iter().filter(|(one, _)| *one == name);
-            let ranges: Vec<_> = ranges.map(|(_, range)| *range).collect();
+            let ranges: Vec<_> = selected
+                .iter()
+                .filter(|(item, _)| *item == name)
+                .map(|(_, range)| *range)
+                .collect();
             for info in topic?.partitions {
-                let is_meant = ranges.iter().any(|range| range.contains(&info.partition));
+                let is_selected = ranges.iter().any(|range| range.contains(&info.partition));
                 let numbers = &arguments.partitions;
-                if is_meant && (numbers.is_empty() || numbers.contains(&info.partition)) {
+                if is_selected && (numbers.is_empty() || numbers.contains(&info.partition)) {
                     let at = TopicPartition::new(&*name, info.partition);
-                    asked.insert(at, arguments.time);
+                    requested.insert(at, arguments.time);
                 }
             }
         }
-        if asked.is_empty() {
-            return Err("there are no such partitions".into());
+        if requested.is_empty() {
+            return Err("no partitions match".into());
         }
-        tell(session, asked).await
+        print_offsets(session, requested).await
     })
 }
 
-/// Topics, and the numbers of partitions.
+/// Topic patterns, each with a range of partitions.
 type Rules = Vec<(String, Range<i32>)>;
 
 impl OffsetsArguments {
@@ -100,7 +106,8 @@ impl OffsetsArguments {
     }
 }
 
-/// `letters`, `letters:1`, `letters:1-3`, `letters:1-`, `letters:-3`; the last one is left out.
+/// Parses `orders`, `orders:1`, `orders:1-3`, `orders:1-` or `orders:-3`. The end of a range is
+/// exclusive.
 fn rule(text: &str) -> Result<(String, Range<i32>), String> {
     let (topic, numbers) = text.split_once(':').unwrap_or((text, ""));
     let topic = match topic {
@@ -111,22 +118,28 @@ fn rule(text: &str) -> Result<(String, Range<i32>), String> {
         "" => Ok(default),
         text => text
             .parse()
-            .map_err(|_| format!("`{text}` in --topic-partitions is no partition")),
+            .map_err(|_| format!("--topic-partitions: `{text}` is not a partition number")),
     };
     let range = match numbers.split_once('-') {
         Some((from, to)) => number(from, 0)?..number(to, i32::MAX)?,
         None if numbers.is_empty() => 0..i32::MAX,
         None => {
-            let one = number(numbers, 0)?;
-            one..one.saturating_add(1)
+            let item = number(numbers, 0)?;
+            item..item.saturating_add(1)
         }
     };
     Ok((topic.to_owned(), range))
 }
 
-async fn tell(session: &session::Session, asked: BTreeMap<TopicPartition, OffsetSpec>) -> Done {
-    let told = session.admin.list_offsets(asked, IsolationLevel::default());
-    let (mut text, mut json) = (String::new(), Vec::new());
+async fn print_offsets(
+    session: &session::Session,
+    requested: BTreeMap<TopicPartition, OffsetSpec>,
+) -> Done {
+    let told = session
+        .admin
+        .list_offsets(requested, IsolationLevel::default());
+    let mut text = String::new();
+    let mut json = Vec::new();
     for (at, listed) in told.await? {
         let listed = match listed {
             Ok(listed) => listed,
@@ -155,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_named_one_by_one_or_by_their_ends() {
+    fn topic_partitions_accepts_single_partitions_and_ranges() {
         for (text, topic, range) in [
             ("letters", "letters", 0..i32::MAX),
             ("letters:1", "letters", 1..2),
@@ -169,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_a_word_or_milliseconds() {
+    fn time_is_a_keyword_or_a_timestamp() {
         assert_eq!(offset_spec("-2"), Ok(OffsetSpec::Earliest));
         let time = OffsetSpec::ForTimestamp(Timestamp(5));
         assert_eq!(offset_spec("5"), Ok(time));

@@ -1,4 +1,4 @@
-//! `milena quorum`: what `kafka-metadata-quorum` does.
+//! `milena quorum`, the equivalent of `kafka-metadata-quorum.sh`.
 
 use std::process::ExitCode;
 
@@ -11,7 +11,7 @@ use super::table::Table;
 use milena_client::{QuorumInfo, QuorumReplica, VoterEndpoint};
 use milena_wire::model::{BrokerId, DirectoryId};
 
-/// What is to be done with the metadata quorum.
+/// The arguments of `milena quorum`.
 #[derive(Debug, Args)]
 pub(super) struct QuorumArguments {
     #[command(subcommand)]
@@ -22,27 +22,27 @@ pub(super) struct QuorumArguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show who votes, who follows, and how far each is.
+    /// Show the leader, voters and observers, and their replication progress (default).
     Describe {
-        /// A summary; the default
+        /// Show a summary of the quorum (default)
         #[arg(long)]
         status: bool,
-        /// Each node of the quorum
+        /// Show the replication state of each node
         #[arg(long, conflicts_with = "status")]
         replication: bool,
-        /// Times as "3 ms ago"
+        /// Print relative times, such as "3 ms ago"
         #[arg(long, requires = "replication")]
         human_readable: bool,
     },
-    /// Give a controller that follows a vote.
+    /// Promote an observer controller to a voter.
     AddController {
         #[command(flatten)]
         controller: ControllerArguments,
-        /// Where it listens for the others
+        /// Controller listener of the new voter (repeatable)
         #[arg(long, value_name = "NAME://HOST:PORT", value_parser = endpoint)]
         endpoint: Vec<VoterEndpoint>,
     },
-    /// Take a controller's vote.
+    /// Remove a controller from the voters.
     RemoveController {
         #[command(flatten)]
         controller: ControllerArguments,
@@ -51,10 +51,10 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct ControllerArguments {
-    /// Its node.id
+    /// ID of the controller (node.id)
     #[arg(long, short = 'i', value_name = "ID")]
     controller_id: i32,
-    /// The id of the directory with its metadata log; brokers of Milena do not look at it
+    /// ID of the controller's metadata log directory; ignored by Milena brokers
     #[arg(long, short = 'd', value_name = "ID")]
     controller_directory_id: Option<DirectoryId>,
 }
@@ -68,10 +68,10 @@ fn endpoint(text: &str) -> Result<VoterEndpoint, String> {
             port: port.parse().ok()?,
         })
     });
-    parts.ok_or_else(|| "write it like CONTROLLER://host:9093".to_owned())
+    parts.ok_or_else(|| "expected an endpoint such as CONTROLLER://host:9093".to_owned())
 }
 
-/// Runs the command.
+/// Runs `milena quorum`.
 pub(super) fn run(arguments: &QuorumArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let admin = &session.admin;
@@ -124,9 +124,10 @@ async fn status(session: &Session) -> Done {
     let slowest = info.voters.iter().min_by_key(|voter| voter.log_end_offset);
     let (lag, lag_ms) = match (leader(&info), slowest) {
         (Some(leader), Some(slowest)) if leader.id != slowest.id => {
-            let caught_up = |one: &QuorumReplica| one.last_caught_up_timestamp;
-            let lag_ms = caught_up(leader).zip(caught_up(slowest));
-            let lag_ms = lag_ms.map_or(-1, |(leader, slowest)| leader - slowest);
+            let caught_up = |item: &QuorumReplica| item.last_caught_up_timestamp;
+            let lag_ms = caught_up(leader)
+                .zip(caught_up(slowest))
+                .map_or(-1, |(leader, slowest)| leader - slowest);
             (leader.log_end_offset - slowest.log_end_offset, lag_ms)
         }
         _ => (0, 0),
@@ -145,7 +146,7 @@ async fn status(session: &Session) -> Done {
         return Ok(());
     }
     let all = |replicas: &[QuorumReplica]| {
-        let replicas: Vec<String> = replicas.iter().map(|one| line(&replica(one))).collect();
+        let replicas: Vec<String> = replicas.iter().map(|item| line(&replica(item))).collect();
         format!("[{}]", replicas.join(", "))
     };
     let fields = [
@@ -163,18 +164,20 @@ async fn status(session: &Session) -> Done {
     Ok(())
 }
 
-fn replica(one: &QuorumReplica) -> Value {
-    let directory = Some(one.directory_id).filter(|id| !id.is_zero());
-    let endpoints = one.endpoints.iter();
-    let endpoints = endpoints.map(|one| format!("{}://{}:{}", one.listener, one.host, one.port));
+fn replica(item: &QuorumReplica) -> Value {
+    let directory = Some(item.directory_id).filter(|id| !id.is_zero());
+    let endpoints = item
+        .endpoints
+        .iter()
+        .map(|item| format!("{}://{}:{}", item.listener, item.host, item.port));
     json!({
-        "id": one.id.0,
+        "id": item.id.0,
         "directoryId": directory.map(|id| id.to_string()),
         "endpoints": endpoints.collect::<Vec<_>>(),
     })
 }
 
-/// JSON with blanks, in the order in which Kafka's tool has it.
+/// Formats a replica as JSON with the spacing and field order of Kafka's tool.
 fn line(replica: &Value) -> String {
     let fields = ["id", "directoryId", "endpoints"];
     let is_known = |name: &&str| !replica[name].is_null() && replica[name] != json!([]);
@@ -203,16 +206,19 @@ fn replication(session: &Session, info: &QuorumInfo, is_human: bool) {
         .voters
         .iter()
         .filter(|voter| voter.id != info.leader_id);
-    let all = leader(info).into_iter().map(|one| (one, "Leader"));
-    let all = all.chain(followers.map(|one| (one, "Follower")));
-    for (one, status) in all.chain(info.observers.iter().map(|one| (one, "Observer"))) {
+    for (item, status) in leader(info)
+        .into_iter()
+        .map(|item| (item, "Leader"))
+        .chain(followers.map(|item| (item, "Follower")))
+        .chain(info.observers.iter().map(|item| (item, "Observer")))
+    {
         table.row([
-            one.id.to_string(),
-            one.directory_id.to_string(),
-            one.log_end_offset.to_string(),
-            (end - one.log_end_offset).to_string(),
-            time(one.last_fetch_timestamp),
-            time(one.last_caught_up_timestamp),
+            item.id.to_string(),
+            item.directory_id.to_string(),
+            item.log_end_offset.to_string(),
+            (end - item.log_end_offset).to_string(),
+            time(item.last_fetch_timestamp),
+            time(item.last_caught_up_timestamp),
             status.to_owned(),
         ]);
     }

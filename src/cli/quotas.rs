@@ -1,4 +1,4 @@
-//! Quotas in `milena configs`: what `kafka-configs` does for users, clients and addresses.
+//! The client quota part of `milena configs`, for users, client ids and IP addresses.
 
 use std::collections::BTreeMap;
 
@@ -10,30 +10,30 @@ use super::users;
 use milena_client::{AlterConfigOp, QuotaFilter};
 use milena_security::{QuotaEntity, QuotaName};
 
-/// Whose quotas. Users and clients may be named together.
+/// Shorthand options that select a quota entity. A user and a client id can be combined.
 #[derive(Debug, Args)]
 pub(super) struct QuotaArguments {
-    /// The same as --entity-type users --entity-name
+    /// Shorthand for --entity-type users --entity-name NAME
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// What holds for all users that have no quota of their own
+    /// Select the default quotas for users
     #[arg(long, conflicts_with = "user")]
     user_defaults: bool,
-    /// The same as --entity-type clients --entity-name
+    /// Shorthand for --entity-type clients --entity-name CLIENT-ID
     #[arg(long, value_name = "CLIENT-ID")]
     client: Option<String>,
-    /// What holds for all client ids that have no quota of their own
+    /// Select the default quotas for client IDs
     #[arg(long, conflicts_with = "client")]
     client_defaults: bool,
-    /// The same as --entity-type ips --entity-name
+    /// Shorthand for --entity-type ips --entity-name ADDRESS
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["user", "client"])]
     ip: Option<String>,
-    /// What holds for all addresses that have no quota of their own
+    /// Select the default quotas for IP addresses
     #[arg(long, conflicts_with = "ip")]
     ip_defaults: bool,
 }
 
-/// A kind of thing that has quotas.
+/// The type of a quota entity component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QuotaKind {
     Users,
@@ -51,15 +51,16 @@ impl QuotaKind {
     }
 }
 
-/// Kinds, each with the one that is meant, or with all.
+/// The selected entity components. A name of `None` matches all entities of that type.
 pub(super) type Named = Vec<(QuotaKind, Option<QuotaName>)>;
 
 impl QuotaArguments {
-    /// What is named by options of its own.
+    /// Returns the components selected by the shorthand options.
     pub(super) fn named(&self) -> Named {
         let name = |name: &Option<String>, default: bool| {
-            let named = name.clone().map(QuotaName::Named);
-            named.or(default.then_some(QuotaName::Default))
+            name.clone()
+                .map(QuotaName::Named)
+                .or(default.then_some(QuotaName::Default))
         };
         let all = [
             (QuotaKind::Users, name(&self.user, self.user_defaults)),
@@ -74,7 +75,7 @@ fn entity(named: &Named) -> Result<QuotaEntity, Failure> {
     let mut entity = QuotaEntity::default();
     for (kind, name) in named {
         let name = name.clone().ok_or(
-            "which one? Add --entity-name NAME, or --entity-default for all without quotas of their own",
+            "no entity name specified; add --entity-name NAME, or --entity-default for the default quotas",
         )?;
         match kind {
             QuotaKind::Users => entity.user = Some(name),
@@ -85,55 +86,65 @@ fn entity(named: &Named) -> Result<QuotaEntity, Failure> {
     Ok(entity)
 }
 
-/// Shows the quotas of entities that have these parts and no others, and by what mechanisms users log in.
+/// Prints the quotas of the entities with exactly these components and, for users, their SCRAM
+/// credentials.
 pub(super) async fn describe(session: &Session, named: Named) -> Done {
     let users = match &named[..] {
         [(QuotaKind::Users, None)] => Some(None),
         [(QuotaKind::Users, Some(QuotaName::Named(name)))] => Some(Some(name.clone())),
         _ => None,
     };
-    let filters = named.into_iter().map(|(kind, name)| match kind {
-        QuotaKind::Users => QuotaFilter::User(name),
-        QuotaKind::Clients => QuotaFilter::ClientId(name),
-        QuotaKind::Ips => QuotaFilter::Ip(name),
-    });
-    let filters = filters.collect();
+    let filters = named
+        .into_iter()
+        .map(|(kind, name)| match kind {
+            QuotaKind::Users => QuotaFilter::User(name),
+            QuotaKind::Clients => QuotaFilter::ClientId(name),
+            QuotaKind::Ips => QuotaFilter::Ip(name),
+        })
+        .collect();
     let found = session.admin.describe_client_quotas(filters, true).await?;
-    let (mut text, mut all) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut all = Vec::new();
     for (entity, values) in &found {
         let entity = title(entity);
-        let written = values.iter().map(|(key, value)| format!("{key}={value:?}"));
-        let written: Vec<String> = written.collect();
+        let written: Vec<String> = values
+            .iter()
+            .map(|(key, value)| format!("{key}={value:?}"))
+            .collect();
         text += &format!("Quota configs for {entity} are {}\n", written.join(", "));
         all.push(json!({"entity": entity, "quotas": values}));
     }
     if let Some(name) = users {
-        // Who has quotas need not have a password.
+        // A user with quotas does not need to have credentials.
         let (lines, json) = users::describe(session, name.as_deref(), !found.is_empty()).await?;
         text += &lines;
         all.extend(json);
     }
-    match session.is_json() {
-        true => session.print_json(&Value::Array(all)),
-        false => session.print(&text),
+    if session.is_json() {
+        session.print_json(&Value::Array(all))
+    } else {
+        session.print(&text)
     }
     Ok(())
 }
 
-/// An entity in the words of Kafka's tool.
+/// Formats an entity as Kafka's tool does.
 fn title(entity: &QuotaEntity) -> String {
     let parts = [
         ("user-principal", &entity.user),
         ("client-id", &entity.client_id),
         ("ip", &entity.ip),
     ];
-    let parts = parts.into_iter().filter_map(|(kind, name)| {
-        Some(match name.as_ref()? {
-            QuotaName::Named(name) => format!("{kind} '{name}'"),
-            QuotaName::Default => format!("the default {kind}"),
+    parts
+        .into_iter()
+        .filter_map(|(kind, name)| {
+            Some(match name.as_ref()? {
+                QuotaName::Named(name) => format!("{kind} '{name}'"),
+                QuotaName::Default => format!("the default {kind}"),
+            })
         })
-    });
-    parts.collect::<Vec<_>>().join(", ")
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// Sets and removes quotas.
@@ -146,10 +157,11 @@ pub(super) async fn alter(
     let mut values: BTreeMap<String, Option<f64>> = BTreeMap::new();
     for (key, change) in changes {
         let value = match change {
-            AlterConfigOp::Set(value) => {
-                let number = value.parse();
-                Some(number.map_err(|_| format!("{key}={value} is no number"))?)
-            }
+            AlterConfigOp::Set(value) => Some(
+                value
+                    .parse()
+                    .map_err(|_| format!("{key}={value} is not a number"))?,
+            ),
             _ => None,
         };
         values.insert(key, value);

@@ -1,11 +1,11 @@
-//! Which of the things that are there somebody means: a name, or a pattern as Kafka's tools take it.
+//! Selects resources by name or by pattern, as Kafka's tools do.
 
 use regex::bytes::RegexBuilder;
 
 use crate::config::nearest;
 
-/// Those that are meant by a text: the one of that name, or else all that the pattern fits, in which a
-/// comma stands for "or". The error is a sentence.
+/// Returns the name that equals `text` or, failing that, all names that match it as a regular
+/// expression. A comma in the pattern means "or".
 pub(super) fn select(names: Vec<String>, text: &str) -> Result<Vec<String>, String> {
     if names.iter().any(|name| name == text) {
         return Ok(vec![text.to_owned()]);
@@ -14,17 +14,19 @@ pub(super) fn select(names: Vec<String>, text: &str) -> Result<Vec<String>, Stri
     let pattern = RegexBuilder::new(&format!("^(?:{pattern})$"))
         .unicode(false)
         .build()
-        .map_err(|_| format!("`{text}` is neither a name nor a pattern"))?;
+        .map_err(|_| {
+            format!("`{text}` is neither an existing name nor a valid regular expression")
+        })?;
     let fits = |name: &String| pattern.is_match(name.as_bytes());
     Ok(names.into_iter().filter(fits).collect())
 }
 
-/// A sentence that says that something is not there, and what may have been meant.
+/// Returns a "does not exist" message that suggests the nearest of `names`.
 pub(super) fn missing(kind: &str, text: &str, names: &[String]) -> String {
-    let sentence = format!("there is no {kind} `{text}`");
+    let message = format!("{kind} `{text}` does not exist");
     match nearest(text, names.iter().map(String::as_str)) {
-        Some(name) => format!("{sentence}; did you mean `{name}`?"),
-        None => sentence,
+        Some(name) => format!("{message}; did you mean `{name}`?"),
+        None => message,
     }
 }
 
@@ -38,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_means_itself_and_a_pattern_all_that_it_fits() {
+    fn exact_name_takes_precedence_over_a_pattern() {
         assert_eq!(selected("a.b"), ["a.b"]);
         assert_eq!(selected("a.*"), ["a.b", "axb"]);
         assert_eq!(selected("letters,axb"), ["axb", "letters"]);
@@ -47,11 +49,14 @@ mod tests {
     }
 
     #[test]
-    fn who_mistypes_is_told_what_is_near() {
+    fn missing_name_suggests_the_nearest() {
         let names = ["letters".to_owned()];
-        let told = missing("topic", "leters", &names);
-        assert_eq!(told, "there is no topic `leters`; did you mean `letters`?");
-        let told = missing("topic", "parcels", &names);
-        assert_eq!(told, "there is no topic `parcels`");
+        let error = missing("topic", "leters", &names);
+        assert_eq!(
+            error,
+            "topic `leters` does not exist; did you mean `letters`?"
+        );
+        let error = missing("topic", "parcels", &names);
+        assert_eq!(error, "topic `parcels` does not exist");
     }
 }

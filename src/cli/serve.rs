@@ -1,9 +1,9 @@
-//! `milena serve`: reads the configuration, runs a broker, and stops it when it is told to.
+//! `milena serve`: loads the configuration, runs a broker and handles signals.
 //!
-//! Invariant: the ready line is written once to standard output and once to the log, after the broker
-//! serves; what ends this process early is an error in the log and status 1; a first SIGTERM, SIGINT or
-//! SIGHUP stops it cleanly, a second one at once. From a service manager, SIGHUP means to read the
-//! configuration again.
+//! The ready line is written once to standard output and once to the log, after the broker has
+//! started serving. A fatal error is logged and exits with status 1. The first SIGTERM, SIGINT or
+//! SIGHUP starts a clean shutdown, and a second one exits immediately. Under a service manager,
+//! SIGHUP reloads the configuration instead.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -19,20 +19,20 @@ use crate::config::{Notice, ServerConfig};
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::log_setup;
 
-/// Room for less than this is worth a line although nobody asked for more.
+/// A connection limit below this is logged as a warning even if `max.connections` is not set.
 const FEW_CONNECTIONS: usize = 1000;
 
 /// The messages of Apache Kafka that Testcontainers and start scripts wait for.
 const KAFKA_READY_MESSAGES: &str = "Transitioning from RECOVERY to RUNNING; Kafka Server started";
 
-/// Runs a broker until it is told to stop.
+/// Runs a broker until it receives a stop signal or fails.
 pub(super) fn run(arguments: &ServeArguments) -> ExitCode {
     if arguments.daemon && !daemon::detach() {
         return daemon::start(&arguments.sources);
     }
     let levels = match log_setup::install(arguments.log_level.as_deref()) {
         Ok(levels) => levels,
-        Err(sentence) => return fail(&sentence),
+        Err(message) => return fail(&message),
     };
     if arguments.with_parent {
         host::end_with_parent();
@@ -40,35 +40,35 @@ pub(super) fn run(arguments: &ServeArguments) -> ExitCode {
     log::info!("milena {} is starting", env!("CARGO_PKG_VERSION"));
     let mut config = match arguments.sources.read() {
         Ok(config) => config,
-        Err(sentence) => return fatal(&sentence),
+        Err(message) => return fatal(&message),
     };
-    announce(&config);
-    leave_files_for_logs(&mut config);
+    log_configuration(&config);
+    reserve_files_for_logs(&mut config);
     let system = actix_rt::System::new();
     let status = system.block_on(serve(config, levels, &arguments.sources));
-    // It would wait for names that are still being looked up, for as long as the name server takes.
+    // Dropping the runtime would wait for pending DNS lookups, which can take arbitrarily long.
     std::mem::forget(system);
     status
 }
 
-/// One sentence in the log, with its time and level, and status 1. Where errors are not logged it is
-/// written all the same.
-fn fatal(sentence: &str) -> ExitCode {
+/// Logs a fatal error and returns exit status 1. If logging is off, prints it to standard error
+/// instead.
+fn fatal(message: &str) -> ExitCode {
     if !log::log_enabled!(log::Level::Error) {
-        return fail(sentence);
+        return fail(message);
     }
-    log::error!("{sentence}");
+    log::error!("{message}");
     ExitCode::FAILURE
 }
 
-/// Logs what was understood, and every value in effect.
-fn announce(config: &ServerConfig) {
+/// Logs the effective configuration and its notices.
+fn log_configuration(config: &ServerConfig) {
     let lines: Vec<String> = config.values.listing().collect();
     log::info!("configuration in effect:\n\t{}", lines.join("\n\t"));
-    tell(&config.notices);
+    log_notices(&config.notices);
 }
 
-fn tell(notices: &[Notice]) {
+fn log_notices(notices: &[Notice]) {
     for notice in notices {
         match notice {
             Notice::Told(text) => log::info!("{text}"),
@@ -77,13 +77,13 @@ fn tell(notices: &[Notice]) {
     }
 }
 
-/// Lets connections never take the descriptors that logs need: a partition that cannot open its
-/// files goes offline, and anybody can open connections.
-fn leave_files_for_logs(config: &mut ServerConfig) {
+/// Caps `max.connections` so that connections cannot exhaust the file descriptors that logs need.
+/// Any client can open connections, and a partition that cannot open its files goes offline.
+fn reserve_files_for_logs(config: &mut ServerConfig) {
     let Some(files) = host::raise_open_files() else {
         return;
     };
-    let asked = config.values.get_set("max.connections").is_some();
+    let is_explicit = config.values.get_set("max.connections").is_some();
     let limits = &mut config.limits;
     let half = usize::try_from(files / 2).unwrap_or(usize::MAX);
     limits.open_files_max = limits.open_files_max.min(half);
@@ -92,13 +92,13 @@ fn leave_files_for_logs(config: &mut ServerConfig) {
         return;
     }
     limits.connections_max = most;
-    let sentence = format!(
-        "this process may open {files} files, which leaves room for {most} connections beside the logs; raise the limit (ulimit -n) for more"
+    let message = format!(
+        "the limit of {files} open files leaves room for {most} connections in addition to the logs; raise it (ulimit -n) to allow more"
     );
-    if asked || most < FEW_CONNECTIONS {
-        log::warn!("max.connections: {sentence}");
+    if is_explicit || most < FEW_CONNECTIONS {
+        log::warn!("max.connections: {message}");
     } else {
-        log::debug!("{sentence}");
+        log::debug!("{message}");
     }
 }
 
@@ -110,7 +110,7 @@ async fn serve(
     let manager = ServiceManager::of_environment();
     let mut stops = match Stops::listen() {
         Ok(stops) => stops,
-        Err(error) => return fatal(&format!("signals cannot be caught: {error}")),
+        Err(error) => return fatal(&format!("cannot install signal handlers: {error}")),
     };
     let directories: Vec<String> = config
         .log_dirs
@@ -118,26 +118,29 @@ async fn serve(
         .iter()
         .map(|directory| directory.display().to_string())
         .collect();
-    // A node that only votes has no others.
+    // A controller-only node has no other listeners to show.
     let controllers = config.listeners.controller.iter().map(ToString::to_string);
-    let controllers: Vec<String> = match config.listeners.open.is_empty() {
-        true => controllers.collect(),
-        false => Vec::new(),
+    let controllers: Vec<String> = if config.listeners.open.is_empty() {
+        controllers.collect()
+    } else {
+        Vec::new()
     };
     let node = config.node.id;
     let started = tokio::select! {
         started = start(config, levels) => started,
         (name, status) = stops.next() => {
-            log::warn!("{name} before the broker was ready: ended at once");
+            log::warn!("received {name} before the broker was ready; exiting immediately");
             return ExitCode::from(status);
         }
     };
     let broker = match started {
         Ok(broker) => broker,
-        Err(sentence) => return fatal(&sentence),
+        Err(message) => return fatal(&message),
     };
-    let listening = broker.listening().into_iter();
-    let listening = listening.map(|(name, address)| format!("{name}://{address}"));
+    let listening = broker
+        .listening()
+        .into_iter()
+        .map(|(name, address)| format!("{name}://{address}"));
     let http = broker.http_address();
     let http = http.map(|address| format!("http://{address}"));
     let listening: Vec<String> = listening.chain(controllers).chain(http).collect();
@@ -149,13 +152,14 @@ async fn serve(
     );
     log::info!("{ready}");
     log::info!("node {node}: {KAFKA_READY_MESSAGES}");
-    // Nobody has to read it: a closed standard output is no reason to end.
+    // A closed standard output must not stop the broker.
     let _ = writeln!(std::io::stdout().lock(), "{ready}");
     manager.ready();
     let name = loop {
         let (name, _) = tokio::select! {
             fatal = broker.failed() => {
-                // What is not flushed is recovered: nothing must be marked as cleanly stopped.
+                // Exit without marking the shutdown as clean, so that the next start recovers
+                // unflushed data.
                 log::error!("{fatal}");
                 std::process::exit(1)
             }
@@ -172,43 +176,45 @@ async fn serve(
     stop(broker, stops, name).await
 }
 
-/// Reads the configuration again, and takes over what can change while the broker runs.
+/// Rereads the configuration and applies the keys that can change at runtime.
 fn reload(broker: &BrokerHandle, sources: &SourceArguments) {
     let config = match sources.read() {
         Ok(config) => config,
-        Err(sentence) => return log::error!("nothing was reloaded: {sentence}"),
+        Err(message) => {
+            return log::error!("configuration reload failed, nothing was changed: {message}");
+        }
     };
-    tell(&config.notices);
+    log_notices(&config.notices);
     let reloaded = broker.reload(&config);
     if !reloaded.at_next_start.is_empty() {
         let keys = reloaded.at_next_start.join(", ");
-        log::warn!("changed in the configuration, and counts from the next start on: {keys}");
+        log::warn!("these configuration changes require a restart: {keys}");
     }
     match &*reloaded.changed {
-        [] => log::info!("reloaded: nothing else has changed"),
-        keys => log::info!("reloaded, and counts from now on: {}", keys.join(", ")),
+        [] => log::info!("configuration reloaded: no changes to apply"),
+        keys => log::info!("configuration reloaded, applied: {}", keys.join(", ")),
     }
 }
 
-/// Stops the broker; a second signal ends it at once.
+/// Shuts the broker down. A second signal exits immediately.
 async fn stop(broker: BrokerHandle, mut stops: Stops, name: &str) -> ExitCode {
-    log::info!("{name}: stopping; a second one ends this process at once");
+    log::info!("received {name}: shutting down; send it again to exit immediately");
     tokio::select! {
         stopped = broker.stop() => match stopped {
             Ok(()) => {
                 log::info!("stopped");
                 ExitCode::SUCCESS
             }
-            Err(error) => fatal(&format!("not stopped cleanly, the next start recovers: {error}")),
+            Err(error) => fatal(&format!("unclean shutdown; the next start will recover the logs: {error}")),
         },
         (name, status) = stops.next() => {
-            log::warn!("{name} again: ended at once");
+            log::warn!("received {name} during shutdown; exiting immediately");
             std::process::exit(i32::from(status))
         }
     }
 }
 
-/// Starts a broker whose BROKER_LOGGER resources show and change the levels of this process.
+/// Starts a broker whose BROKER_LOGGER resources control this process's log levels.
 async fn start(config: ServerConfig, levels: Arc<LogLevels>) -> Result<BrokerHandle, String> {
     let environment = Environment {
         log_levels: Some(levels),

@@ -1,61 +1,61 @@
-//! What a service manager is told of the broker that it runs (sd_notify(3)).
+//! Reports the broker's state to a service manager (sd_notify(3)).
 //!
-//! Used by `serve`. systemd names a socket in NOTIFY_SOCKET when a unit has `Type=notify`; without one
-//! nobody is told. Invariant: a manager that does not listen is no reason for a broker to stop.
+//! Used by `serve`. systemd passes a socket in NOTIFY_SOCKET to units with `Type=notify`; without
+//! it, notifications do nothing. A failed notification never stops the broker.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// See the module.
+/// The notification socket of the service manager, if there is one.
 pub(super) struct ServiceManager(Option<UnixDatagram>);
 
 impl ServiceManager {
-    /// The one that has started this process, if there is one and it wants to know.
+    /// Connects to NOTIFY_SOCKET, if it is set.
     pub(super) fn of_environment() -> ServiceManager {
         let name = std::env::var("NOTIFY_SOCKET").ok();
         ServiceManager(name.and_then(|name| match connect(&name) {
             Ok(socket) => Some(socket),
             Err(error) => {
-                log::warn!("the service manager is not told anything: {name}: {error}");
+                log::warn!("cannot connect to the service manager's socket {name}; notifications are disabled: {error}");
                 None
             }
         }))
     }
 
-    /// Whether there is one. SIGHUP then comes from it, and not from a terminal that has ended.
+    /// Returns whether a service manager is present, in which case SIGHUP requests a reload.
     pub(super) fn is_there(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Clients are served.
+    /// Reports that the broker is serving clients.
     pub(super) fn ready(&self) {
-        self.tell("READY=1");
+        self.notify("READY=1");
     }
 
-    /// The configuration is read again; [`ready`](ServiceManager::ready) is the end of it.
+    /// Reports that a reload has started. [`ready`](ServiceManager::ready) reports its end.
     pub(super) fn reloading(&self) {
         let now = clock_gettime(ClockId::Monotonic);
         let microseconds = now.tv_sec * 1_000_000 + now.tv_nsec / 1000;
-        self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={microseconds}"));
+        self.notify(&format!("RELOADING=1\nMONOTONIC_USEC={microseconds}"));
     }
 
-    /// The broker stops.
+    /// Reports that the broker is shutting down.
     pub(super) fn stopping(&self) {
-        self.tell("STOPPING=1");
+        self.notify("STOPPING=1");
     }
 
-    fn tell(&self, news: &str) {
+    fn notify(&self, state: &str) {
         if let Some(socket) = &self.0
-            && let Err(error) = socket.send(news.as_bytes())
+            && let Err(error) = socket.send(state.as_bytes())
         {
-            log::warn!("the service manager does not hear {news}: {error}");
+            log::warn!("cannot send {state} to the service manager: {error}");
         }
     }
 }
 
-/// A name that begins with `@` is no file.
+/// Connects to a socket path, or to an abstract socket if the name starts with `@`.
 fn connect(name: &str) -> std::io::Result<UnixDatagram> {
     let address = match name.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name)?,

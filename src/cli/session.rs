@@ -1,8 +1,11 @@
-//! A command's way to a cluster: whom it asks, what it prints, and how it ends.
+//! The shared frame of all client commands: connection options, output and exit status.
 //!
-//! Every command that is a client runs in [`run`]. Invariant: whatever failed is named on standard error,
-//! and the status says how: 1, it was refused or went wrong; 2, nobody was reached, and nothing has
-//! changed; 3, it was sent, and nobody knows what became of it.
+//! Every client command runs inside [`run`]. Each failure is reported on standard error, and the
+//! exit status is:
+//!
+//! - 1 if a request was rejected or failed,
+//! - 2 if no broker was reachable and nothing was changed,
+//! - 3 if a request was sent and its outcome is unknown.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -23,107 +26,109 @@ use milena_security::sasl::Mechanism;
 use milena_wire::model::shown;
 use milena_wire::properties::encoding;
 
-/// How long a broker is looked for: one that was just started is there by then.
+/// How long to wait for the first broker. This is enough for one that has just been started.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Where one is where nobody says otherwise.
+/// The default bootstrap server.
 const BOOTSTRAP_SERVER: (&str, &str) = ("bootstrap.servers", "localhost:9092");
 
-/// It was refused, or went wrong.
+/// The exit status for a rejected or failed request.
 const FAILED: u8 = 1;
-/// Nobody was reached.
+/// The exit status if no broker was reachable.
 const UNREACHABLE: u8 = 2;
-/// It was sent, and nobody knows what became of it.
+/// The exit status for a request with an unknown outcome.
 const UNDECIDED: u8 = 3;
 
-/// How a command finds its cluster, and what it prints.
+/// The options that all client commands share.
 #[derive(Debug, Args)]
 pub(super) struct SessionArguments {
-    /// Brokers to begin with, with commas in between [default: localhost:9092]
+    /// Comma-separated broker addresses to connect to [default: localhost:9092]
     #[arg(
         long,
         value_name = "HOST:PORT",
-        help_heading = "Cluster",
+        help_heading = "Client options",
         global = true
     )]
     bootstrap_server: Option<String>,
-    /// A file with keys of Kafka's clients, such as request.timeout.ms=5000
-    #[arg(long, aliases = ["producer.config", "consumer.config", "admin.config"], value_name = "FILE", help_heading = "Cluster", global = true)]
+    /// Properties file with Kafka client settings, such as TLS and SASL options
+    #[arg(long, aliases = ["producer.config", "consumer.config", "admin.config"], value_name = "FILE", help_heading = "Client options", global = true)]
     command_config: Option<PathBuf>,
-    /// One such key; may be repeated
+    /// Kafka client setting, such as request.timeout.ms=5000; overrides --command-config
+    /// (repeatable)
     #[arg(
         long, aliases = ["producer-property", "consumer-property"],
         value_name = "KEY=VALUE",
-        help_heading = "Cluster",
+        help_heading = "Client options",
         global = true
     )]
     command_property: Vec<String>,
-    /// What is printed
+    /// Output format
     #[arg(
         long,
         value_enum,
         default_value_t,
-        help_heading = "Cluster",
+        help_heading = "Client options",
         global = true
     )]
     output: Format,
 }
 
-/// What is printed.
+/// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// Lines for people, and for programs that read those of Kafka's tools
+    /// Text, compatible with the output of Kafka's tools
     #[default]
     Text,
     /// JSON
     Json,
 }
 
-/// Why a command ends before it has done everything.
+/// The message and exit status of a command that ends early.
 #[derive(Debug)]
 pub(super) struct Failure {
-    sentence: String,
+    message: String,
     status: u8,
 }
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.sentence)
+        f.write_str(&self.message)
     }
 }
 
 impl Failure {
-    /// Somebody stopped it, and it has done everything that belongs to that.
+    /// Creates a failure without a message, for a command that stopped cleanly, usually on a
+    /// signal.
     pub(super) fn stopped(status: u8) -> Failure {
-        let sentence = String::new();
-        Failure { sentence, status }
+        let message = String::new();
+        Failure { message, status }
     }
 
-    /// Whether somebody has just ended it.
+    /// Returns whether this failure came from [`Failure::stopped`].
     pub(super) fn is_stop(&self) -> bool {
-        self.sentence.is_empty()
+        self.message.is_empty()
     }
 }
 
-/// How a command ends.
+/// The result of a command.
 pub(super) type Done = Result<(), Failure>;
 
 impl From<String> for Failure {
-    fn from(sentence: String) -> Failure {
+    fn from(message: String) -> Failure {
         let status = FAILED;
-        Failure { sentence, status }
+        Failure { message, status }
     }
 }
 
 impl From<&str> for Failure {
-    fn from(sentence: &str) -> Failure {
-        Failure::from(sentence.to_owned())
+    fn from(message: &str) -> Failure {
+        Failure::from(message.to_owned())
     }
 }
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         Failure {
-            sentence: error.to_string(),
+            message: error.to_string(),
             status: status(&error),
         }
     }
@@ -137,20 +142,21 @@ fn status(error: &ClientError) -> u8 {
     }
 }
 
-/// Reads a file that somebody named on the command line. The error is a sentence.
+/// Reads a file named on the command line.
 pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
-    let unreadable = |error| format!("{} cannot be read: {error}", path.display());
+    let unreadable = |error| format!("cannot read {}: {error}", path.display());
     std::fs::read(path).map_err(unreadable)
 }
 
-/// The same for JSON, in any encoding that a file of properties may have.
+/// Reads a JSON file, in any encoding that a properties file may have.
 pub(super) fn read_json(path: &Path) -> Result<serde_json::Value, String> {
-    let (name, bytes) = (path.display(), read_file(path)?);
+    let name = path.display();
+    let bytes = read_file(path)?;
     let text = encoding::decode(&bytes).map_err(|(line, why)| format!("{name}:{line}: {why}"))?;
-    serde_json::from_str(&text).map_err(|error| format!("{name}: this is no JSON: {error}"))
+    serde_json::from_str(&text).map_err(|error| format!("{name}: invalid JSON: {error}"))
 }
 
-/// The properties of a file, and then those of the command line. The error is a sentence.
+/// Returns the properties from `file`, followed by the `key=value` pairs from the command line.
 pub(super) fn properties_of(
     file: Option<&Path>,
     given: &[String],
@@ -160,7 +166,7 @@ pub(super) fn properties_of(
         let name = path.display().to_string();
         let found = properties::parse(&name, &read_file(path)?);
         let found = found.map_err(|error| error.to_string())?;
-        all.extend(found.into_iter().map(|one| (one.name, one.value)));
+        all.extend(found.into_iter().map(|item| (item.name, item.value)));
     }
     for text in given {
         // The error does not quote the text, which may be part of a password.
@@ -204,7 +210,7 @@ fn add_jaas_file_login(settings: &mut Vec<(String, String)>) -> Result<(), Strin
 }
 
 impl SessionArguments {
-    /// The keys of the clients, later ones over earlier ones. The error is a sentence.
+    /// Returns the client settings. Later entries override earlier ones.
     fn settings(&self) -> Result<Vec<(String, String)>, String> {
         let (key, server) = BOOTSTRAP_SERVER;
         let mut settings = vec![(key.to_owned(), server.to_owned())];
@@ -218,7 +224,8 @@ impl SessionArguments {
         Ok(settings)
     }
 
-    /// A client with these keys on top, and an admin client that has found a broker.
+    /// Creates a client with `more` applied on top of the settings, and waits until a broker
+    /// responds.
     async fn connect(&self, more: &[(&str, String)]) -> Result<Session, Failure> {
         let given = self.settings()?;
         let mut settings: Vec<(&str, &str)> = given.iter().map(|(k, v)| (&**k, &**v)).collect();
@@ -228,11 +235,11 @@ impl SessionArguments {
         admin.connect(CONNECT_TIMEOUT).await.map_err(|error| {
             let status = status(&error);
             let tried = CONNECT_TIMEOUT.as_secs();
-            let sentence = match status {
+            let message = match status {
                 UNREACHABLE => format!("{error}; tried for {tried} seconds"),
                 _ => error.to_string(),
             };
-            Failure { sentence, status }
+            Failure { message, status }
         })?;
         Ok(Session {
             client,
@@ -240,48 +247,49 @@ impl SessionArguments {
             settings: given,
             format: self.output,
             status: Cell::new(0),
-            has_told: Cell::new(false),
+            has_printed: Cell::new(false),
         })
     }
 }
 
-/// A command that runs.
+/// The connection and output state of a running command.
 pub(super) struct Session {
-    /// Makes producers and consumers.
+    /// Creates producers and consumers.
     pub(super) client: Client,
-    /// Connected already.
+    /// An admin client that is already connected.
     pub(super) admin: Admin,
     settings: Vec<(String, String)>,
     format: Format,
-    /// That of the worst failure so far.
+    /// The exit status of the most severe failure so far.
     status: Cell<u8>,
-    /// Whether something was printed: that it was done, in a command that changes things.
-    has_told: Cell<bool>,
+    /// Whether the command has printed anything, which may have reported a completed change.
+    has_printed: Cell<bool>,
 }
 
-/// Runs a command with a cluster.
+/// Connects to the cluster, runs `command` and returns the exit status.
 pub(super) fn run(
     arguments: &SessionArguments,
     more: &[(&str, String)],
     command: impl AsyncFnOnce(&Session) -> Done,
 ) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = { runtime }.enable_all().build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
-        Err(error) => return fail(&format!("the command cannot run: {error}")),
+        Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
     };
     let ended = runtime.block_on(async {
         let session = arguments.connect(more).await?;
         let done = command(&session).await;
-        done.map_err(|failure| session.judge(failure))?;
+        done.map_err(|failure| session.adjust_status(failure))?;
         Ok(session.status.get())
     });
     match ended {
         Ok(status) => ExitCode::from(status),
-        Err(Failure { sentence, status }) => {
-            if !sentence.is_empty() {
-                fail(&sentence);
+        Err(Failure { message, status }) => {
+            if !message.is_empty() {
+                fail(&message);
             }
             ExitCode::from(status)
         }
@@ -289,65 +297,69 @@ pub(super) fn run(
 }
 
 impl Session {
-    /// A broker that is not reached any more does not mean that nothing has changed.
-    fn judge(&self, mut failure: Failure) -> Failure {
-        let has_begun = self.has_told.get() || self.status.get() != 0;
+    /// Turns status 2 into 1 once the command has made progress, because status 2 promises that
+    /// nothing was changed.
+    fn adjust_status(&self, mut failure: Failure) -> Failure {
+        let has_begun = self.has_printed.get() || self.status.get() != 0;
         if failure.status == UNREACHABLE && has_begun {
             failure.status = FAILED;
         }
         failure
     }
 
-    /// Whether somebody has set this key of the clients.
+    /// Returns whether the user has set this client property.
     pub(super) fn has_setting(&self, key: &str) -> bool {
         last_value(&self.settings, key).is_some()
     }
 
-    /// Whether JSON is asked for.
+    /// Returns whether `--output json` was given.
     pub(super) fn is_json(&self) -> bool {
         self.format == Format::Json
     }
 
-    /// Prints lines. Anybody may name a group, and a terminal obeys what it is sent: there, control characters
-    /// are written out.
+    /// Prints text. On a terminal, control characters are escaped, because names such as group ids
+    /// come from untrusted clients.
     pub(super) fn print(&self, text: &str) {
-        let text = match self.is_terminal() && text.chars().any(is_command) {
-            true => Cow::Owned(written_out(text)),
-            false => Cow::Borrowed(text),
+        let text = if self.is_terminal() && text.chars().any(is_unsafe_control) {
+            Cow::Owned(escape_controls(text))
+        } else {
+            Cow::Borrowed(text)
         };
         self.write(&text);
     }
 
     fn write(&self, text: &str) {
-        self.has_told.set(true);
+        self.has_printed.set(true);
         if super::print(text) != ExitCode::SUCCESS {
             self.status.set(FAILED);
         }
     }
 
-    /// Prints JSON.
+    /// Prints indented JSON.
     pub(super) fn print_json(&self, value: &serde_json::Value) {
         self.print(&format!("{value:#}\n"));
     }
 
-    /// Prints a result: a line, or the same as JSON.
+    /// Prints a result as a line of text or as JSON, depending on `--output`.
     pub(super) fn tell(&self, line: &str, value: &serde_json::Value) {
-        match self.is_json() {
-            true => self.print_json(value),
-            false => self.print(&format!("{line}\n")),
+        if self.is_json() {
+            self.print_json(value)
+        } else {
+            self.print(&format!("{line}\n"))
         }
     }
 
-    /// Prints a table: one that fits where people look at it, else one with the columns of Kafka's tools.
+    /// Prints a table: fitted to the width of a terminal, or otherwise with the column widths of
+    /// Kafka's tools.
     pub(super) fn print_table(&self, table: &Table) {
-        let text = table.text(self.room());
+        let text = table.text(self.terminal_width());
         let (head, rows) = text.split_at(text.find('\n').unwrap_or_default());
         self.write(&Style::Bold.of(head, &std::io::stdout()));
         self.print(rows);
     }
 
-    /// Prints a table whose columns are parted by tabs where a program reads it, or as JSON with numbers in the
-    /// `numeric` columns.
+    /// Prints a table as JSON, fitted to a terminal, or tab-separated. In JSON, the `numeric`
+    /// columns are numbers.
     pub(super) fn print_records(&self, table: &Table, numeric: &[&str]) {
         if self.is_json() {
             self.print_json(&table.json(numeric));
@@ -358,26 +370,27 @@ impl Session {
         }
     }
 
-    /// Whether people look at what is printed.
+    /// Returns whether standard output is a terminal.
     pub(super) fn is_terminal(&self) -> bool {
         std::io::stdout().is_terminal()
     }
 
-    /// How many letters a line may have, if it goes to a terminal.
-    fn room(&self) -> Option<usize> {
+    /// Returns the terminal width, or `None` if standard output is not a terminal.
+    fn terminal_width(&self) -> Option<usize> {
         let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok();
         let size = size.filter(|_| self.is_terminal())?;
-        // One that does not know its size has none.
+        // A terminal of unknown size reports zero columns.
         Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
     }
 
-    /// Says something that is no result.
-    pub(super) fn note(&self, sentence: &str) {
-        // Nobody has to read it.
-        let _ = writeln!(std::io::stderr().lock(), "{sentence}");
+    /// Prints a note to standard error.
+    pub(super) fn note(&self, message: &str) {
+        // A closed standard error is not a failure.
+        let _ = writeln!(std::io::stderr().lock(), "{message}");
     }
 
-    /// Names one of several things that failed; the others go on.
+    /// Reports the failure of one item and raises the exit status. The command continues with the
+    /// other items.
     pub(super) fn failed(&self, name: impl Display, error: &ClientError) {
         fail(&format!("{}: {error}", shown(name)));
         let status = match error {
@@ -388,17 +401,18 @@ impl Session {
     }
 }
 
-/// Whether a terminal takes this for more than a letter.
-fn is_command(letter: char) -> bool {
-    letter.is_control() && !matches!(letter, '\n' | '\t')
+/// Returns whether a character could control a terminal.
+fn is_unsafe_control(character: char) -> bool {
+    character.is_control() && !matches!(character, '\n' | '\t')
 }
 
-fn written_out(text: &str) -> String {
+fn escape_controls(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match is_command(letter) {
-            true => shown.extend(letter.escape_default()),
-            false => shown.push(letter),
+    for character in text.chars() {
+        if is_unsafe_control(character) {
+            shown.extend(character.escape_default())
+        } else {
+            shown.push(character)
         }
     }
     shown
@@ -409,16 +423,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_status_says_whether_something_may_have_changed() {
-        let told = |error: ClientError| Failure::from(error).status;
-        assert_eq!(told(ClientError::Invalid("no".to_owned())), 1);
-        assert_eq!(told(ClientError::Unreachable("nobody".to_owned())), 2);
-        assert_eq!(told(ClientError::Undecided("silence".to_owned())), 3);
+    fn exit_status_reflects_whether_something_may_have_changed() {
+        let status_of = |error: ClientError| Failure::from(error).status;
+        assert_eq!(status_of(ClientError::Invalid("no".to_owned())), 1);
+        assert_eq!(
+            status_of(ClientError::Unreachable("no route".to_owned())),
+            2
+        );
+        assert_eq!(status_of(ClientError::Undecided("timeout".to_owned())), 3);
     }
 
     #[test]
-    fn a_terminal_is_sent_no_commands_of_strangers() {
+    fn control_characters_are_escaped_for_a_terminal() {
         let text = "readers\u{1b}]0;me\u{7}\tüber\n";
-        assert_eq!(written_out(text), "readers\\u{1b}]0;me\\u{7}\tüber\n");
+        assert_eq!(escape_controls(text), "readers\\u{1b}]0;me\\u{7}\tüber\n");
     }
 }

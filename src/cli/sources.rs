@@ -1,7 +1,7 @@
-//! Where a configuration comes from: a file, variables of the environment, and overrides.
+//! Loads a broker configuration from a file, environment variables and `--override` options.
 //!
-//! Used by `serve` and `config check`. Invariant: files named on the command line are read here alone, and
-//! whatever cannot be read is one sentence that names it.
+//! Used by `serve`, `config check` and the `storage` commands. The error for an unreadable source
+//! names it.
 
 use std::path::{Path, PathBuf};
 
@@ -12,25 +12,26 @@ use crate::config::properties::parse;
 use crate::config::variables::{defaults, unread, variables};
 use crate::config::{ProcessSettings, ServerConfig, Sources, StaticValues};
 
-/// What is said of the configuration on the command line.
+/// The options that select a broker's configuration.
 #[derive(Debug, Args)]
 pub(super) struct SourceArguments {
-    /// A server.properties file, as Kafka's; without one every key has its default
+    /// Broker configuration in Kafka's server.properties format [default: built-in defaults]
     #[arg(value_name = "FILE", conflicts_with = "config")]
     pub(super) file: Option<PathBuf>,
-    /// The same as FILE
+    /// Broker configuration file, as an alternative to FILE
     #[arg(short, long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
-    /// Read KAFKA_* variables as container images do: KAFKA_LOG_DIRS is log.dirs, above FILE
+    /// Also read KAFKA_* environment variables, as container images do. For example, KAFKA_LOG_DIRS
+    /// sets log.dirs. They override FILE
     #[arg(long)]
     pub(super) env: bool,
-    /// A key that outranks file and variables; may be repeated
+    /// Set a configuration key, overriding the file and the environment (repeatable)
     #[arg(long = "override", value_name = "KEY=VALUE")]
     pub(super) overrides: Vec<String>,
 }
 
 impl SourceArguments {
-    /// Reads and judges the configuration. The error is a sentence.
+    /// Loads and validates the configuration.
     pub(super) fn read(&self) -> Result<ServerConfig, String> {
         let overrides: Vec<(String, String)> = self
             .overrides
@@ -66,7 +67,7 @@ impl SourceArguments {
             && is_something_else(name, bytes, &config.values)
         {
             return Err(format!(
-                "{name} sets none of the keys of a broker; name a server.properties file, or none for the defaults"
+                "{name} contains no broker configuration keys; pass a server.properties file, or no file for the defaults"
             ));
         }
         config.notices.extend(unread(&left));
@@ -91,12 +92,13 @@ impl SourceArguments {
     }
 }
 
-/// Whether a file that was read without a mistake says things, and none to a broker.
+/// Returns whether a file has properties but no broker keys, which suggests that it is the wrong
+/// file.
 fn is_something_else(name: &str, bytes: &[u8], values: &StaticValues) -> bool {
     let names = parse(name, bytes).unwrap_or_default();
     let is_of_broker =
         |name: &str| values.get_set(name).is_some() || name.starts_with("listener.name.");
-    !names.is_empty() && !names.iter().any(|one| is_of_broker(&one.name))
+    !names.is_empty() && !names.iter().any(|item| is_of_broker(&item.name))
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, String> {
@@ -105,18 +107,18 @@ fn read_file(path: &Path) -> Result<Vec<u8>, String> {
         // A word without a dot or a slash may have been meant as a command.
         if path.extension().is_none() && path.components().count() == 1 {
             return format!(
-                "{name} is no command, and no file that can be read: {error}; milena --help lists the commands"
+                "{name} is neither a command nor a readable file: {error}; milena --help lists the commands"
             );
         }
         format!(
-            "{name} cannot be read: {error}; name a server.properties file that exists, or none for the defaults"
+            "cannot read {name}: {error}; pass an existing server.properties file, or no file for the defaults"
         )
     })
 }
 
 fn split_override(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or_else(|| {
-        "an --override is not key=value; write for example --override node.id=1".to_owned()
+        "an --override is not key=value; expected for example --override node.id=1".to_owned()
     })?;
     Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
@@ -133,16 +135,16 @@ mod tests {
         );
         assert_eq!(
             split_override("a").unwrap_err(),
-            "an --override is not key=value; write for example --override node.id=1"
+            "an --override is not key=value; expected for example --override node.id=1"
         );
     }
 
     #[test]
-    fn a_file_that_is_not_there_is_a_sentence() {
-        let told = |name| read_file(Path::new(name)).unwrap_err();
-        let sentence = told("/nowhere/a.properties");
-        assert!(sentence.starts_with("/nowhere/a.properties cannot be read: "));
-        assert!(!sentence.contains("command"), "{sentence}");
-        assert!(told("sevre").contains("milena --help"));
+    fn error_for_a_missing_file_names_it() {
+        let error = |name| read_file(Path::new(name)).unwrap_err();
+        let message = error("/nowhere/a.properties");
+        assert!(message.starts_with("cannot read /nowhere/a.properties: "));
+        assert!(!message.contains("command"), "{message}");
+        assert!(error("sevre").contains("milena --help"));
     }
 }

@@ -1,15 +1,13 @@
-//! The signals that stop the command.
-//!
-//! Used by `serve` and `cluster`.
+//! Listens for the signals that stop a long-running command.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::host;
 
-/// The name of the signal that a terminal sends at its end, and a service manager to have a service reload.
+/// The signal sent when a terminal closes, or by a service manager to request a reload.
 pub(super) const HANGUP: &str = "SIGHUP";
 
-/// SIGTERM, SIGINT and, unless this process is to survive its terminal (`nohup`), SIGHUP.
+/// Listeners for SIGTERM, SIGINT and, unless it is ignored as under `nohup`, SIGHUP.
 pub(super) struct Stops {
     terminate: Signal,
     interrupt: Signal,
@@ -17,19 +15,21 @@ pub(super) struct Stops {
 }
 
 impl Stops {
-    /// From now on none of them ends this process by itself.
+    /// Installs the handlers. From then on, these signals no longer terminate the process.
     pub(super) fn listen() -> std::io::Result<Stops> {
         Ok(Stops {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-            hangup: match host::ignores_hangup() {
-                true => None,
-                false => Some(signal(SignalKind::hangup())?),
+            hangup: if host::ignores_hangup() {
+                None
+            } else {
+                Some(signal(SignalKind::hangup())?)
             },
         })
     }
 
-    /// The next of them: its name, and the exit status of a process it ends (128 + its number).
+    /// Waits for a signal, and returns its name and the conventional exit status (128 + its
+    /// number).
     pub(super) async fn next(&mut self) -> (&'static str, u8) {
         let hangup = async {
             match &mut self.hangup {

@@ -1,8 +1,8 @@
-//! `milena storage`: looking at the directories of a broker that is stopped.
+//! `milena storage verify`: checks the log directory of a stopped broker without modifying it.
 //!
-//! Invariant: nothing in the directory is changed. What is found goes to standard output, a line
-//! each; how far it is, and what ends it, to standard error. Status 0: nothing is damaged; 1: something
-//! is; 2: it could not be looked at.
+//! Findings go to standard output, one per line. Progress and fatal errors go to standard error.
+//! The exit status is 0 if there is no damage, 1 if there is damage, and 2 if the check could not
+//! run.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -19,15 +19,15 @@ use milena_storage::verify::{
     Checked, Ends, Finding, Weight, check_checkpoints, list_directory, verify_partition,
 };
 
-/// Threads that look at partitions.
+/// The maximum number of partitions verified in parallel.
 const THREADS_MAX: usize = 8;
-/// How often it is said how far it is.
-const TOLD_EVERY: Duration = Duration::from_secs(5);
+/// The interval between progress lines when there is no progress bar.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// It could not be looked at.
+/// The exit status if the check could not run.
 const FAILED: u8 = 2;
 
-/// What was looked at and found.
+/// The totals of a verification run.
 #[derive(Default)]
 struct Tally {
     partitions: u64,
@@ -36,39 +36,39 @@ struct Tally {
     bytes: u64,
     damaged: u64,
     notes: u64,
-    /// What could not be looked at.
+    /// The errors for partitions that could not be checked.
     failed: Vec<String>,
     ends: Ends,
 }
 
-/// Looks at all of a log directory, or at one partition's.
+/// Verifies a log directory or a single partition directory.
 pub(super) fn verify(directory: &Path) -> ExitCode {
-    match look(directory) {
+    match verify_directory(directory) {
         Ok(tally) => conclude(&tally),
-        Err(sentence) => {
-            super::fail(&sentence);
+        Err(message) => {
+            super::fail(&message);
             ExitCode::from(FAILED)
         }
     }
 }
 
 fn conclude(tally: &Tally) -> ExitCode {
-    let place = |count: u64, one: &str, many: &str| match count {
-        1 => format!("1 {one}"),
+    let counted = |count: u64, item: &str, many: &str| match count {
+        1 => format!("1 {item}"),
         _ => format!("{count} {many}"),
     };
     let summary = format!(
         "{}, {}, {} records, {} bytes: {}, {}\n",
-        place(tally.partitions, "partition", "partitions"),
-        place(tally.segments, "segment", "segments"),
+        counted(tally.partitions, "partition", "partitions"),
+        counted(tally.segments, "segment", "segments"),
         tally.records,
         tally.bytes,
-        place(tally.damaged, "damaged place", "damaged places"),
-        place(tally.notes, "note", "notes"),
+        counted(tally.damaged, "damaged place", "damaged places"),
+        counted(tally.notes, "note", "notes"),
     );
     super::print(&summary);
-    for sentence in &tally.failed {
-        super::fail(sentence);
+    for message in &tally.failed {
+        super::fail(message);
     }
     match (tally.failed.is_empty(), tally.damaged) {
         (false, _) => ExitCode::from(FAILED),
@@ -77,15 +77,15 @@ fn conclude(tally: &Tally) -> ExitCode {
     }
 }
 
-fn look(directory: &Path) -> Result<Tally, String> {
+fn verify_directory(directory: &Path) -> Result<Tally, String> {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-    // The names of partitions are looked for in it.
+    // Resolve paths such as `.`, because the directory name identifies a partition.
     let directory = directory
         .canonicalize()
-        .map_err(|error| format!("{} cannot be looked at: {error}", directory.display()))?;
-    let sentence = |error: StorageError| error.to_string();
+        .map_err(|error| format!("cannot access {}: {error}", directory.display()))?;
+    let message = |error: StorageError| error.to_string();
     let name = directory.file_name().and_then(|name| name.to_str());
-    let is_log_directory = has(&*disk, &directory, "meta.properties").map_err(sentence)?;
+    let is_log_directory = has(&*disk, &directory, "meta.properties").map_err(message)?;
     let is_partition = !is_log_directory && name.and_then(PartitionDirectory::parse).is_some();
     let root = match directory.parent() {
         Some(parent) if is_partition => parent.to_owned(),
@@ -96,23 +96,23 @@ fn look(directory: &Path) -> Result<Tally, String> {
     let partitions = if is_partition {
         vec![directory.clone()]
     } else {
-        let listed = list_directory(&*disk, &directory, &mut |finding| tally.tell(&finding));
-        let partitions = listed.map_err(sentence)?.partitions;
+        let listed = list_directory(&*disk, &directory, &mut |finding| tally.report(&finding));
+        let partitions = listed.map_err(message)?.partitions;
         if !is_log_directory && partitions.is_empty() {
             return Err(format!(
-                "{} is neither a log directory nor a partition's; name one of `log.dirs`, or a directory in one",
+                "{} is neither a log directory nor a partition directory; pass one of `log.dirs`, or a partition directory in it",
                 directory.display()
             ));
         }
         partitions
     };
-    look_at_all(&disk, &partitions, &mut tally);
+    verify_partitions(&disk, &partitions, &mut tally);
     if !is_partition {
         let ends = std::mem::take(&mut tally.ends);
         check_checkpoints(&*disk, &directory, &ends, &mut |finding| {
-            tally.tell(&finding);
+            tally.report(&finding);
         })
-        .map_err(sentence)?;
+        .map_err(message)?;
     }
     Ok(tally)
 }
@@ -121,8 +121,8 @@ fn has(disk: &dyn Disk, directory: &Path, name: &str) -> Result<bool, StorageErr
     disk.exists(&directory.join(name))
 }
 
-/// Sees to it that no broker uses the directory meanwhile. Without the file no broker ever did, or
-/// this is a copy.
+/// Locks a log directory against use by a broker. Returns `None` if there is no lock file, as in an
+/// unused directory or a copy.
 pub(super) fn take(disk: &dyn Disk, root: &Path) -> Result<Option<Arc<dyn DiskFile>>, String> {
     let path = root.join(LOCK_FILE);
     if !disk.exists(&path).map_err(|error| error.to_string())? {
@@ -131,53 +131,56 @@ pub(super) fn take(disk: &dyn Disk, root: &Path) -> Result<Option<Arc<dyn DiskFi
     match disk.lock(&path) {
         Ok(Some(lock)) => Ok(Some(lock)),
         Ok(None) => Err(format!(
-            "{} is in use by a broker, whose files change while they are read; stop it first",
+            "{} is in use by a broker; stop it first, because files must not change while they are read",
             root.display()
         )),
-        Err(error) => Err(format!("{error}; whether a broker runs cannot be told")),
+        Err(error) => Err(format!(
+            "cannot check whether a broker is using the directory: {error}"
+        )),
     }
 }
 
-/// What a thread tells.
-enum Told {
+/// A message from a worker thread.
+enum WorkerEvent {
     Found(Finding),
     Done(PathBuf, Result<Checked, StorageError>),
 }
 
-/// Looks at partitions, several at a time.
-fn look_at_all(disk: &Arc<dyn Disk>, partitions: &[PathBuf], tally: &mut Tally) {
+/// Verifies partitions on several threads.
+fn verify_partitions(disk: &Arc<dyn Disk>, partitions: &[PathBuf], tally: &mut Tally) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = threads.min(THREADS_MAX).min(partitions.len());
     let next = AtomicUsize::new(0);
-    let (sender, told) = mpsc::channel();
-    let mut told_at = now();
+    let (sender, events) = mpsc::channel();
+    let mut reported_at = now();
     let mut progress = Progress::new(partitions.len() as u64, "partitions");
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            let (sender, next) = (sender.clone(), &next);
+            let sender = sender.clone();
+            let next = &next;
             scope.spawn(move || {
                 while let Some(path) = partitions.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let mut tell = |finding| drop(sender.send(Told::Found(finding)));
-                    let checked = verify_partition(disk, path, &mut tell);
-                    let _ = sender.send(Told::Done(path.clone(), checked));
+                    let mut report = |finding| drop(sender.send(WorkerEvent::Found(finding)));
+                    let checked = verify_partition(disk, path, &mut report);
+                    let _ = sender.send(WorkerEvent::Done(path.clone(), checked));
                 }
             });
         }
         drop(sender);
         loop {
-            match told.recv_timeout(TOLD_EVERY) {
-                Ok(Told::Found(finding)) => {
+            match events.recv_timeout(PROGRESS_INTERVAL) {
+                Ok(WorkerEvent::Found(finding)) => {
                     progress.hide();
-                    tally.tell(&finding);
+                    tally.report(&finding);
                 }
-                Ok(Told::Done(path, checked)) => tally.count(&path, checked),
+                Ok(WorkerEvent::Done(path, checked)) => tally.count(&path, checked),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             }
             progress.show(tally.partitions);
-            if !progress.is_seen() && told_at.elapsed() >= TOLD_EVERY {
-                told_at = now();
-                tally.tell_progress(partitions.len());
+            if !progress.is_seen() && reported_at.elapsed() >= PROGRESS_INTERVAL {
+                reported_at = now();
+                tally.report_progress(partitions.len());
             }
         }
     });
@@ -185,14 +188,14 @@ fn look_at_all(disk: &Arc<dyn Disk>, partitions: &[PathBuf], tally: &mut Tally) 
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "a command of its own, without clock"
+    reason = "a standalone command has no injected clock"
 )]
 fn now() -> Instant {
     Instant::now()
 }
 
 impl Tally {
-    fn tell(&mut self, finding: &Finding) {
+    fn report(&mut self, finding: &Finding) {
         match finding.weight {
             Weight::Damage => self.damaged += 1,
             Weight::Note => self.notes += 1,
@@ -217,7 +220,7 @@ impl Tally {
         }
     }
 
-    fn tell_progress(&self, of: usize) {
+    fn report_progress(&self, of: usize) {
         let _ = writeln!(
             std::io::stderr().lock(),
             "{} of {of} partitions, {} bytes",

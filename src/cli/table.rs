@@ -1,26 +1,26 @@
-//! Tables of text. On a terminal they take no more room than it has; elsewhere the columns have the
-//! widths that Kafka's tools give them.
+//! Text tables. On a terminal they are truncated to its width; otherwise they have the column
+//! widths of Kafka's tools.
 
 use serde_json::Value;
 
 use milena_wire::model::shown;
 
-/// No column is cut below this.
+/// The minimum width to which a column is truncated.
 const WIDTH_MIN: usize = 8;
 
-/// What stands where there is nothing to say.
+/// The placeholder for an empty cell.
 pub(super) const NOTHING: &str = "-";
 
-/// See the module.
+/// A table that can be printed as aligned text, tab-separated text or JSON.
 #[derive(Debug)]
 pub(super) struct Table {
-    /// Names, and the widths that Kafka gives them at least.
+    /// The column names, with the minimum widths that Kafka's tools use.
     columns: Vec<(&'static str, usize)>,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// One without rows.
+    /// Creates an empty table.
     pub(super) fn new(columns: &[(&'static str, usize)]) -> Table {
         Table {
             columns: columns.to_vec(),
@@ -28,64 +28,70 @@ impl Table {
         }
     }
 
-    /// Adds a row, with a text for each column.
+    /// Adds a row with one cell per column.
     pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        // What clients say of themselves must not move the cursor.
+        // Escape control characters, because cells can contain names that clients chose.
         let cells = cells.into_iter().map(|text| shown(text).to_string());
         self.rows.push(cells.collect());
     }
 
-    /// Takes a column out.
+    /// Removes a column.
     pub(super) fn hide(&mut self, name: &str) {
-        if let Some(index) = self.columns.iter().position(|(one, _)| *one == name) {
+        if let Some(index) = self.columns.iter().position(|(item, _)| *item == name) {
             self.columns.remove(index);
-            self.rows.iter_mut().for_each(|row| drop(row.remove(index)));
+            for row in &mut self.rows {
+                row.remove(index);
+            }
         }
     }
 
-    /// Whether it has no rows.
     pub(super) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Its lines as those of Kafka's tools that part columns by tabs.
+    /// Formats the table like those of Kafka's tools that separate columns with tabs.
     pub(super) fn tabbed(&self) -> String {
         let widths = self.widths(None);
         let line = |cells: &mut dyn Iterator<Item = &str>| {
-            let cells = cells
+            cells
                 .zip(&widths)
-                .map(|(cell, width)| format!("{cell:width$}\t"));
-            cells.chain(["\n".to_owned()]).collect::<String>()
+                .map(|(cell, width)| format!("{cell:width$}\t"))
+                .chain(["\n".to_owned()])
+                .collect::<String>()
         };
         let names = line(&mut self.columns.iter().map(|(name, _)| *name));
-        let rows = self.rows.iter();
-        let rows = rows.map(|row| line(&mut row.iter().map(String::as_str)));
+        let rows = self
+            .rows
+            .iter()
+            .map(|row| line(&mut row.iter().map(String::as_str)));
         std::iter::once(names).chain(rows).collect()
     }
 
     /// Returns an object for each row, keyed by column name. Only the `numeric` columns have numbers: a name such
     /// as `007` stays a string.
     pub(super) fn json(&self, numeric: &[&str]) -> Value {
-        let rows = self.rows.iter().map(|row| {
-            let fields = self.columns.iter().zip(row).map(|((name, _), cell)| {
-                let value = match cell.parse::<i64>() {
-                    Ok(number) if numeric.contains(name) => Value::from(number),
-                    _ => Value::from(cell.as_str()),
-                };
-                ((*name).to_owned(), value)
-            });
-            Value::Object(fields.collect())
-        });
-        rows.collect()
+        self.rows
+            .iter()
+            .map(|row| {
+                let fields = self.columns.iter().zip(row).map(|((name, _), cell)| {
+                    let value = match cell.parse::<i64>() {
+                        Ok(number) if numeric.contains(name) => Value::from(number),
+                        _ => Value::from(cell.as_str()),
+                    };
+                    ((*name).to_owned(), value)
+                });
+                Value::Object(fields.collect())
+            })
+            .collect()
     }
 
-    /// Its lines, none longer than `room` if that is possible.
-    pub(super) fn text(&self, room: Option<usize>) -> String {
-        let widths = self.widths(room);
+    /// Formats the table as aligned text, at most `width_max` characters wide if possible.
+    pub(super) fn text(&self, width_max: Option<usize>) -> String {
+        let widths = self.widths(width_max);
         let line = |cells: &mut dyn Iterator<Item = &str>| {
             let mut line = String::new();
             for (cell, width) in cells.zip(&widths) {
-                line.push_str(&cut(cell, *width));
+                line.push_str(&truncate(cell, *width));
                 let missing = width.saturating_sub(cell.chars().count());
                 line.extend(std::iter::repeat_n(' ', missing + 1));
             }
@@ -94,27 +100,33 @@ impl Table {
             line
         };
         let names = line(&mut self.columns.iter().map(|(name, _)| *name));
-        let rows = self.rows.iter();
-        let rows = rows.map(|row| line(&mut row.iter().map(String::as_str)));
+        let rows = self
+            .rows
+            .iter()
+            .map(|row| line(&mut row.iter().map(String::as_str)));
         std::iter::once(names).chain(rows).collect()
     }
 
-    fn widths(&self, room: Option<usize>) -> Vec<usize> {
+    fn widths(&self, width_max: Option<usize>) -> Vec<usize> {
         let needed = |(index, (name, width)): (usize, &(&str, usize))| {
-            let cells = self.rows.iter().filter_map(|row| row.get(index));
-            let longest = cells.map(|cell| cell.chars().count()).max();
-            let least = match room {
+            let longest = self
+                .rows
+                .iter()
+                .filter_map(|row| row.get(index))
+                .map(|cell| cell.chars().count())
+                .max();
+            let least = match width_max {
                 Some(_) => name.len(),
                 None => *width,
             };
             longest.unwrap_or_default().max(least).max(name.len())
         };
         let mut widths: Vec<usize> = self.columns.iter().enumerate().map(needed).collect();
-        let Some(room) = room else {
+        let Some(width_max) = width_max else {
             return widths;
         };
-        // The widest gives way first.
-        while widths.iter().sum::<usize>() + widths.len() - 1 > room {
+        // Shrink the widest column first.
+        while widths.iter().sum::<usize>() + widths.len() - 1 > width_max {
             match widths.iter_mut().max() {
                 Some(widest) if *widest > WIDTH_MIN => *widest -= 1,
                 _ => break,
@@ -124,8 +136,8 @@ impl Table {
     }
 }
 
-/// The text, or its beginning and a sign that there is more.
-fn cut(text: &str, width: usize) -> String {
+/// Truncates `text` to `width` characters, ending with an ellipsis if it was longer.
+fn truncate(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
     }
@@ -150,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_find_columns_where_kafka_has_them() {
+    fn columns_have_kafkas_widths_outside_a_terminal() {
         let expected = "\
 GROUP      CONSUMER-ID               LAG
 letters    a-consumer-with-a-long-id 7
@@ -160,14 +172,14 @@ a\\nb       -                         0
     }
 
     #[test]
-    fn a_column_can_be_taken_out() {
+    fn hidden_column_is_omitted() {
         let mut table = table();
         table.hide("CONSUMER-ID");
         assert_eq!(table.text(Some(80)), "GROUP   LAG\nletters 7\na\\nb    0\n");
     }
 
     #[test]
-    fn on_a_terminal_the_longest_column_is_cut() {
+    fn widest_column_is_truncated_on_a_terminal() {
         let text = table().text(Some(30));
         let expected = "\
 GROUP   CONSUMER-ID        LAG

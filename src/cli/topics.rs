@@ -1,4 +1,4 @@
-//! `milena topics`: what `kafka-topics` does.
+//! `milena topics`, the equivalent of `kafka-topics.sh`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -16,82 +16,84 @@ use milena_wire::model::{
     BrokerId, ErrorCode, TopicPartition, has_collision_characters, validate_topic_name,
 };
 
-/// What is to be done with which topics. Without an action they are listed, or the one that is named is
-/// described.
+/// The arguments of `milena topics`. Without an action it describes the named topic, or lists all
+/// topics.
 #[derive(Debug, Args)]
 pub(super) struct TopicsArguments {
-    /// List the names of topics
+    /// List topic names (default without --topic)
     #[arg(long, group = "action")]
     list: bool,
-    /// Make a topic
+    /// Create a topic
     #[arg(long, group = "action")]
     create: bool,
-    /// Show partitions, replicas and configuration
+    /// Show the partitions, replicas and configuration of topics (default with --topic)
     #[arg(long, group = "action")]
     describe: bool,
-    /// Give a topic more partitions
+    /// Increase the number of partitions of a topic
     #[arg(long, group = "action")]
     alter: bool,
-    /// Delete topics with everything in them
+    /// Delete topics and all their records
     #[arg(long, group = "action")]
     delete: bool,
-    /// The topic; also a pattern, but for --create
+    /// Topic name or, except with --create, a regular expression
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// The topic's id instead, to describe it
+    /// Topic ID to describe, instead of --topic
     #[arg(long, value_name = "ID", conflicts_with_all = ["create", "alter", "delete"])]
     topic_id: Option<String>,
-    /// How many partitions it has, or is to have [default: as the cluster says]
+    /// Number of partitions to create, or the new total with --alter [default: the cluster's
+    /// num.partitions]
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["list", "describe", "delete"])]
     partitions: Option<i32>,
-    /// How many replicas each partition has [default: as the cluster says]
+    /// Number of replicas per partition [default: the cluster's default.replication.factor]
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["list", "describe", "alter", "delete"])]
     replication_factor: Option<i16>,
-    /// The brokers of each partition instead: 1:2,2:3 are two partitions with two replicas
+    /// Explicit broker IDs for each partition; for example, 1:2,2:3 is two partitions with two
+    /// replicas each
     #[arg(long, value_name = "IDS", conflicts_with_all = ["list", "describe", "delete", "replication_factor"])]
     replica_assignment: Option<String>,
-    /// A configuration key of the new topic; may be repeated
+    /// Configuration override for the new topic (repeatable)
     #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = ["list", "describe", "alter", "delete"])]
     config: Vec<String>,
-    /// Do nothing if the topic is there
+    /// With --create, succeed if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Do nothing if no such topic is there
+    /// Succeed if no matching topic exists
     #[arg(long)]
     if_exists: bool,
-    /// Leave out the topics that Kafka uses itself
+    /// Exclude internal topics
     #[arg(long)]
     exclude_internal: bool,
     #[command(flatten)]
     reports: Reports,
-    /// Partitions in one answer; of no concern to people
+    /// Accepted for compatibility with kafka-topics.sh and ignored
     #[arg(long, hide = true)]
     partition_size_limit_per_response: Option<i32>,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// What is left out of a description.
+/// The filters of `--describe`.
 #[derive(Debug, Args)]
 struct Reports {
-    /// Describe only partitions that lack replicas in sync
+    /// Describe only partitions whose ISR is smaller than the replication factor
     #[arg(long)]
     under_replicated_partitions: bool,
-    /// Describe only partitions that nobody leads
+    /// Describe only partitions without a live leader
     #[arg(long)]
     unavailable_partitions: bool,
-    /// Describe only partitions with fewer replicas in sync than min.insync.replicas
+    /// Describe only partitions whose ISR is smaller than min.insync.replicas
     #[arg(long)]
     under_min_isr_partitions: bool,
-    /// Describe only partitions with just min.insync.replicas in sync
+    /// Describe only partitions whose ISR size equals min.insync.replicas
     #[arg(long)]
     at_min_isr_partitions: bool,
-    /// Describe only topics with a configuration of their own, without partitions
+    /// Describe only topics with configuration overrides, and omit their partitions
     #[arg(long)]
     topics_with_overrides: bool,
 }
 
-/// Runs the command.
+/// Runs `milena topics`.
 pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         if arguments.create {
@@ -104,7 +106,7 @@ pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
             return delete(session, arguments).await;
         }
         if arguments.partitions.is_some() || !arguments.config.is_empty() {
-            return Err("what is to be done? Add --create, or --alter for more partitions".into());
+            return Err("no action specified; add --create, or --alter to add partitions".into());
         }
         let is_named = arguments.topic.is_some() || arguments.topic_id.is_some();
         if arguments.describe || is_named && !arguments.list {
@@ -128,7 +130,7 @@ pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
 impl TopicsArguments {
     fn topic(&self) -> Result<&str, Failure> {
         let name = self.topic.as_deref();
-        name.ok_or_else(|| "which topic? Add --topic NAME".into())
+        name.ok_or_else(|| "no topic specified; add --topic NAME".into())
     }
 
     fn assignments(&self) -> Result<Vec<Vec<BrokerId>>, Failure> {
@@ -139,33 +141,39 @@ impl TopicsArguments {
         let partition = |ids: &str| ids.split(':').map(broker).collect::<Option<Vec<_>>>();
         let partitions: Option<Vec<_>> = text.split(',').map(partition).collect();
         partitions.ok_or_else(|| {
-            let sentence = "is no list of brokers, such as 1:2,2:3 for two partitions";
-            format!("--replica-assignment {text} {sentence}").into()
+            format!("invalid --replica-assignment {text}: expected broker ids such as 1:2,2:3 for two partitions").into()
         })
     }
 }
 
-/// The names that are meant, at least one if one was named.
+/// Returns the selected topic names. Fails if a given name matches nothing, except with
+/// `--if-exists` or `--list`.
 async fn chosen(session: &Session, arguments: &TopicsArguments) -> Result<Vec<String>, Failure> {
     let topics = session.admin.list_topics().await?;
-    let topics = topics.into_iter();
-    let topics = topics.filter(|topic| !(arguments.exclude_internal && topic.is_internal));
+    let topics = topics
+        .into_iter()
+        .filter(|topic| !(arguments.exclude_internal && topic.is_internal));
     if let Some(id) = &arguments.topic_id {
-        let with_id = topics.filter(|topic| topic.id.to_string() == *id);
-        let found: Vec<String> = with_id.map(|topic| topic.name).collect();
-        return match found.is_empty() && !arguments.if_exists {
-            true => Err(missing("topic with the id", id, &[]).into()),
-            false => Ok(found),
+        let found: Vec<String> = topics
+            .filter(|topic| topic.id.to_string() == *id)
+            .map(|topic| topic.name)
+            .collect();
+        return if found.is_empty() && !arguments.if_exists {
+            Err(missing("topic id", id, &[]).into())
+        } else {
+            Ok(found)
         };
     }
     let names: Vec<String> = topics.map(|topic| topic.name).collect();
     let Some(text) = &arguments.topic else {
         return Ok(names);
     };
-    let found = match arguments.delete && validate_topic_name(text).is_ok() {
-        // Once it is gone, its dots would fit other names.
-        true => names.iter().filter(|name| *name == text).cloned().collect(),
-        false => select(names.clone(), text)?,
+    let found = if arguments.delete && validate_topic_name(text).is_ok() {
+        // Match a valid name literally. As a pattern, its dots could match other topics once it has
+        // been deleted.
+        names.iter().filter(|name| *name == text).cloned().collect()
+    } else {
+        select(names.clone(), text)?
     };
     if found.is_empty() && !arguments.if_exists && !arguments.list {
         return Err(missing("topic", text, &names).into());
@@ -187,7 +195,7 @@ async fn create(session: &Session, arguments: &TopicsArguments) -> Done {
     }
     if has_collision_characters(name) {
         session.note(
-            "note: `.` and `_` are the same in the names of Kafka's metrics; best use one of them",
+            "note: `.` and `_` collide in Kafka's metric names; avoid using both in topic names",
         );
     }
     for (name, created) in session.admin.create_topics(vec![topic], false).await? {
@@ -199,30 +207,32 @@ async fn create(session: &Session, arguments: &TopicsArguments) -> Done {
                 "replicationFactor": created.replication_factor,
             })),
             Ok(_) => session.print(&format!("Created topic {name}.\n")),
-            Err(error) if is_there(&error) && arguments.if_not_exists => {}
+            Err(error) if already_exists(&error) && arguments.if_not_exists => {}
             Err(error) => return Err(error.into()),
         }
     }
     Ok(())
 }
 
-fn is_there(error: &ClientError) -> bool {
+fn already_exists(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::TopicAlreadyExists)
 }
 
 async fn alter(session: &Session, arguments: &TopicsArguments) -> Done {
     arguments.topic()?;
     let total = arguments.partitions.ok_or(
-        "how many partitions is it to have? Add --partitions; milena configs changes its configuration",
+        "--alter requires --partitions; use milena configs to change a topic's configuration",
     )?;
     let names = chosen(session, arguments).await?;
     let all = arguments.assignments()?;
     let mut topics = BTreeMap::new();
     for (name, described) in session.admin.describe_topics(names).await? {
-        // Only those of new partitions are sent.
-        let there = described?.partitions.len();
-        let assignments = all.get(there..).filter(|_| !all.is_empty());
-        let assignments = assignments.map(<[_]>::to_vec);
+        // The request contains assignments only for the new partitions.
+        let existing = described?.partitions.len();
+        let assignments = all
+            .get(existing..)
+            .filter(|_| !all.is_empty())
+            .map(<[_]>::to_vec);
         topics.insert(name, NewPartitions { total, assignments });
     }
     for (name, altered) in session.admin.create_partitions(topics, false).await? {
@@ -247,13 +257,13 @@ async fn delete(session: &Session, arguments: &TopicsArguments) -> Done {
     Ok(())
 }
 
-/// A topic with everything that is told of it.
+/// A topic with its configuration.
 struct Described {
     topic: TopicDescription,
     configs: Vec<ConfigEntry>,
 }
 
-/// What a description may leave out.
+/// The `--describe` filters and the cluster state needed to evaluate them.
 struct Filter<'a> {
     reports: &'a Reports,
     live: BTreeSet<BrokerId>,
@@ -266,14 +276,15 @@ async fn describe(session: &Session, arguments: &TopicsArguments) -> Done {
     let resources = names.iter().map(resource).collect();
     let mut configs = session.admin.describe_configs(resources).await?;
     let cluster = session.admin.describe_cluster(false).await?;
-    // Brokers that do not know reassignments have none.
+    // A broker that does not support listing reassignments is treated as having none.
     let reassignments = session.admin.list_partition_reassignments(None).await;
     let filter = Filter {
         reports: &arguments.reports,
         live: cluster.nodes.into_iter().map(|node| node.id).collect(),
         reassignments: reassignments.unwrap_or_default(),
     };
-    let (mut text, mut json) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut json = Vec::new();
     for (name, topic) in session.admin.describe_topics(names).await? {
         let configs = configs.remove(&resource(&name)).unwrap_or(Ok(Vec::new()));
         let described = topic.and_then(|topic| {
@@ -297,16 +308,19 @@ async fn describe(session: &Session, arguments: &TopicsArguments) -> Done {
 }
 
 impl Described {
-    /// The values that somebody set.
+    /// Returns the entries that do not have their default value.
     fn overrides(&self) -> impl Iterator<Item = (&str, &str)> {
-        let set = self.configs.iter();
-        let set = set.filter(|entry| entry.source != ConfigSource::DefaultConfig);
-        set.map(|entry| (&*entry.name, entry.value.as_deref().unwrap_or_default()))
+        self.configs
+            .iter()
+            .filter(|entry| entry.source != ConfigSource::DefaultConfig)
+            .map(|entry| (&*entry.name, entry.value.as_deref().unwrap_or_default()))
     }
 
     fn min_isr(&self) -> usize {
-        let mut entries = self.configs.iter();
-        let entry = entries.find(|entry| entry.name == "min.insync.replicas");
+        let entry = self
+            .configs
+            .iter()
+            .find(|entry| entry.name == "min.insync.replicas");
         let value = entry.and_then(|entry| entry.value.as_ref()?.parse().ok());
         value.unwrap_or(1)
     }
@@ -318,7 +332,7 @@ impl Filter<'_> {
             .get(&TopicPartition::new(topic, partition))
     }
 
-    /// How many replicas a partition has, or will have when it has moved.
+    /// Returns a partition's replication factor, excluding replicas that a reassignment is adding.
     fn replicas(&self, topic: &str, info: &TopicPartitionInfo) -> usize {
         let adding = self.moving(topic, info.partition);
         let adding = adding.map_or(0, |moving| moving.adding_replicas.len());
@@ -326,8 +340,9 @@ impl Filter<'_> {
     }
 
     fn is_shown(&self, described: &Described, info: &TopicPartitionInfo) -> bool {
-        let (reports, min_isr) = (self.reports, described.min_isr());
-        let is_led = info
+        let reports = self.reports;
+        let min_isr = described.min_isr();
+        let has_leader = info
             .leader
             .is_some_and(|leader| self.live.contains(&leader));
         let conditions = [
@@ -335,21 +350,21 @@ impl Filter<'_> {
                 reports.under_replicated_partitions,
                 info.isr.len() < self.replicas(&described.topic.name, info),
             ),
-            (reports.unavailable_partitions, !is_led),
+            (reports.unavailable_partitions, !has_leader),
             (
                 reports.under_min_isr_partitions,
                 info.leader.is_none() || info.isr.len() < min_isr,
             ),
             (reports.at_min_isr_partitions, info.isr.len() == min_isr),
         ];
-        let mut asked = conditions
+        let mut enabled = conditions
             .iter()
-            .filter(|(is_asked, _)| *is_asked)
+            .filter(|(is_enabled, _)| *is_enabled)
             .peekable();
-        asked.peek().is_none() || asked.any(|(_, holds)| *holds)
+        enabled.peek().is_none() || enabled.any(|(_, holds)| *holds)
     }
 
-    /// Whether topics have a line of their own, and partitions.
+    /// Returns whether topic lines and whether partition lines are printed.
     fn has_lines(&self) -> (bool, bool) {
         let reports = self.reports;
         let about_partitions = reports.under_replicated_partitions
@@ -381,8 +396,12 @@ impl Filter<'_> {
             ];
             lines.push_str(&fields.join("\t"));
         }
-        let shown = topic.partitions.iter().filter(|_| has_partitions);
-        for info in shown.filter(|info| self.is_shown(described, info)) {
+        for info in topic
+            .partitions
+            .iter()
+            .filter(|_| has_partitions)
+            .filter(|info| self.is_shown(described, info))
+        {
             lines.push_str(&self.line(&topic.name, info));
         }
         lines
@@ -420,21 +439,23 @@ impl Filter<'_> {
     fn json(&self, described: &Described) -> Value {
         let Described { topic, .. } = described;
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
-        let shown = topic.partitions.iter();
-        let shown = shown.filter(|info| self.is_shown(described, info));
-        let partitions = shown.map(|info| {
-            let moving = self.moving(&topic.name, info.partition);
-            json!({
-                "partition": info.partition,
-                "leader": info.leader.map(|id| id.0),
-                "leaderEpoch": info.leader_epoch.0,
-                "replicas": ids(&info.replicas),
-                "isr": ids(&info.isr),
-                "elr": info.elr.as_deref().map(ids),
-                "addingReplicas": moving.map(|moving| ids(&moving.adding_replicas)),
-                "removingReplicas": moving.map(|moving| ids(&moving.removing_replicas)),
-            })
-        });
+        let partitions = topic
+            .partitions
+            .iter()
+            .filter(|info| self.is_shown(described, info))
+            .map(|info| {
+                let moving = self.moving(&topic.name, info.partition);
+                json!({
+                    "partition": info.partition,
+                    "leader": info.leader.map(|id| id.0),
+                    "leaderEpoch": info.leader_epoch.0,
+                    "replicas": ids(&info.replicas),
+                    "isr": ids(&info.isr),
+                    "elr": info.elr.as_deref().map(ids),
+                    "addingReplicas": moving.map(|moving| ids(&moving.adding_replicas)),
+                    "removingReplicas": moving.map(|moving| ids(&moving.removing_replicas)),
+                })
+            });
         json!({
             "topic": topic.name,
             "topicId": topic.id.to_string(),

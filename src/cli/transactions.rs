@@ -1,4 +1,4 @@
-//! `milena transactions`: what `kafka-transactions` does.
+//! `milena transactions`, the equivalent of `kafka-transactions.sh`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -30,7 +30,7 @@ const NUMERIC_COLUMNS: &[&str] = &[
     "TransactionTimeoutMs",
 ];
 
-/// What is to be done with transactions.
+/// The arguments of `milena transactions`.
 #[derive(Debug, Args)]
 pub(super) struct TransactionsArguments {
     #[command(subcommand)]
@@ -41,56 +41,57 @@ pub(super) struct TransactionsArguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List transactional ids.
+    /// List transactional IDs and their states.
     List {
-        /// Only those with a transaction that is open for longer, in milliseconds
+        /// List only transactions that have been open for longer than this many milliseconds
         #[arg(long, value_name = "MS", allow_hyphen_values = true)]
         duration_filter: Option<i64>,
-        /// Only those that fit a pattern
+        /// List only transactional IDs that match this regular expression
         #[arg(long, value_name = "PATTERN")]
         transactional_id_pattern: Option<String>,
     },
-    /// Show the transaction of a transactional id.
+    /// Show the current transaction of a transactional ID.
     Describe {
-        /// The transactional id
+        /// Transactional ID to describe
         #[arg(long, value_name = "ID")]
         transactional_id: String,
     },
-    /// Show the producers that a partition knows.
+    /// Show the active producers of a partition.
     DescribeProducers {
         #[command(flatten)]
         partition: PartitionArguments,
-        /// As this broker has it [default: as the leader has it]
+        /// Broker to query [default: the partition leader]
         #[arg(long, value_name = "ID")]
         broker_id: Option<i32>,
     },
-    /// Abort a transaction that its coordinator has forgotten.
+    /// Abort a hanging transaction in one partition.
     Abort {
         #[command(flatten)]
         partition: PartitionArguments,
-        /// Where it begins
+        /// First offset of the transaction, as shown by find-hanging
         #[arg(long, value_name = "OFFSET")]
         start_offset: i64,
     },
-    /// Find transactions that their coordinator has forgotten.
+    /// Find open transactions that their coordinator no longer tracks.
     FindHanging {
-        /// Only on this broker
+        /// Search only the partitions on this broker
         #[arg(long, value_name = "ID")]
         broker_id: Option<i32>,
-        /// Only in this topic
+        /// Search only this topic
         #[arg(long, value_name = "NAME")]
         topic: Option<String>,
-        /// Only in this partition of it
+        /// Search only this partition of the topic
         #[arg(long, value_name = "NUMBER", requires = "topic")]
         partition: Option<i32>,
-        /// transaction.max.timeout.ms of the cluster, in minutes
+        /// Minimum age of a hanging transaction in minutes; use the cluster's
+        /// transaction.max.timeout.ms
         #[arg(long, value_name = "MINUTES", default_value_t = 15)]
         max_transaction_timeout: i64,
     },
-    /// Abort the open transaction of a transactional id, and end its producer.
+    /// Abort the open transaction of a transactional ID and fence its producer.
     #[command(name = "forceTerminateTransaction", alias = "force-terminate")]
     ForceTerminate {
-        /// The transactional id
+        /// Transactional ID to terminate
         #[arg(
             long = "transactionalId",
             alias = "transactional-id",
@@ -102,10 +103,10 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct PartitionArguments {
-    /// The topic
+    /// Topic name
     #[arg(long, value_name = "NAME")]
     topic: String,
-    /// The partition of it
+    /// Partition number
     #[arg(long, value_name = "NUMBER")]
     partition: i32,
 }
@@ -116,7 +117,7 @@ impl PartitionArguments {
     }
 }
 
-/// Runs the command.
+/// Runs `milena transactions`.
 pub(super) fn run(arguments: &TransactionsArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         match &arguments.action {
@@ -159,7 +160,7 @@ pub(super) fn run(arguments: &TransactionsArguments) -> ExitCode {
     })
 }
 
-/// A number, or the word that Kafka's tool has for none.
+/// Formats an optional number as Kafka's tool does.
 fn or_none(number: Option<i64>) -> String {
     number.map_or_else(|| "None".to_owned(), |number| number.to_string())
 }
@@ -179,13 +180,13 @@ async fn list(session: &Session, filter: TransactionFilter) -> Done {
                 continue;
             }
         };
-        for one in found {
-            let producer = one.producer_id.to_string();
+        for item in found {
+            let producer = item.producer_id.to_string();
             table.row([
-                one.transactional_id,
+                item.transactional_id,
                 broker.to_string(),
                 producer,
-                one.state,
+                item.state,
             ]);
         }
     }
@@ -209,8 +210,10 @@ async fn describe(session: &Session, id: &str) -> Done {
     for (id, described) in described.await? {
         let found = described?;
         let duration = found.start_time_ms.map(|start| now().saturating_sub(start));
-        let partitions = found.partitions.iter();
-        let partitions = partitions.map(|at| format!("{}-{}", at.topic, at.partition));
+        let partitions = found
+            .partitions
+            .iter()
+            .map(|at| format!("{}-{}", at.topic, at.partition));
         table.row([
             found.coordinator.to_string(),
             id,
@@ -238,8 +241,9 @@ async fn producers(
 ) -> Result<Vec<ProducerState>, Failure> {
     let described = session
         .admin
-        .describe_producers(BTreeSet::from([at]), broker);
-    let described = described.await?.into_values().next().transpose()?;
+        .describe_producers(BTreeSet::from([at]), broker)
+        .await?;
+    let described = described.into_values().next().transpose()?;
     Ok(described.unwrap_or_default())
 }
 
@@ -256,14 +260,14 @@ async fn describe_producers(
         ("LastTimestamp", 0),
         ("CurrentTransactionStartOffset", 0),
     ]);
-    for one in producers(session, at, broker).await? {
+    for item in producers(session, at, broker).await? {
         table.row([
-            one.producer_id.to_string(),
-            one.producer_epoch.to_string(),
-            one.coordinator_epoch.unwrap_or(-1).to_string(),
-            one.last_sequence.to_string(),
-            one.last_timestamp.to_string(),
-            or_none(one.transaction_start_offset.map(|offset| offset.0)),
+            item.producer_id.to_string(),
+            item.producer_epoch.to_string(),
+            item.coordinator_epoch.unwrap_or(-1).to_string(),
+            item.last_sequence.to_string(),
+            item.last_timestamp.to_string(),
+            or_none(item.transaction_start_offset.map(|offset| offset.0)),
         ]);
     }
     session.print_records(&table, NUMERIC_COLUMNS);
@@ -271,24 +275,22 @@ async fn describe_producers(
 }
 
 async fn abort(session: &Session, at: TopicPartition, start: Offset) -> Done {
-    let open = producers(session, at.clone(), None).await?.into_iter();
-    let mut open = open.filter(|one| one.transaction_start_offset == Some(start));
-    let producer = open.next().ok_or_else(|| {
+    let producer = producers(session, at.clone(), None).await?.into_iter().find(|item| item.transaction_start_offset == Some(start)).ok_or_else(|| {
         let name = format!("{}-{}", at.topic, at.partition);
-        format!("no open transaction in {name} begins at {start}; describe-producers shows them")
+        format!("no open transaction in {name} starts at offset {start}; run describe-producers to list them")
     })?;
     let epoch = i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX);
     let spec = AbortTransactionSpec {
         partition: at,
         producer_id: producer.producer_id,
         producer_epoch: epoch,
-        // Without an earlier one, the lowest is older than any coordinator's.
+        // Without an earlier marker, use epoch 0, which cannot fence any coordinator.
         coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
     };
     Ok(session.admin.abort_transaction(spec).await?)
 }
 
-/// The partitions in which hanging transactions are looked for.
+/// Returns the partitions to search for hanging transactions.
 async fn searched(
     session: &Session,
     broker: Option<BrokerId>,
@@ -296,7 +298,7 @@ async fn searched(
     partition: Option<i32>,
 ) -> Result<BTreeSet<TopicPartition>, Failure> {
     if broker.is_none() && topic.is_none() {
-        return Err("where? Add --broker-id ID or --topic NAME".into());
+        return Err("no partitions to search; add --broker-id ID or --topic NAME".into());
     }
     let names = match topic {
         Some(topic) => vec![topic.clone()],
@@ -307,8 +309,7 @@ async fn searched(
     };
     let mut found = BTreeSet::new();
     for (name, topic) in session.admin.describe_topics(names).await? {
-        let partitions = topic?.partitions.into_iter();
-        let partitions = partitions.filter(|info| {
+        let partitions = topic?.partitions.into_iter().filter(|info| {
             partition.is_none_or(|number| number == info.partition)
                 && broker.is_none_or(|broker| info.replicas.contains(&broker))
         });
@@ -317,7 +318,7 @@ async fn searched(
     Ok(found)
 }
 
-/// Open transactions that are too old, and of which no coordinator says that it will end them.
+/// Prints the open transactions older than `age_ms` that no coordinator tracks.
 async fn find_hanging(
     session: &Session,
     partitions: BTreeSet<TopicPartition>,
@@ -326,11 +327,11 @@ async fn find_hanging(
 ) -> Done {
     let mut open = Vec::new();
     for (at, producers) in session.admin.describe_producers(partitions, broker).await? {
-        let old = producers?.into_iter().filter(|one| {
-            let is_open = one.transaction_start_offset.is_some();
-            is_open && now().saturating_sub(one.last_timestamp) > age_ms
+        let old = producers?.into_iter().filter(|item| {
+            let is_open = item.transaction_start_offset.is_some();
+            is_open && now().saturating_sub(item.last_timestamp) > age_ms
         });
-        open.extend(old.map(|one| (at.clone(), one)));
+        open.extend(old.map(|item| (at.clone(), item)));
     }
     let coordinated = coordinated(session, &open).await?;
     let mut table = Table::new(&[
@@ -343,29 +344,29 @@ async fn find_hanging(
         ("LastTimestamp", 0),
         ("Duration(min)", 0),
     ]);
-    for (at, one) in open {
-        let known = coordinated.get(&one.producer_id);
+    for (at, item) in open {
+        let known = coordinated.get(&item.producer_id);
         if known.is_some_and(|partitions| partitions.contains(&at)) {
             continue;
         }
         table.row([
             at.topic.to_string(),
             at.partition.to_string(),
-            one.producer_id.to_string(),
-            one.producer_epoch.to_string(),
-            one.coordinator_epoch.unwrap_or(-1).to_string(),
-            one.transaction_start_offset
+            item.producer_id.to_string(),
+            item.producer_epoch.to_string(),
+            item.coordinator_epoch.unwrap_or(-1).to_string(),
+            item.transaction_start_offset
                 .map_or(-1, |offset| offset.0)
                 .to_string(),
-            one.last_timestamp.to_string(),
-            (now().saturating_sub(one.last_timestamp) / 60_000).to_string(),
+            item.last_timestamp.to_string(),
+            (now().saturating_sub(item.last_timestamp) / 60_000).to_string(),
         ]);
     }
     session.print_records(&table, NUMERIC_COLUMNS);
     Ok(())
 }
 
-/// The partitions that coordinators have for these producers.
+/// Returns, for each producer id, the partitions in its transaction according to the coordinator.
 async fn coordinated(
     session: &Session,
     open: &[(TopicPartition, ProducerState)],
@@ -373,21 +374,23 @@ async fn coordinated(
     if open.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let producers: BTreeSet<i64> = open.iter().map(|(_, one)| one.producer_id).collect();
+    let producers: BTreeSet<i64> = open.iter().map(|(_, item)| item.producer_id).collect();
     let filter = TransactionFilter {
         producer_ids: producers.into_iter().collect(),
         ..TransactionFilter::default()
     };
     let mut ids = BTreeMap::new();
     for found in session.admin.list_transactions(filter).await?.into_values() {
-        // One that does not answer may coordinate them: nothing is called hanging by mistake.
+        // Fail if any broker does not respond: it could be the coordinator, and a live transaction
+        // must not be reported as hanging.
         let found = found?.into_iter();
-        ids.extend(found.map(|one| (one.transactional_id, one.producer_id)));
+        ids.extend(found.map(|item| (item.transactional_id, item.producer_id)));
     }
     let described = session
         .admin
-        .describe_transactions(ids.keys().cloned().collect());
-    let described = described.await?.into_iter().filter_map(|(id, described)| {
+        .describe_transactions(ids.keys().cloned().collect())
+        .await?;
+    let described = described.into_iter().filter_map(|(id, described)| {
         let producer = ids.get(&id)?;
         Some((*producer, described.ok()?.partitions))
     });

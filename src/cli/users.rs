@@ -1,6 +1,6 @@
-//! `milena configs --entity-type users`: who logs in by SCRAM.
+//! The SCRAM credential part of `milena configs --entity-type users`.
 //!
-//! Invariant: a password is read from the arguments, hashed here, and neither printed nor sent.
+//! Passwords are hashed by the client, and are never printed or sent.
 
 use serde_json::{Value, json};
 
@@ -8,8 +8,8 @@ use super::session::{Done, Failure, Session};
 use milena_client::UserScramCredentialAlteration as Alteration;
 use milena_security::sasl::WrittenCredential;
 
-/// By which mechanisms a user logs in, or all of them, as lines and as JSON. Somebody who is known otherwise may
-/// have none.
+/// Returns the SCRAM mechanisms of one user or of all users, as text and as JSON. With `is_known`,
+/// a user without credentials is not an error.
 pub(super) async fn describe(
     session: &Session,
     name: Option<&str>,
@@ -17,7 +17,8 @@ pub(super) async fn describe(
 ) -> Result<(String, Vec<Value>), Failure> {
     let names = name.map(str::to_owned).into_iter().collect();
     let users = session.admin.describe_user_scram_credentials(names).await?;
-    let (mut text, mut json) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut json = Vec::new();
     for (user, found) in users {
         let infos = match found {
             Ok(infos) => infos,
@@ -27,16 +28,17 @@ pub(super) async fn describe(
                 continue;
             }
         };
-        let written = infos.iter();
-        let written =
-            written.map(|info| format!("{}=iterations={}", info.mechanism, info.iterations));
-        let written: Vec<String> = written.collect();
+        let written: Vec<String> = infos
+            .iter()
+            .map(|info| format!("{}=iterations={}", info.mechanism, info.iterations))
+            .collect();
         text.push_str(&format!(
             "SCRAM credential configs for user-principal '{user}' are {}\n",
             written.join(", ")
         ));
-        let mechanisms = infos.iter();
-        let mechanisms = mechanisms.map(|info| (info.mechanism.to_owned(), json!(info.iterations)));
+        let mechanisms = infos
+            .iter()
+            .map(|info| (info.mechanism.to_owned(), json!(info.iterations)));
         json.push(json!({
             "entity": format!("user {user}"),
             "scramIterations": Value::Object(mechanisms.collect()),
@@ -45,7 +47,8 @@ pub(super) async fn describe(
     Ok((text, json))
 }
 
-/// Sets and deletes a user's passwords: `SCRAM-SHA-256=[password=…]`, and the names of mechanisms.
+/// Sets the credentials in `added` (`SCRAM-SHA-256=[password=…]`) and deletes the mechanisms in
+/// `deleted`.
 pub(super) async fn alter(
     session: &Session,
     user: &str,
@@ -55,8 +58,10 @@ pub(super) async fn alter(
     let user = || user.to_owned();
     let mut alterations = Vec::new();
     for mechanism in deleted {
-        let (user, mechanism) = (user(), mechanism.trim().to_owned());
-        alterations.push(Alteration::Deletion { user, mechanism });
+        alterations.push(Alteration::Deletion {
+            user: user(),
+            mechanism: mechanism.trim().to_owned(),
+        });
     }
     for text in added {
         for (mechanism, written) in credentials(text)? {
@@ -69,7 +74,7 @@ pub(super) async fn alter(
         }
     }
     if alterations.is_empty() {
-        return Err("what is to change? Add --add-config 'SCRAM-SHA-256=[password=SECRET]' or --delete-config SCRAM-SHA-256".into());
+        return Err("nothing to change; add --add-config 'SCRAM-SHA-256=[password=SECRET]' or --delete-config SCRAM-SHA-256".into());
     }
     let altered = session.admin.alter_user_scram_credentials(alterations);
     for (user, altered) in altered.await? {
@@ -79,17 +84,17 @@ pub(super) async fn alter(
     Ok(())
 }
 
-/// Mechanisms with what stands in their brackets, with commas in between. The error is a sentence.
+/// Parses a comma-separated list of `MECHANISM=[…]` credentials.
 pub(super) fn credentials(mut text: &str) -> Result<Vec<(String, WrittenCredential)>, String> {
-    const WRONG: &str = "a user's password is written as SCRAM-SHA-256=[password=SECRET]";
+    const INVALID: &str = "invalid SCRAM credential: expected SCRAM-SHA-256=[password=SECRET]";
     let mut found = Vec::new();
     while !text.trim().is_empty() {
-        let (mechanism, rest) = text.split_once("=[").ok_or(WRONG)?;
+        let (mechanism, rest) = text.split_once("=[").ok_or(INVALID)?;
         let end = rest
             .find("],")
             .or_else(|| rest.trim_end().len().checked_sub(1));
-        let (inner, rest) = rest.split_at(end.ok_or(WRONG)?);
-        let rest = rest.strip_prefix(']').ok_or(WRONG)?;
+        let (inner, rest) = rest.split_at(end.ok_or(INVALID)?);
+        let rest = rest.strip_prefix(']').ok_or(INVALID)?;
         let written = WrittenCredential::read(inner)?;
         found.push((mechanism.trim().to_owned(), written));
         text = rest.trim_start().trim_start_matches(',');
@@ -102,21 +107,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_stand_in_brackets_behind_their_mechanism() {
+    fn credentials_are_parsed_and_errors_hide_the_password() {
         let text =
             "SCRAM-SHA-256=[password=a]b], SCRAM-SHA-512=[iterations=8192,password=\"x,y\"] ";
         let found = credentials(text).unwrap();
         let found: Vec<_> = found
             .iter()
-            .map(|(name, one)| (&**name, &*one.password))
+            .map(|(name, item)| (&**name, &*item.password))
             .collect();
         assert_eq!(found, [("SCRAM-SHA-256", "a]b"), ("SCRAM-SHA-512", "x,y")]);
-        for wrong in [
+        for invalid in [
             "SCRAM-SHA-256",
             "SCRAM-SHA-256=[",
             "SCRAM-SHA-256=[password=secret",
         ] {
-            assert!(!credentials(wrong).unwrap_err().contains("secret"));
+            assert!(!credentials(invalid).unwrap_err().contains("secret"));
         }
     }
 }

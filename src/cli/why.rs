@@ -1,4 +1,4 @@
-//! `milena why`: what happened to a group, a partition or a transaction, and how it is now, in sentences.
+//! `milena why`: prints the recent history and current state of a group, partition or transaction.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::session::{self, SessionArguments};
 use milena_wire::model::{Explained, Explanation, Timestamp};
 
-/// What is asked about.
+/// The arguments of `milena why`.
 #[derive(Debug, Args)]
 pub(super) struct WhyArguments {
     #[command(subcommand)]
@@ -21,35 +21,35 @@ pub(super) struct WhyArguments {
 
 #[derive(Debug, Subcommand)]
 enum Subject {
-    /// Why did a group rebalance, or refuse a commit?
+    /// Explain why a group rebalanced or rejected a commit.
     Group {
-        /// The group's id
+        /// Group ID
         name: String,
     },
-    /// Why is a partition offline, or a replica not in sync?
+    /// Explain why a partition is offline or a replica is out of sync.
     Partition {
-        /// The topic and the partition's number, as in letters-0
+        /// Topic and partition number, such as orders-0
         #[arg(value_name = "TOPIC-N", value_parser = partition)]
         partition: Explained,
     },
-    /// Why does a transaction hang, or why was it aborted?
+    /// Explain why a transaction is hanging or was aborted.
     Transaction {
-        /// The transactional.id of its producer
+        /// Transactional ID of the producer
         id: String,
     },
 }
 
-/// A topic may have dashes, and numbers, in its name.
+/// Parses `TOPIC-N` at the last dash, because topic names may contain dashes and digits.
 fn partition(text: &str) -> Result<Explained, String> {
     let parts = text.rsplit_once('-');
     let parts = parts.and_then(|(topic, index)| Some((topic, index.parse().ok()?)));
-    let parts = parts.filter(|(topic, index)| !topic.is_empty() && *index >= 0);
-    let (topic, index) =
-        parts.ok_or("write the topic, a dash and the partition, as in letters-0")?;
+    let (topic, index) = parts
+        .filter(|(topic, index)| !topic.is_empty() && *index >= 0)
+        .ok_or("expected TOPIC-PARTITION, such as orders-0")?;
     Ok(Explained::Partition(topic.to_owned(), index))
 }
 
-/// Runs the command.
+/// Runs `milena why`.
 pub(super) fn run(arguments: &WhyArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let explained = match &arguments.subject {
@@ -67,7 +67,7 @@ pub(super) fn run(arguments: &WhyArguments) -> ExitCode {
     })
 }
 
-/// As the lines of the log have it.
+/// Formats a timestamp as in log lines.
 fn shown(at: Timestamp) -> String {
     let at = DateTime::from_timestamp_millis(at.0).unwrap_or_default();
     at.to_rfc3339_opts(SecondsFormat::Secs, true)
@@ -75,23 +75,25 @@ fn shown(at: Timestamp) -> String {
 
 fn text(explanation: &Explanation) -> String {
     let mut text = String::new();
-    // Writing into a string does not fail.
+    // Writing to a `String` cannot fail.
     if let Some((since, why)) = &explanation.known_since {
         let _ = writeln!(text, "known since {}, {why}", shown(*since));
     }
-    for (at, sentence) in &explanation.decisions {
-        let _ = writeln!(text, "{}  {sentence}", shown(*at));
+    for (at, message) in &explanation.decisions {
+        let _ = writeln!(text, "{}  {message}", shown(*at));
     }
     let _ = writeln!(text, "now: {}", explanation.present);
     if let Some(advice) = &explanation.advice {
-        let _ = writeln!(text, "what helps: {advice}");
+        let _ = writeln!(text, "advice: {advice}");
     }
     text
 }
 
 fn to_json(explanation: &Explanation) -> Value {
-    let decisions = explanation.decisions.iter();
-    let decisions = decisions.map(|(at, text)| json!({ "time": shown(*at), "text": text }));
+    let decisions = explanation
+        .decisions
+        .iter()
+        .map(|(at, text)| json!({ "time": shown(*at), "text": text }));
     let since = explanation.known_since.as_ref();
     json!({
         "knownSince": since.map(|(since, _)| shown(*since)),
@@ -107,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_is_a_topic_and_a_number() {
+    fn partition_argument_is_split_at_the_last_dash() {
         let letters = Explained::Partition("my-letters".to_owned(), 12);
         assert_eq!(partition("my-letters-12"), Ok(letters));
         for mistake in ["letters", "-1", "letters-", "letters-x", "1"] {
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happened_last_stands_above_how_it_is_now() {
+    fn history_is_printed_before_the_current_state() {
         let explanation = Explanation {
             known_since: Some((Timestamp(0), "when it began".to_owned())),
             decisions: vec![(Timestamp(1_000), "a left".to_owned())],
@@ -127,7 +129,7 @@ mod tests {
 known since 1970-01-01T00:00:00Z, when it began
 1970-01-01T00:00:01Z  a left
 now: no members
-what helps: come back
+advice: come back
 ";
         assert_eq!(text(&explanation), expected);
         assert_eq!(to_json(&explanation)["decisions"][0]["text"], "a left");

@@ -1,51 +1,52 @@
-//! What a client tells when something did not work.
+//! The error type of all clients.
 //!
-//! Invariant: an error that says "nothing has changed" is right; whoever cannot know says so.
+//! `Refused` and `Unreachable` guarantee that the request had no effect. If that is uncertain, the
+//! error is `Undecided`.
 
 use milena_net::connector::CallError;
 use milena_wire::model::ErrorCode;
 
-/// Why a request of a client did not work.
+/// An error returned by a producer, consumer or admin client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The cluster refused it, and nothing has changed.
+    /// The cluster rejected the request, which had no effect.
     #[error("{}", refusal(*code, message.as_deref()))]
     Refused {
-        /// Kafka's error.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// What the broker says about it.
+        /// The error message from the broker, if any.
         message: Option<String>,
     },
-    /// Nobody who could do it was reached in time, and nothing has changed.
+    /// No suitable broker could be reached in time. The request had no effect.
     #[error("{0}")]
     Unreachable(String),
-    /// It was sent, and nobody knows whether it took effect.
-    #[error("it was sent, and what became of it is unknown: {0}")]
+    /// The request was sent, but it is unknown whether it took effect.
+    #[error("the request was sent, but its outcome is unknown: {0}")]
     Undecided(String),
-    /// The transaction cannot be committed: `abort_transaction`, then begin another (Kafka's
+    /// The transaction cannot be committed. Call `abort_transaction` and begin a new one (Kafka's
     /// `TransactionAbortableException`).
-    #[error("the transaction has to be aborted: {0}")]
+    #[error("the transaction must be aborted: {0}")]
     MustAbort(String),
-    /// Another producer with the same `transactional.id` has taken over, and this one is over (Kafka's
-    /// `ProducerFencedException`).
-    #[error("another producer has taken over: {0}")]
+    /// Another producer with the same `transactional.id` has fenced this one, which can no longer
+    /// be used (Kafka's `ProducerFencedException`).
+    #[error("fenced by another producer: {0}")]
     Fenced(String),
-    /// A setting or an argument cannot be; nothing was sent.
+    /// A setting or an argument is invalid. Nothing was sent.
     #[error("{0}")]
     Invalid(String),
-    /// The client was closed before, or its thread has ended.
+    /// The client has been closed, or its thread has stopped.
     #[error("the client is closed")]
     Closed,
 }
 
 impl ClientError {
-    /// The error of an answer, unless it has none.
+    /// Converts the error code and message of a response into a `Result`.
     pub(crate) fn of_answer(code: i16, message: Option<&str>) -> Result<(), ClientError> {
         if code == 0 {
             return Ok(());
         }
-        let unknown = || format!("the broker answered with error {code}, which is not known here");
+        let unknown = || format!("the broker returned unknown error code {code}");
         let known = ErrorCode::from_code(code);
         let message = message.filter(|text| !text.is_empty()).map(str::to_owned);
         Err(ClientError::Refused {
@@ -54,11 +55,11 @@ impl ClientError {
         })
     }
 
-    /// The error of an answer to a change, unless it has none. Some of Kafka's errors do not say whether it
-    /// took effect.
+    /// Like [`ClientError::of_answer`], for a mutating request. Codes that leave its outcome
+    /// unknown become `Undecided`.
     pub(crate) fn of_change(code: i16, message: Option<&str>) -> Result<(), ClientError> {
-        let answer = ClientError::of_answer(code, message);
-        answer.map_err(|error| match error.code() {
+        let result = ClientError::of_answer(code, message);
+        result.map_err(|error| match error.code() {
             Some(
                 ErrorCode::RequestTimedOut
                 | ErrorCode::NotEnoughReplicasAfterAppend
@@ -69,7 +70,7 @@ impl ClientError {
         })
     }
 
-    /// Kafka's error, if the cluster gave one.
+    /// Returns the Kafka error code if the cluster rejected the request.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             ClientError::Refused { code, .. } => Some(*code),
@@ -77,7 +78,8 @@ impl ClientError {
         }
     }
 
-    /// Whether the same may work later, and does no harm twice (Kafka's `RetriableException`).
+    /// Returns whether the operation is safe to retry and may succeed later (Kafka's
+    /// `RetriableException`).
     pub fn is_retriable(&self) -> bool {
         match self {
             ClientError::Refused { code, .. } => is_retriable(*code),
@@ -112,7 +114,7 @@ fn refusal(code: ErrorCode, message: Option<&str>) -> String {
     }
 }
 
-/// Whether an error of Kafka's passes by itself.
+/// Returns whether a Kafka error code is transient.
 pub(crate) fn is_retriable(code: ErrorCode) -> bool {
     use ErrorCode::*;
     matches!(
@@ -154,33 +156,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_without_an_error_is_none() {
+    fn error_code_zero_is_ok() {
         assert_eq!(ClientError::of_answer(0, Some("fine")), Ok(()));
     }
 
     #[test]
-    fn a_person_reads_the_brokers_words_and_the_name_of_the_error() {
-        let told = |code, message| {
+    fn display_shows_the_broker_message_and_the_error_name() {
+        let display = |code, message| {
             ClientError::of_answer(code, message)
                 .unwrap_err()
                 .to_string()
         };
         assert_eq!(
-            told(36, Some("Topic 'a' already exists.")),
+            display(36, Some("Topic 'a' already exists.")),
             "Topic 'a' already exists. (TopicAlreadyExists)"
         );
         assert_eq!(
-            told(5, None),
+            display(5, None),
             "the partition has no leader at the moment (LeaderNotAvailable)"
         );
         assert_eq!(
-            told(3000, Some("")),
-            "the broker answered with error 3000, which is not known here (UnknownServerError)"
+            display(3000, Some("")),
+            "the broker returned unknown error code 3000 (UnknownServerError)"
         );
     }
 
     #[test]
-    fn what_may_have_happened_is_not_tried_again() {
+    fn unknown_outcome_is_not_retriable() {
         let timed_out = ClientError::of_change(7, None).unwrap_err();
         assert!(matches!(timed_out, ClientError::Undecided(_)));
         assert!(!timed_out.is_retriable());

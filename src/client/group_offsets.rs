@@ -1,10 +1,8 @@
-//! What a group has read: the offsets it commits, and who commits them.
-//!
-//! Committed by consumers, by producers within a transaction and by the admin client.
+//! The offset commit types shared by the consumer, the transactional producer and the admin client.
 
 use milena_wire::model::{LeaderEpoch, Offset};
 
-/// Where a group goes on with a partition (Kafka's `OffsetAndMetadata`).
+/// A group's committed position in a partition, equivalent to Kafka's `OffsetAndMetadata`.
 ///
 /// ```
 /// use milena::client::OffsetAndMetadata;
@@ -16,17 +14,17 @@ use milena_wire::model::{LeaderEpoch, Offset};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetAndMetadata {
-    /// The next offset to read: one more than that of the last record that is done.
+    /// The offset of the next record to read: the last processed offset plus one.
     pub offset: Offset,
-    /// The leader epoch of the last record that is done, by which a log that lost it is recognized
-    /// (KIP-320); [`LeaderEpoch::NONE`] if it is not known.
+    /// The leader epoch of the last processed record, used to detect log truncation (KIP-320).
+    /// [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
-    /// Any text.
+    /// An application-defined string stored with the offset.
     pub metadata: String,
 }
 
 impl OffsetAndMetadata {
-    /// An offset with a text.
+    /// Creates an offset with a metadata string and an unknown leader epoch.
     pub fn new(offset: Offset, metadata: impl Into<String>) -> OffsetAndMetadata {
         OffsetAndMetadata {
             offset,
@@ -42,23 +40,23 @@ impl From<Offset> for OffsetAndMetadata {
     }
 }
 
-/// Who commits for a group, so that a member that was replaced cannot (KIP-447, Kafka's class of that
-/// name).
+/// The identity of a group member, which lets the coordinator fence commits from a replaced member
+/// (KIP-447). Equivalent to Kafka's `ConsumerGroupMetadata`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerGroupMetadata {
-    /// `group.id`.
+    /// The `group.id`.
     pub group_id: String,
-    /// The generation of the group, or the epoch of the member; -1 for who is no member.
+    /// The group generation or the member epoch, or -1 for a non-member.
     pub generation: i32,
-    /// The member; empty for who is none.
+    /// The member id, or empty for a non-member.
     pub member_id: String,
-    /// `group.instance.id`, of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
 }
 
 impl ConsumerGroupMetadata {
-    /// Somebody who is no member of the group.
+    /// Creates the metadata for committing offsets without being a member of the group.
     pub fn new(group_id: impl Into<String>) -> ConsumerGroupMetadata {
         ConsumerGroupMetadata {
             group_id: group_id.into(),

@@ -1,6 +1,8 @@
-//! Records of `__consumer_offsets` and `__transaction_state` as JSON, under the names of Kafka's schemas.
+//! Decodes records of `__consumer_offsets` and `__transaction_state` to JSON, with the field names
+//! of Kafka's schemas.
 //!
-//! For `milena dump-log` and `milena consume`. As in Kafka's tools, a tagged field that has its default is left out.
+//! Used by `milena dump-log` and `milena consume`. As in Kafka's tools, tagged fields with their
+//! default value are omitted.
 
 use serde_json::{Value, json};
 
@@ -12,7 +14,7 @@ use milena_wire::protocol::consumer_offsets::{
 use milena_wire::protocol::consumer_protocol::{MemberAssignment, NamedPartitions, Subscription};
 use milena_wire::protocol::transaction_state::{self, TransactionState, TransactionValue};
 
-/// Whose records they are.
+/// The internal topic that a record comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum InternalTopic {
@@ -20,7 +22,7 @@ pub enum InternalTopic {
     TransactionState,
 }
 
-/// How fields are shown whose bytes are a structure.
+/// Whether the subscriptions and assignments of classic groups are shown as Base64 or decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Fields {
@@ -28,20 +30,21 @@ pub enum Fields {
     Explained,
 }
 
-/// One record.
+/// A decoded record.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Decoded {
-    /// Its type, and the fields of its key.
+    /// The record type and the fields of the key.
     #[doc(hidden)]
     pub key: (i16, Value),
-    /// The version and the fields of its value, unless it is a tombstone.
+    /// The version and the fields of the value, or `None` for a tombstone.
     #[doc(hidden)]
     pub value: Option<(i16, Value)>,
 }
 
 impl InternalTopic {
-    /// `None` for a record of a type that is not known here. The error is a sentence.
+    /// Decodes a record. Returns `None` for an unknown record type, and a message for a malformed
+    /// record.
     #[doc(hidden)]
     pub fn decode(
         self,
@@ -105,7 +108,7 @@ fn of_group(record: Record, fields: Fields) -> (Value, Option<Value>) {
     }
 }
 
-/// An object with those of these fields that are there.
+/// Adds the fields that are `Some` to a JSON object.
 fn with<const N: usize>(mut object: Value, fields: [(&str, Option<Value>); N]) -> Value {
     for (name, value) in fields {
         if let Some(value) = value {
@@ -135,8 +138,10 @@ fn offset(value: &OffsetValue) -> Value {
 fn classic_group(value: &ClassicGroupValue, fields: Fields) -> Value {
     let explains = fields == Fields::Explained && &*value.protocol_type == "consumer";
     let shown = |bytes: &[u8], explain: fn(&[u8]) -> Option<Value>| {
-        let explained = explains.then(|| explain(bytes)).flatten();
-        explained.unwrap_or_else(|| encode_base64(bytes).into())
+        explains
+            .then(|| explain(bytes))
+            .flatten()
+            .unwrap_or_else(|| encode_base64(bytes).into())
     };
     let members = value.members.iter().map(|member| {
         json!({
@@ -196,8 +201,9 @@ fn subscriber(value: &MemberValue) -> Value {
         "serverAssignor": value.server_assignor,
     });
     let classic = value.classic.as_ref().map(|classic| {
-        let protocols = classic.supported_protocols.iter();
-        let protocols = protocols
+        let protocols = classic
+            .supported_protocols
+            .iter()
             .map(|(name, bytes)| json!({ "name": name, "metadata": encode_base64(bytes) }));
         json!({
             "sessionTimeoutMs": classic.session_timeout_ms,
@@ -208,12 +214,14 @@ fn subscriber(value: &MemberValue) -> Value {
 }
 
 fn assignment(partitions: &Assignment, epochs: &Assignment) -> Value {
-    let topics = partitions.iter().map(|(topic, partitions)| {
-        let always = json!({ "topicId": topic.to_string(), "partitions": partitions });
-        let epochs = epochs.get(topic).map(|epochs| json!(epochs));
-        with(always, [("assignmentEpochs", epochs)])
-    });
-    topics.collect()
+    partitions
+        .iter()
+        .map(|(topic, partitions)| {
+            let always = json!({ "topicId": topic.to_string(), "partitions": partitions });
+            let epochs = epochs.get(topic).map(|epochs| json!(epochs));
+            with(always, [("assignmentEpochs", epochs)])
+        })
+        .collect()
 }
 
 fn current(value: &CurrentMemberValue) -> Value {
@@ -234,8 +242,10 @@ fn current(value: &CurrentMemberValue) -> Value {
 }
 
 fn transaction(value: &TransactionValue) -> Value {
-    let topics = value.partitions.iter();
-    let topics = topics.map(|(topic, ids)| json!({ "topic": topic, "partitionIds": ids }));
+    let topics = value
+        .partitions
+        .iter()
+        .map(|(topic, ids)| json!({ "topic": topic, "partitionIds": ids }));
     let topics = (value.state != TransactionState::Empty).then(|| topics.collect::<Value>());
     let always = json!({
         "producerId": value.producer_id.0,

@@ -1,13 +1,13 @@
-//! Kafka's clients in Rust: producer, consumer and admin client, over TCP or in memory.
+//! A producer, a consumer and an admin client for any Kafka-compatible cluster, over TCP or in
+//! memory.
 //!
-//! Made by programs and by the command line, of any cluster that speaks Kafka's protocol. A [`Client`]
-//! has the settings and a thread; what it makes lives on that thread as actors, each with connections
-//! of its own, and is used from any thread and any runtime. They know a broker only by its wire.
-//! Invariant: whoever waits for an answer gets one by a deadline, and one that says whether to try
-//! again ([`ClientError`]).
+//! A [`Client`] holds the shared settings and a background thread. The producers, consumers and
+//! admin clients that it creates run as actors on that thread, each with its own connections, and
+//! their handles can be used from any thread and any async runtime. They use only the Kafka
+//! protocol and share no code with the broker's internals.
 //!
-//! [`cluster`] knows who leads what and how to reach it, [`settings`] what the keys of Kafka's clients
-//! say.
+//! Every operation completes by a deadline, and its [`ClientError`] shows whether it is safe to
+//! retry.
 
 #![warn(missing_docs)]
 
@@ -50,8 +50,9 @@ use milena_net::connector::Random;
 use milena_net::{Network, SystemNetwork};
 pub use milena_wire::record::{Payload, ProducerRecord};
 
-/// The way to a cluster: the settings that its clients share, and the thread on which they live, which
-/// ends with the last of them. Clones are the same.
+/// The entry point for connecting to a cluster. It holds the settings shared by the producers,
+/// consumers and admin clients that it creates, and the thread on which they run. Clones share that
+/// thread, which stops when its last user is dropped.
 ///
 /// ```no_run
 /// use milena::client::Client;
@@ -68,7 +69,7 @@ pub struct Client {
     place: Place,
 }
 
-/// Where clients live, and what they have around them.
+/// The thread, network and source of randomness that a client's actors run with.
 #[derive(Clone)]
 pub(crate) struct Place {
     pub(crate) thread: Arc<ClientThread>,
@@ -79,27 +80,28 @@ pub(crate) struct Place {
 }
 
 impl Client {
-    /// A client of the cluster that one of these brokers belongs to (`bootstrap.servers`). Nothing is
-    /// connected yet.
+    /// Creates a client from a comma-separated list of `host:port` addresses (`bootstrap.servers`).
+    /// Connections are opened lazily.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if the text names no address.
+    /// Returns [`ClientError::Invalid`] if the list is empty or an address is malformed.
     pub fn new(bootstrap_servers: &str) -> Result<Client, ClientError> {
         Client::with(&[("bootstrap.servers", bootstrap_servers)])
     }
 
-    /// A client with these keys of Kafka's clients, which its producers and consumers have as well.
+    /// Creates a client from Kafka client properties, which its producers, consumers and admin
+    /// clients inherit.
     ///
-    /// With `config.providers`, values can refer to files and environment variables of this process. Do not pass
-    /// settings from an untrusted source.
+    /// With `config.providers`, values can refer to files and environment variables of this
+    /// process. Do not pass settings from an untrusted source.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] for a value that cannot be, or without `bootstrap.servers`.
+    /// Returns [`ClientError::Invalid`] if a setting is invalid or `bootstrap.servers` is missing.
     pub fn with(settings: &[(&str, &str)]) -> Result<Client, ClientError> {
         Client::over(Arc::new(SystemNetwork), settings)
     }
 
-    /// The same over another network.
+    /// Like [`Client::with`], over a custom network.
     #[doc(hidden)]
     pub fn over(
         network: Arc<dyn Network>,
@@ -111,7 +113,8 @@ impl Client {
         let network = tls::protected(network, &settings)?;
         let random: Random = Arc::new(|| {
             let mut bytes = [0; 16];
-            getrandom::fill(&mut bytes).expect("the system has randomness after its start");
+            getrandom::fill(&mut bytes)
+                .expect("the system's random source is available after boot");
             bytes
         });
         let place = Place {

@@ -1,7 +1,7 @@
-//! The keys of Kafka's clients, as text until somebody reads them.
+//! Holds client properties as strings and parses the ones that all client types share.
 //!
-//! Called by each kind of client, which reads the keys that are its own. Invariant: a value that
-//! cannot be is an error that names the key, and one that asks for safety that is not there is refused.
+//! The producer and the consumer parse their own keys with the helpers here. Errors for invalid
+//! values name the key. A security setting that cannot be honoured is rejected, never ignored.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,18 +15,18 @@ use milena_net::issuer_tls_settings;
 use milena_security::sasl::{ClientLogin, Jaas, Mechanism};
 use milena_wire::properties::providers::{ProviderError, Providers};
 
-/// See the module. The later of two values counts.
+/// Client properties as strings. A later value overrides an earlier one.
 #[derive(Clone, Default)]
 pub(crate) struct Settings(BTreeMap<String, String>);
 
-/// What every kind of client has.
+/// The validated settings that all client types share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CommonSettings {
-    /// `bootstrap.servers`: hosts and ports.
+    /// `bootstrap.servers`, as hosts and ports.
     pub(crate) bootstrap: Vec<(String, u16)>,
     /// `client.id`.
     pub(crate) client_id: String,
-    /// `client.rack`; empty is none.
+    /// `client.rack`, or empty if unset.
     pub(crate) client_rack: String,
     /// `request.timeout.ms`.
     pub(crate) request_timeout: Duration,
@@ -46,18 +46,16 @@ pub(crate) struct CommonSettings {
     pub(crate) idle: Duration,
     /// `metadata.max.age.ms`.
     pub(crate) metadata_max_age: Duration,
-    /// Requests that one connection has at once; producers set it.
+    /// The maximum number of in-flight requests per connection. The producer overrides it.
     pub(crate) requests_in_flight_max: usize,
-    /// Bytes of requests that wait for one broker, or are in flight.
+    /// The maximum size of the queued and in-flight requests per connection.
     pub(crate) request_bytes_max: usize,
-    /// As whom it logs in, with `security.protocol=SASL_PLAINTEXT` or `SASL_SSL`.
+    /// The SASL credentials, with `security.protocol=SASL_PLAINTEXT` or `SASL_SSL`.
     pub(crate) login: Option<ClientLogin>,
 }
 
-/// How a client speaks with brokers.
 pub(super) const SECURITY_PROTOCOL: &str = "security.protocol";
-/// The protocols there are: whether they encrypt, and whether users log in. A client that was told to encrypt and does
-/// not would be worse than none.
+/// The values of `security.protocol`, with whether each uses TLS and whether it uses SASL.
 pub(super) const PROTOCOLS: &[(&str, (bool, bool))] = &[
     ("PLAINTEXT", (false, false)),
     ("SSL", (true, false)),
@@ -65,16 +63,16 @@ pub(super) const PROTOCOLS: &[(&str, (bool, bool))] = &[
     ("SASL_SSL", (true, true)),
 ];
 
-/// Milliseconds that a client may be told to wait: up to 24 days, as Kafka's integers have it.
+/// The valid range for a duration in milliseconds: about 24 days, the limit of Kafka's 32-bit
+/// settings.
 const MILLISECONDS: RangeInclusive<u64> = 0..=i32::MAX as u64;
 
 impl Settings {
-    /// These settings.
     pub(crate) fn new(settings: &[(&str, &str)]) -> Settings {
         Settings::default().and(settings)
     }
 
-    /// The same with others on top.
+    /// Returns a copy with `settings` applied on top.
     pub(crate) fn and(&self, settings: &[(&str, &str)]) -> Settings {
         let mut all = self.0.clone();
         let given = settings.iter();
@@ -109,21 +107,21 @@ impl Settings {
         Ok(all)
     }
 
-    /// The text of a key, if it is set.
+    /// Returns the raw value of a key, if set.
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
     }
 
-    /// The value of a key, or this one.
+    /// Parses the value of a key, or returns `default` if it is unset.
     pub(crate) fn value<T: FromStr>(&self, key: &str, default: T) -> Result<T, ClientError> {
         let Some(text) = self.text(key) else {
             return Ok(default);
         };
-        let invalid = |_| ClientError::Invalid(format!("{key}={text} is not a value it can have"));
+        let invalid = |_| ClientError::Invalid(format!("{key}={text} is not a valid value"));
         text.parse().map_err(invalid)
     }
 
-    /// A number within bounds, or this one.
+    /// Parses a number within `bounds`, or returns `default` if the key is unset.
     pub(crate) fn number(
         &self,
         key: &str,
@@ -136,17 +134,17 @@ impl Settings {
         }
         let (from, to) = bounds.into_inner();
         Err(ClientError::Invalid(format!(
-            "{key}={value} lies outside {from} to {to}"
+            "{key}={value} is out of range: expected {from} to {to}"
         )))
     }
 
-    /// Milliseconds, or these.
+    /// Parses a duration in milliseconds, or returns the default if the key is unset.
     pub(crate) fn duration(&self, key: &str, default_ms: u64) -> Result<Duration, ClientError> {
         let number = self.number(key, default_ms, MILLISECONDS)?;
         Ok(Duration::from_millis(number))
     }
 
-    /// One of these words, or the first.
+    /// Matches the value against `choices`, ignoring case. The first choice is the default.
     pub(crate) fn choice<T: Copy>(
         &self,
         key: &str,
@@ -160,12 +158,13 @@ impl Settings {
             None => found.next(),
         };
         found.map(|(_, value)| *value).ok_or_else(|| {
-            let (text, words) = (text.unwrap_or_default(), words().join(", "));
-            ClientError::Invalid(format!("{key}={text} is none of {words}"))
+            let text = text.unwrap_or_default();
+            let words = words().join(", ");
+            ClientError::Invalid(format!("{key}={text} is not one of {words}"))
         })
     }
 
-    /// What every kind of client has.
+    /// Parses the settings that all client types share.
     pub(crate) fn common(&self) -> Result<CommonSettings, ClientError> {
         let (_, has_sasl) = self.choice(SECURITY_PROTOCOL, PROTOCOLS)?;
         let login = has_sasl.then(|| self.login()).transpose()?;
@@ -189,20 +188,20 @@ impl Settings {
         })
     }
 
-    /// As whom a client logs in (`sasl.mechanism`, `sasl.jaas.config`).
+    /// Parses the SASL credentials (`sasl.mechanism`, `sasl.jaas.config`).
     fn login(&self) -> Result<ClientLogin, ClientError> {
         let mechanisms = Mechanism::ALL.map(|mechanism| (mechanism.name(), mechanism));
-        let invalid = |sentence: String| ClientError::Invalid(sentence);
+        let invalid = |message: String| ClientError::Invalid(message);
         let names = Mechanism::ALL.map(Mechanism::name).join(", ");
         if self.text("sasl.mechanism").is_none() {
             return Err(invalid(format!(
-                "security.protocol asks for SASL, and sasl.mechanism is missing: set it to one of {names}"
+                "security.protocol requires SASL, but sasl.mechanism is missing: set it to one of {names}"
             )));
         }
         let mechanism = self.choice("sasl.mechanism", &mechanisms)?;
         let jaas = self.text("sasl.jaas.config").unwrap_or_default();
         let jaas = Jaas::parse(jaas)
-            .map_err(|error| invalid(format!("sasl.jaas.config cannot be used: {error}")))?;
+            .map_err(|error| invalid(format!("invalid sasl.jaas.config: {error}")))?;
         let setting = |key: &str| self.text(key).map(str::to_owned);
         let login = ClientLogin::configure(mechanism, &jaas, setting).map_err(invalid)?;
         if let Some(credentials) = login.credentials() {
@@ -221,15 +220,22 @@ impl fmt::Debug for Settings {
     }
 }
 
-/// `host:port`, also `[::1]:9092` and `PLAINTEXT://host:9092`, with commas in between.
+/// Parses a comma-separated list of addresses such as `host:9092`, `[::1]:9092` or
+/// `PLAINTEXT://host:9092`.
 fn bootstrap(text: &str) -> Result<Vec<(String, u16)>, ClientError> {
-    let servers = text.split(',').map(str::trim).filter(|one| !one.is_empty());
-    let servers: Vec<_> = servers.map(server).collect::<Result<_, _>>()?;
-    match servers.is_empty() {
-        true => Err(ClientError::Invalid(
-            "bootstrap.servers is missing: name a broker, for example localhost:9092".to_owned(),
-        )),
-        false => Ok(servers),
+    let servers: Vec<_> = text
+        .split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+        .map(server)
+        .collect::<Result<_, _>>()?;
+    if servers.is_empty() {
+        Err(ClientError::Invalid(
+            "bootstrap.servers is missing: set it to a broker address, such as localhost:9092"
+                .to_owned(),
+        ))
+    } else {
+        Ok(servers)
     }
 }
 
@@ -251,7 +257,7 @@ fn server(text: &str) -> Result<(String, u16), ClientError> {
     });
     parts.ok_or_else(|| {
         ClientError::Invalid(format!(
-            "bootstrap.servers: `{text}` is no host with a port, such as localhost:9092"
+            "bootstrap.servers: invalid address `{text}`: expected host:port, such as localhost:9092"
         ))
     })
 }
@@ -266,20 +272,20 @@ mod tests {
     }
 
     #[test]
-    fn servers_are_read_as_people_write_them() {
+    fn bootstrap_servers_accepts_common_address_forms() {
         let servers = " a:1, PLAINTEXT://b:2,[::1]:3 ,";
         let found = common(&[("bootstrap.servers", servers)]).unwrap().bootstrap;
         let expected = [("a", 1), ("b", 2), ("::1", 3)];
         assert_eq!(found, expected.map(|(host, port)| (host.to_owned(), port)));
-        for wrong in ["", "a", "a:", ":1", "a:0", "a:70000", "a;b"] {
-            let error = common(&[("bootstrap.servers", wrong)]).unwrap_err();
+        for invalid in ["", "a", "a:", ":1", "a:0", "a:70000", "a;b"] {
+            let error = common(&[("bootstrap.servers", invalid)]).unwrap_err();
             assert!(error.contains("localhost:9092"), "{error}");
         }
     }
 
     #[test]
-    fn a_value_that_cannot_be_names_its_key() {
-        for (key, value, said) in [
+    fn error_for_an_invalid_value_names_the_key() {
+        for (key, value, expected) in [
             (
                 "request.timeout.ms",
                 "soon",
@@ -289,12 +295,12 @@ mod tests {
             (
                 "retry.backoff.ms",
                 "3000000000",
-                "lies outside 0 to 2147483647",
+                "out of range: expected 0 to 2147483647",
             ),
             (
                 "security.protocol",
                 "SASL",
-                "security.protocol=SASL is none of PLAINTEXT",
+                "security.protocol=SASL is not one of PLAINTEXT",
             ),
             (
                 "security.protocol",
@@ -303,18 +309,18 @@ mod tests {
             ),
         ] {
             let error = common(&[(key, value)]).unwrap_err();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn a_password_in_an_address_is_not_repeated() {
+    fn error_does_not_echo_a_password_in_an_address() {
         let error = common(&[("bootstrap.servers", "kafka://a:secret@b:1")]).unwrap_err();
         assert!(!error.contains("secret"), "{error}");
     }
 
     #[test]
-    fn the_providers_of_a_client_resolve_the_settings_of_its_consumers() {
+    fn client_config_providers_resolve_consumer_settings() {
         let class = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
         let declared = [
             ("config.providers", "env"),
@@ -336,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_show_no_values() {
+    fn debug_output_hides_values_and_unknown_keys() {
         let settings = Settings::new(&[("sasl.jaas.config", "secret"), ("secret", "")]);
         assert_eq!(format!("{settings:?}"), r#"{"sasl.jaas.config"}"#);
     }

@@ -1,39 +1,39 @@
-//! The thread on which clients live: their actors, timers and connections.
+//! The background thread that runs a client's actors, timers and connections.
 //!
-//! Started by a `Client`, used by what that makes. Invariant: it ends when the last of them is dropped,
-//! and with it every actor on it.
+//! It is started by a `Client` and shared with everything that the client creates. It stops, with
+//! all its actors, when the last owner is dropped.
 
 use actix_rt::{ArbiterHandle, System};
 
 use super::ClientError;
 
-/// See the module.
+/// Owns the client thread and stops it on drop.
 pub(crate) struct ClientThread {
     arbiter: ArbiterHandle,
     system: System,
 }
 
 impl ClientThread {
-    /// Starts it.
     pub(super) fn start() -> Result<ClientThread, ClientError> {
-        let (tell, told) = std::sync::mpsc::sync_channel(1);
+        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         let started = std::thread::Builder::new()
             .name("milena-client".to_owned())
             .spawn(move || {
                 let runner = System::new();
                 let system = System::current();
                 let arbiter = system.arbiter().clone();
-                // Whoever started it waits for this.
-                let _ = tell.send(ClientThread { arbiter, system });
-                // It ends with its system; there is nobody to tell how.
+                // `start` is waiting on the receiver, so this cannot fail.
+                let _ = sender.send(ClientThread { arbiter, system });
+                // Runs until the system is stopped. There is no caller to report the result to.
                 let _ = runner.run();
             });
-        let failed = |why: String| ClientError::Invalid(format!("no thread can be started: {why}"));
+        let failed =
+            |why: String| ClientError::Invalid(format!("cannot start the client thread: {why}"));
         started.map_err(|error| failed(error.to_string()))?;
-        told.recv().map_err(|error| failed(error.to_string()))
+        receiver.recv().map_err(|error| failed(error.to_string()))
     }
 
-    /// Where actors are started.
+    /// Returns the arbiter on which actors are started.
     pub(crate) fn arbiter(&self) -> &ArbiterHandle {
         &self.arbiter
     }

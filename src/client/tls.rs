@@ -1,4 +1,4 @@
-//! TLS of clients: the keys `ssl.*`, which are those of Kafka's, around the network.
+//! Wraps a client's network in TLS, configured by Kafka's `ssl.*` properties.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use super::settings::{PROTOCOLS, SECURITY_PROTOCOL, Settings};
 use milena_net::Network;
 use milena_net::tls::{TlsNetwork, TlsSettings};
 
-/// The network as `security.protocol` wants it.
+/// Returns `network` wrapped in TLS if `security.protocol` requires it, and unchanged otherwise.
 pub(super) fn protected(
     network: Arc<dyn Network>,
     settings: &Settings,

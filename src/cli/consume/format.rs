@@ -1,4 +1,4 @@
-//! A record as a line: the properties of Kafka's `DefaultMessageFormatter`.
+//! Formats records as lines, with the properties of Kafka's `DefaultMessageFormatter`.
 
 use std::io::{self, Write};
 
@@ -8,13 +8,13 @@ use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_wire::model::{LeaderEpoch, shown};
 use milena_wire::record::ConsumerRecord;
 
-/// Letters of a key or a value that a terminal gets.
-const LETTERS_MAX: usize = 1 << 16;
+/// The maximum number of characters of a key or value printed to a terminal.
+const CHARS_MAX: usize = 1 << 16;
 
-/// A topic of the brokers' own, and the types of its records that are shown.
+/// An internal topic and the record types to print from it.
 type Internal = (InternalTopic, &'static [i16]);
 
-/// How bytes are read.
+/// How a key or value is decoded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Deserializer {
     #[default]
@@ -26,7 +26,7 @@ enum Deserializer {
     Double,
 }
 
-/// How records are printed.
+/// The output format for records.
 #[derive(Debug, Clone)]
 pub(super) struct Formatter {
     prints: Prints,
@@ -37,12 +37,12 @@ pub(super) struct Formatter {
     null_literal: String,
     key: Deserializer,
     value: Deserializer,
-    /// Whether somebody looks at it, whose terminal must not be controlled by records.
+    /// Whether the output is a terminal, in which case control characters are escaped.
     pub(super) is_terminal: bool,
     pub(super) is_json: bool,
 }
 
-/// What is printed of a record.
+/// The record fields to print.
 #[derive(Debug, Clone, Copy)]
 struct Prints {
     timestamp: bool,
@@ -55,7 +55,7 @@ struct Prints {
 }
 
 impl Formatter {
-    /// One with these properties. The error is a sentence.
+    /// Creates a formatter from `--formatter-property` values.
     pub(super) fn new(properties: &[(String, String)]) -> Result<Formatter, String> {
         let mut formatter = Formatter {
             prints: Prints {
@@ -83,8 +83,9 @@ impl Formatter {
         Ok(formatter)
     }
 
-    /// Prints as this class of Kafka's does, or the one whose name begins so. The error is a sentence.
-    pub(super) fn imitate(&mut self, class: &str) -> Result<(), String> {
+    /// Selects the Kafka formatter to emulate, by class name or by the name without
+    /// `MessageFormatter`.
+    pub(super) fn emulate(&mut self, class: &str) -> Result<(), String> {
         let name = class.rsplit(['.', '$']).next().unwrap_or_default();
         self.internal = match name.strip_suffix("MessageFormatter").unwrap_or(name) {
             "Default" => None,
@@ -94,17 +95,17 @@ impl Formatter {
             "TransactionLog" => Some((InternalTopic::TransactionState, &[0])),
             _ => {
                 return Err(format!(
-                    "--formatter {class} is not known here: there are Default, Offsets, GroupMetadata, ConsumerGroup and TransactionLog"
+                    "unknown --formatter {class}: expected Default, Offsets, GroupMetadata, ConsumerGroup or TransactionLog"
                 ));
             }
         };
         Ok(())
     }
 
-    /// Sets a property. The error is a sentence.
+    /// Sets a formatter property.
     pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         let is_true = value.trim().eq_ignore_ascii_case("true");
-        // Whoever writes \t in a shell means a tab.
+        // Accept \t and \n as escapes, since shells pass them literally.
         let text = || value.replace("\\t", "\t").replace("\\n", "\n");
         match key {
             "print.timestamp" => self.prints.timestamp = is_true,
@@ -122,14 +123,13 @@ impl Formatter {
             "value.deserializer" => self.value = deserializer(value)?,
             _ => {
                 return Err(format!(
-                    "--formatter-property {key}: there are print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch, print.headers, key.separator, line.separator, headers.separator, null.literal, key.deserializer and value.deserializer"
+                    "unknown --formatter-property {key}: expected print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch, print.headers, key.separator, line.separator, headers.separator, null.literal, key.deserializer or value.deserializer"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Writes a record.
     pub(super) fn write(&self, record: &ConsumerRecord, to: &mut impl Write) -> io::Result<()> {
         if let Some(internal) = self.internal {
             return decoded(internal, record).map_or(Ok(()), |line| writeln!(to, "{line}"));
@@ -181,16 +181,19 @@ impl Formatter {
         if record.headers.is_empty() {
             return b"NO_HEADERS".to_vec();
         }
-        let headers = record.headers.iter().map(|(name, value)| {
-            let value = self.bytes(value.as_deref(), Deserializer::Text);
-            [
-                &self.bytes(Some(name.as_bytes()), Deserializer::Text),
-                &b":"[..],
-                &value,
-            ]
-            .concat()
-        });
-        let headers: Vec<Vec<u8>> = headers.collect();
+        let headers: Vec<Vec<u8>> = record
+            .headers
+            .iter()
+            .map(|(name, value)| {
+                let value = self.bytes(value.as_deref(), Deserializer::Text);
+                [
+                    &self.bytes(Some(name.as_bytes()), Deserializer::Text),
+                    &b":"[..],
+                    &value,
+                ]
+                .concat()
+            })
+            .collect();
         headers.join(self.headers_separator.as_bytes())
     }
 
@@ -202,7 +205,7 @@ impl Formatter {
             Some(number) => number.into_bytes(),
             None if self.is_terminal => {
                 let text = String::from_utf8_lossy(bytes);
-                shown(text).up_to(LETTERS_MAX).to_string().into_bytes()
+                shown(text).up_to(CHARS_MAX).to_string().into_bytes()
             }
             None => bytes.to_vec(),
         }
@@ -214,8 +217,10 @@ impl Formatter {
             let bytes = bytes?;
             Some(deserializer.number(bytes).unwrap_or_else(|| text(bytes)))
         };
-        let headers = record.headers.iter();
-        let headers = headers.map(|(name, value)| json!([name, value.as_deref().map(text)]));
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| json!([name, value.as_deref().map(text)]));
         json!({
             "topic": &*record.topic,
             "partition": record.partition,
@@ -229,7 +234,8 @@ impl Formatter {
 }
 
 fn decoded((topic, types): Internal, record: &ConsumerRecord) -> Option<Value> {
-    let (key, value) = (record.key.as_deref()?, record.value.as_deref());
+    let key = record.key.as_deref()?;
+    let value = record.value.as_deref();
     let Decoded {
         key: (kind, key),
         value,
@@ -242,7 +248,8 @@ fn decoded((topic, types): Internal, record: &ConsumerRecord) -> Option<Value> {
     types.contains(&kind).then_some(line)
 }
 
-/// The one of a class of Kafka's, or of its first word.
+/// Parses a Kafka deserializer class name, with or without the package and the `Deserializer`
+/// suffix.
 fn deserializer(class: &str) -> Result<Deserializer, String> {
     let name = class.trim().rsplit('.').next().unwrap_or_default();
     let name = name.strip_suffix("Deserializer").unwrap_or(name);
@@ -255,14 +262,14 @@ fn deserializer(class: &str) -> Result<Deserializer, String> {
         "double" => Deserializer::Double,
         _ => {
             return Err(format!(
-                "{class} is not known here: there are String, Short, Integer, Long, Float and Double"
+                "unknown deserializer {class}: expected String, Short, Integer, Long, Float or Double"
             ));
         }
     })
 }
 
 impl Deserializer {
-    /// The number that bytes are, if they are to be one and have its length.
+    /// Decodes `bytes` as a number. Returns `None` for text, or if the length does not match.
     fn number(self, bytes: &[u8]) -> Option<String> {
         match self {
             Deserializer::Text => None,
@@ -280,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_where_somebody_says_so() {
+    fn numeric_deserializer_decodes_values_of_the_right_length() {
         let long = deserializer("org.apache.kafka.common.serialization.LongDeserializer").unwrap();
         assert_eq!(long.number(&7i64.to_be_bytes()).as_deref(), Some("7"));
         assert_eq!(long.number(b"seven"), None);
@@ -288,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_is_not_controlled_by_records() {
+    fn control_characters_are_escaped_on_a_terminal() {
         let mut formatter = Formatter::new(&[]).unwrap();
         let bell = |formatter: &Formatter| formatter.bytes(Some(b"a\x07\x1b[2J"), formatter.value);
         assert_eq!(bell(&formatter), b"a\x07\x1b[2J");

@@ -1,7 +1,8 @@
-//! `milena consume`: records become lines of standard output, as with `kafka-console-consumer`.
+//! `milena consume`, the equivalent of `kafka-console-consumer.sh`: prints records to standard
+//! output.
 //!
-//! [`format`] makes the lines. Without a group it reads all partitions by itself and leaves nothing behind.
-//! Invariant: a group has committed no record that was not printed.
+//! Without a group it assigns all partitions manually and commits nothing. With a group, it never
+//! commits a record that it has not printed.
 
 mod format;
 
@@ -19,13 +20,13 @@ use super::stops::Stops;
 use milena_client::Consumer;
 use milena_wire::model::{Offset, TopicPartition};
 
-/// How long a poll waits where nobody says otherwise; then there is another.
+/// The poll timeout without `--timeout-ms`. The command polls again when it expires.
 const POLL: Duration = Duration::from_secs(60);
 
-/// What is read, and how it is printed.
+/// The arguments of `milena consume`.
 #[derive(Debug, Args)]
 pub(super) struct ConsumeArguments {
-    /// The topic
+    /// Topic to consume
     #[arg(
         long,
         value_name = "NAME",
@@ -33,19 +34,19 @@ pub(super) struct ConsumeArguments {
         required_unless_present = "include"
     )]
     topic: Option<String>,
-    /// All topics that fit a pattern
+    /// Consume all topics that match this regular expression
     #[arg(long, value_name = "PATTERN", group = "what")]
     include: Option<String>,
-    /// Read as a member of this group, from where it was
+    /// Join this consumer group and resume from its committed offsets
     #[arg(long, value_name = "ID")]
     group: Option<String>,
-    /// Begin with the first record that is there, where a group was not yet
+    /// Start at the earliest offset, unless the group has a committed offset
     #[arg(long)]
     from_beginning: bool,
-    /// One partition
+    /// Consume only this partition
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["group", "include"])]
     partition: Option<i32>,
-    /// Where to begin in it: earliest, latest, or an offset
+    /// Start offset in the partition: earliest, latest or a number [default: latest]
     #[arg(
         long,
         value_name = "OFFSET",
@@ -53,56 +54,61 @@ pub(super) struct ConsumeArguments {
         conflicts_with = "from_beginning"
     )]
     offset: Option<String>,
-    /// End after so many records
+    /// Exit after this many records
     #[arg(long, value_name = "COUNT")]
     max_messages: Option<u64>,
-    /// End when none came for so long
+    /// Exit if no record arrives within this many milliseconds
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u64>,
-    /// read_committed leaves out what open and aborted transactions wrote
+    /// Set to read_committed to skip records of open and aborted transactions [default:
+    /// read_uncommitted]
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<String>,
-    /// For the brokers' own topics: Offsets, GroupMetadata, ConsumerGroup or TransactionLog, or Kafka's class for it
+    /// Record formatter: Default or, for internal topics, Offsets, GroupMetadata, ConsumerGroup or
+    /// TransactionLog. Kafka's class names are accepted too
     #[arg(long, value_name = "CLASS", default_value = "Default")]
     formatter: String,
-    /// What is printed: print.key=true, print.timestamp=true, print.partition=true, key.separator=:
+    /// Formatter property, such as print.key=true, print.timestamp=true or key.separator=:
+    /// (repeatable)
     #[arg(long, alias = "property", value_name = "KEY=VALUE")]
     formatter_property: Vec<String>,
-    /// A file with such properties
+    /// Properties file with formatter properties
     #[arg(long, value_name = "FILE")]
     formatter_config: Option<PathBuf>,
-    /// What keys are: String, Integer, Long, ...
+    /// Key deserializer: String, Short, Integer, Long, Float or Double
     #[arg(long, value_name = "CLASS")]
     key_deserializer: Option<String>,
-    /// What values are
+    /// Value deserializer: String, Short, Integer, Long, Float or Double
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
-    /// Go on behind a record that cannot be read
+    /// Keep polling after an error instead of exiting
     #[arg(long)]
     skip_message_on_error: bool,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Runs the command.
+/// Runs `milena consume`.
 pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let formatter = arguments.formatter(session)?;
-        // Who looks into one partition moves the offsets of no group, whatever his file says.
+        // With --partition, no group's offsets are changed, even if the config file sets
+        // `group.id`.
         let has_group = arguments.group.is_some()
             || session.has_setting("group.id") && arguments.partition.is_none();
         let consumer = session.client.consumer(&arguments.settings(has_group))?;
         arguments.begin(session, &consumer, has_group).await?;
         let mut count = 0;
-        let told = arguments.print(&consumer, &formatter, &mut count).await;
-        // A group goes on behind what was printed; what nobody could read is not committed.
-        match &told {
+        let result = arguments.print(&consumer, &formatter, &mut count).await;
+        // Closing commits the printed records. After a closed pipe or an error, records may be
+        // unread, so do not commit.
+        match &result {
             Ok(true) => consumer.close().await?,
             Err(stopped) if stopped.is_stop() => consumer.close().await?,
             _ => drop(consumer),
         }
         session.note(&format!("Processed a total of {count} messages"));
-        told.map(drop)
+        result.map(drop)
     })
 }
 
@@ -118,19 +124,21 @@ impl ConsumeArguments {
                 formatter.set(key, class)?;
             }
         }
-        formatter.imitate(&self.formatter)?;
+        formatter.emulate(&self.formatter)?;
         formatter.is_terminal = std::io::stdout().is_terminal();
         formatter.is_json = session.is_json();
         Ok(formatter)
     }
 
-    /// What no option says is left to `--command-config`.
+    /// Returns the consumer settings that the options imply. Other keys come from
+    /// `--command-config`.
     fn settings(&self, has_group: bool) -> Vec<(&'static str, &str)> {
         let end = self
             .offset
             .as_deref()
             .filter(|offset| matches!(*offset, "earliest" | "latest"));
-        // A group commits what a poll gave, and more than is wanted must not be among it.
+        // A group commits everything that a poll returned, so poll one record at a time to avoid
+        // exceeding --max-messages.
         let counts = has_group && self.max_messages.is_some();
         let settings = [
             (
@@ -149,11 +157,13 @@ impl ConsumeArguments {
             ("enable.auto.commit", (!has_group).then_some("false")),
             ("max.poll.records", counts.then_some("1")),
         ];
-        let set = settings.into_iter();
-        set.filter_map(|(key, value)| Some((key, value?))).collect()
+        settings
+            .into_iter()
+            .filter_map(|(key, value)| Some((key, value?)))
+            .collect()
     }
 
-    /// Chooses the partitions, or has the group do it.
+    /// Subscribes with a group, or assigns the partitions manually without one.
     async fn begin(&self, session: &Session, consumer: &Consumer, has_group: bool) -> Done {
         if has_group {
             match (&self.topic, &self.include) {
@@ -170,8 +180,11 @@ impl ConsumeArguments {
         consumer.assign(partitions).await?;
         let offset = self.offset.as_deref().unwrap_or("latest");
         if let (Some(at), false) = (first, matches!(offset, "earliest" | "latest")) {
-            let offset = offset.parse().ok().filter(|offset| *offset >= 0);
-            let offset = offset.ok_or("--offset is earliest, latest, or a number")?;
+            let offset = offset
+                .parse()
+                .ok()
+                .filter(|offset| *offset >= 0)
+                .ok_or("--offset must be earliest, latest or a non-negative number")?;
             consumer.seek(&at, Offset(offset)).await?;
         }
         Ok(())
@@ -187,29 +200,33 @@ impl ConsumeArguments {
         };
         let mut partitions = Vec::new();
         for (name, topic) in session.admin.describe_topics(chosen).await? {
-            let numbers = topic?.partitions.into_iter().map(|info| info.partition);
-            let numbers = numbers.filter(|number| self.partition.is_none_or(|one| one == *number));
+            let numbers = topic?
+                .partitions
+                .into_iter()
+                .map(|info| info.partition)
+                .filter(|number| self.partition.is_none_or(|item| item == *number));
             partitions.extend(numbers.map(|number| TopicPartition::new(&*name, number)));
         }
         match (partitions.is_empty(), self.partition) {
-            (true, Some(number)) => Err(format!("there is no partition {number}").into()),
-            (true, None) => Err("there is no such topic".into()),
+            (true, Some(number)) => Err(format!("partition {number} does not exist").into()),
+            (true, None) => Err("no topic matches".into()),
             _ => Ok(partitions),
         }
     }
 
-    /// Prints what comes until that is enough; whether somebody read all of it.
+    /// Prints records until a limit is reached. Returns `false` if standard output was closed.
     async fn print(
         &self,
         consumer: &Consumer,
         formatter: &Formatter,
         count: &mut u64,
     ) -> Result<bool, Failure> {
-        let mut stops = Stops::listen().map_err(|error| format!("signals: {error}"))?;
+        let mut stops =
+            Stops::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         let wait = self.timeout_ms.map_or(POLL, Duration::from_millis);
-        let enough = self.max_messages.unwrap_or(u64::MAX);
-        while *count < enough {
+        let limit = self.max_messages.unwrap_or(u64::MAX);
+        while *count < limit {
             let records = tokio::select! {
                 biased;
                 (_, status) = stops.next() => return Err(Failure::stopped(status)),
@@ -224,16 +241,16 @@ impl ConsumeArguments {
                 return Ok(true);
             }
             for record in records {
-                if *count == enough {
+                if *count == limit {
                     break;
                 }
                 let written = formatter.write(&record, &mut output);
-                if !goes_on(written)? {
+                if !is_still_open(written)? {
                     return Ok(false);
                 }
                 *count += 1;
             }
-            if !goes_on(output.flush())? {
+            if !is_still_open(output.flush())? {
                 return Ok(false);
             }
         }
@@ -241,11 +258,11 @@ impl ConsumeArguments {
     }
 }
 
-/// Whether somebody still reads; a reader that went away (`| head`) is no mistake.
-fn goes_on(written: std::io::Result<()>) -> Result<bool, String> {
+/// Returns whether standard output is still open. A closed pipe (`| head`) is not an error.
+fn is_still_open(written: std::io::Result<()>) -> Result<bool, String> {
     match written {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(format!("standard output cannot be written: {error}")),
+        Err(error) => Err(format!("cannot write to standard output: {error}")),
     }
 }

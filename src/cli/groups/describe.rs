@@ -1,4 +1,4 @@
-//! How far groups are, who is in them, and their state.
+//! `milena groups --describe`: the offsets and lag, the members, or the state of groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use milena_client::{
 };
 use milena_wire::model::{LeaderEpoch, TopicPartition};
 
-/// A partition of which a group has something.
+/// A partition that a group has committed or been assigned.
 struct Row<'a> {
     at: TopicPartition,
     committed: Option<OffsetAndMetadata>,
@@ -30,7 +30,7 @@ impl Row<'_> {
     }
 }
 
-/// Describes the groups that are meant.
+/// Describes the selected groups.
 pub(super) async fn describe(session: &Session, arguments: &GroupsArguments) -> Done {
     let ids = chosen(session, arguments).await?;
     let mut groups = Vec::new();
@@ -68,7 +68,7 @@ pub(super) async fn describe(session: &Session, arguments: &GroupsArguments) -> 
     Ok(())
 }
 
-/// Says why a table may be empty, or about to change.
+/// Prints a note if the group is empty or rebalancing.
 fn note_state(session: &Session, group: &ConsumerGroupDescription) {
     let id = &group.group_id;
     match &*group.state {
@@ -80,7 +80,7 @@ fn note_state(session: &Session, group: &ConsumerGroupDescription) {
     }
 }
 
-/// Everything that the group has committed, or one of its members has.
+/// Returns a row for every partition that has a committed offset or is assigned to a member.
 async fn rows<'a>(
     session: &Session,
     group: &'a ConsumerGroupDescription,
@@ -94,13 +94,13 @@ async fn rows<'a>(
         members.extend(member.assignment.iter().map(|at| (at.clone(), member)));
     }
     let all: BTreeSet<TopicPartition> = committed.keys().chain(members.keys()).cloned().collect();
-    let asked = all.iter().map(|at| (at.clone(), OffsetSpec::Latest));
+    let requested = all.iter().map(|at| (at.clone(), OffsetSpec::Latest));
     let ends = session
         .admin
-        .list_offsets(asked.collect(), IsolationLevel::default());
-    let ends = ends.await?;
+        .list_offsets(requested.collect(), IsolationLevel::default())
+        .await?;
     let rows = all.into_iter().map(|at| {
-        // The end of a partition that is gone, or that nobody leads, is not known.
+        // The log end offset is unknown for a deleted or leaderless partition.
         let end = ends.get(&at).and_then(|end| end.as_ref().ok()?.offset);
         Row {
             committed: committed.remove(&at),
@@ -155,16 +155,18 @@ fn offsets(group: &ConsumerGroupDescription, rows: &[Row<'_>], is_verbose: bool)
     table
 }
 
-/// `letters:0,1;answers:2`
+/// Formats partitions as `orders:0,1;payments:2`.
 fn assigned(partitions: &BTreeSet<TopicPartition>) -> String {
     let mut topics = BTreeMap::<&str, Vec<String>>::new();
     for at in partitions {
         let numbers = topics.entry(&at.topic).or_default();
         numbers.push(at.partition.to_string());
     }
-    let topics = topics.into_iter();
-    let topics = topics.map(|(topic, numbers)| format!("{topic}:{}", numbers.join(",")));
-    topics.collect::<Vec<_>>().join(";")
+    topics
+        .into_iter()
+        .map(|(topic, numbers)| format!("{topic}:{}", numbers.join(",")))
+        .collect::<Vec<_>>()
+        .join(";")
 }
 
 fn members(group: &ConsumerGroupDescription, is_verbose: bool) -> Table {
@@ -197,8 +199,11 @@ fn members(group: &ConsumerGroupDescription, is_verbose: bool) -> Table {
         ]);
     }
     // Kafka's tool shows that column only if there are static members.
-    let mut members = group.members.iter();
-    if !members.any(|member| member.group_instance_id.is_some()) {
+    if !group
+        .members
+        .iter()
+        .any(|member| member.group_instance_id.is_some())
+    {
         table.hide("GROUP-INSTANCE-ID");
     }
     if !is_verbose {
@@ -208,7 +213,9 @@ fn members(group: &ConsumerGroupDescription, is_verbose: bool) -> Table {
             "TARGET-EPOCH",
             "TARGET-ASSIGNMENT",
         ];
-        more.iter().for_each(|name| table.hide(name));
+        for name in more {
+            table.hide(name);
+        }
     }
     table
 }

@@ -1,6 +1,4 @@
-//! `milena groups`: what `kafka-consumer-groups` does.
-//!
-//! [`describe`] shows how far groups are, [`reset`] has them go on elsewhere.
+//! `milena groups`, the equivalent of `kafka-consumer-groups.sh` and `kafka-groups.sh`.
 
 mod describe;
 mod offsets_csv;
@@ -18,87 +16,89 @@ use milena_client::{GroupFilter, GroupListing};
 use milena_wire::model::TopicPartition;
 use milena_wire::model::topic_pattern::TopicPattern;
 
-/// What is to be done with which groups. Without an action they are listed, or the one that is named is
-/// described.
+/// The arguments of `milena groups`. Without an action it describes the named groups, or lists all
+/// groups.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct GroupsArguments {
-    /// List the ids of groups
+    /// List groups (default without --group)
     #[arg(long, group = "action")]
     list: bool,
-    /// Show how far groups are, who is in them, or their state
+    /// Show the offsets and lag, the members or the state of groups (default with --group)
     #[arg(long, group = "action")]
     describe: bool,
-    /// Delete groups without members, with their offsets
+    /// Delete empty groups and their committed offsets
     #[arg(long, group = "action")]
     delete: bool,
-    /// Have a group without members go on elsewhere; shows what would be done, unless there is --execute
+    /// Reset the offsets of an empty group; a dry run unless --execute is given
     #[arg(long, group = "action")]
     reset_offsets: bool,
-    /// Forget what a group has committed for topics
+    /// Delete a group's committed offsets for the given topics
     #[arg(long, group = "action")]
     delete_offsets: bool,
-    /// Say whether members can subscribe to a pattern; asks no broker
+    /// Check whether a regular expression is a valid subscription pattern, without contacting a
+    /// broker
     #[arg(long, group = "action", value_name = "PATTERN")]
     validate_regex: Option<String>,
-    /// The group; may be repeated
+    /// Group ID (repeatable)
     #[arg(long, value_name = "ID")]
     group: Vec<String>,
-    /// All groups
+    /// Apply to all consumer groups
     #[arg(long, conflicts_with = "group")]
     all_groups: bool,
-    /// A topic, or partitions of it: letters:0,1; may be repeated
+    /// Topic, optionally with partitions, as in orders:0,1 (repeatable)
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// All topics of which the group has committed something
+    /// Apply to all topics for which the group has committed offsets
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
     #[command(flatten)]
     view: View,
     #[command(flatten)]
     reset: reset::ResetArguments,
-    /// How long it may take, in milliseconds
+    /// Timeout for each operation, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 30_000)]
     timeout: u64,
-    /// List all kinds of groups, with their types and protocols, as kafka-groups does
+    /// List groups of all types, with their type and protocol, like kafka-groups.sh
     #[arg(long, hide = true)]
     every_kind: bool,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// What is shown of groups.
+/// Selects the groups and columns to show.
 #[derive(Debug, Args)]
 struct View {
-    /// With --describe: committed offsets and what is left to read. The default
+    /// With --describe, show committed offsets and lag (default)
     #[arg(long)]
     offsets: bool,
-    /// With --describe: the members
+    /// With --describe, show the members
     #[arg(long, conflicts_with = "offsets")]
     members: bool,
-    /// With --describe: the state. With --list: states as well, or only groups in these
+    /// With --describe, show the group state. With --list, add a state column and optionally filter
+    /// by these states
     #[arg(long, value_name = "STATES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
     state: Option<Vec<String>>,
-    /// With --list: types as well, or only groups of these
+    /// With --list, add a type column and optionally filter by these types
     #[arg(long = "type", alias = "group-type", value_name = "TYPES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
     types: Option<Vec<String>>,
-    /// With --list: only groups of this protocol, such as connect
+    /// With --list, show only groups with this protocol type, such as connect
     #[arg(long, group = "kind")]
     protocol: Option<String>,
-    /// With --list: only groups of consumers
+    /// With --list, show only consumer groups
     #[arg(long, group = "kind")]
     consumer: bool,
-    /// With --list: only share groups
+    /// With --list, show only share groups
     #[arg(long, group = "kind")]
     share: bool,
-    /// With --list: only streams groups
+    /// With --list, show only streams groups
     #[arg(long, group = "kind")]
     streams: bool,
-    /// With --describe: more columns
+    /// With --describe, show additional columns
     #[arg(long)]
     verbose: bool,
 }
 
-/// Runs the command.
+/// Runs `milena groups`.
 pub(in crate::cli) fn run(arguments: &GroupsArguments) -> ExitCode {
     if let Some(pattern) = &arguments.validate_regex {
         let subject = format!("The regular expression `{pattern}`");
@@ -126,7 +126,7 @@ pub(in crate::cli) fn run(arguments: &GroupsArguments) -> ExitCode {
     })
 }
 
-/// The groups that brokers coordinate; a broker that does not answer is named.
+/// Lists the groups of all brokers, and reports each broker that fails to respond.
 async fn listed(session: &Session, filter: GroupFilter) -> Result<Vec<GroupListing>, Failure> {
     let mut groups = Vec::new();
     for (broker, found) in session.admin.list_groups(filter).await? {
@@ -139,37 +139,46 @@ async fn listed(session: &Session, filter: GroupFilter) -> Result<Vec<GroupListi
     Ok(groups)
 }
 
-/// The ids that are meant.
+/// Returns the ids of the selected groups.
 async fn chosen(session: &Session, arguments: &GroupsArguments) -> Result<Vec<String>, Failure> {
     if arguments.all_groups {
-        let groups = listed(session, GroupFilter::default()).await?.into_iter();
-        let groups = groups.filter(GroupListing::is_consumer_group);
+        let groups = listed(session, GroupFilter::default())
+            .await?
+            .into_iter()
+            .filter(GroupListing::is_consumer_group);
         return Ok(groups.map(|group| group.group_id).collect());
     }
-    match arguments.group.is_empty() {
-        true => Err("which group? Add --group ID, or --all-groups".into()),
-        false => Ok(arguments.group.clone()),
+    if arguments.group.is_empty() {
+        Err("no group specified; add --group ID or --all-groups".into())
+    } else {
+        Ok(arguments.group.clone())
     }
 }
 
 async fn list(session: &Session, arguments: &GroupsArguments) -> Done {
     let view = &arguments.view;
     let wanted = |words: &Option<Vec<String>>| {
-        let words = words.iter().flatten().map(|word| word.trim().to_owned());
-        words.filter(|word| !word.is_empty()).collect()
+        words
+            .iter()
+            .flatten()
+            .map(|word| word.trim().to_owned())
+            .filter(|word| !word.is_empty())
+            .collect()
     };
     let filter = GroupFilter {
         states: wanted(&view.state),
         types: wanted(&view.types),
     };
-    let groups = listed(session, filter).await?.into_iter();
-    let groups = groups.filter(|group| match &view.protocol {
-        Some(protocol) => group.protocol_type == *protocol,
-        None if view.share => group.group_type.eq_ignore_ascii_case("share"),
-        None if view.streams => group.group_type.eq_ignore_ascii_case("streams"),
-        None => arguments.every_kind && !view.consumer || group.is_consumer_group(),
-    });
-    let groups: Vec<GroupListing> = groups.collect();
+    let groups: Vec<GroupListing> = listed(session, filter)
+        .await?
+        .into_iter()
+        .filter(|group| match &view.protocol {
+            Some(protocol) => group.protocol_type == *protocol,
+            None if view.share => group.group_type.eq_ignore_ascii_case("share"),
+            None if view.streams => group.group_type.eq_ignore_ascii_case("streams"),
+            None => arguments.every_kind && !view.consumer || group.is_consumer_group(),
+        })
+        .collect();
     if session.is_json() {
         let groups = groups.iter().map(|group| {
             json!({
@@ -182,7 +191,8 @@ async fn list(session: &Session, arguments: &GroupsArguments) -> Done {
         session.print_json(&Value::Array(groups.collect()));
         return Ok(());
     }
-    let (has_types, has_states) = (view.types.is_some(), view.state.is_some());
+    let has_types = view.types.is_some();
+    let has_states = view.state.is_some();
     if !has_types && !has_states && !arguments.every_kind {
         let ids = groups.iter().map(|group| format!("{}\n", group.group_id));
         session.print(&ids.collect::<String>());
@@ -190,7 +200,8 @@ async fn list(session: &Session, arguments: &GroupsArguments) -> Done {
     }
     let mut table = Table::new(&[("GROUP", 25), ("TYPE", 20), ("PROTOCOL", 20), ("STATE", 20)]);
     for group in groups {
-        let (kind, protocol) = (capitalized(&group.group_type), group.protocol_type);
+        let kind = capitalized(&group.group_type);
+        let protocol = group.protocol_type;
         table.row([group.group_id, kind, protocol, group.state]);
     }
     for (is_shown, name) in [
@@ -206,16 +217,20 @@ async fn list(session: &Session, arguments: &GroupsArguments) -> Done {
     Ok(())
 }
 
-/// As Kafka's tools write types.
+/// Capitalizes a group type, as Kafka's tools do.
 fn capitalized(text: &str) -> String {
-    let mut letters = text.chars();
-    let first = letters.next().into_iter().flat_map(char::to_uppercase);
-    first.chain(letters.clone()).collect()
+    let mut characters = text.chars();
+    characters
+        .next()
+        .into_iter()
+        .flat_map(char::to_uppercase)
+        .chain(characters.clone())
+        .collect()
 }
 
 async fn delete(session: &Session, arguments: &GroupsArguments) -> Done {
     if !arguments.topic.is_empty() || arguments.all_topics {
-        return Err("--delete deletes whole groups; --delete-offsets forgets topics".into());
+        return Err("--delete applies to whole groups; use --delete-offsets to delete the offsets of topics".into());
     }
     let ids = chosen(session, arguments).await?;
     let mut deleted = Vec::new();
@@ -239,10 +254,13 @@ async fn delete(session: &Session, arguments: &GroupsArguments) -> Done {
 
 async fn delete_offsets(session: &Session, arguments: &GroupsArguments) -> Done {
     let [id] = &arguments.group[..] else {
-        return Err("which group? Add one --group ID".into());
+        return Err("--delete-offsets requires exactly one --group ID".into());
     };
     if arguments.topic.is_empty() {
-        return Err("of which topics? Add --topic NAME, or --topic NAME:0,1 for partitions".into());
+        return Err(
+            "no topic specified; add --topic NAME, or --topic NAME:0,1 for specific partitions"
+                .into(),
+        );
     }
     let partitions = partitions(session, &arguments.topic).await?;
     let deleted = session.admin.delete_consumer_group_offsets(id, partitions);
@@ -264,12 +282,13 @@ async fn delete_offsets(session: &Session, arguments: &GroupsArguments) -> Done 
     Ok(())
 }
 
-/// The partitions that `letters` or `letters:0,1` mean.
+/// Expands `orders` or `orders:0,1` into partitions.
 async fn partitions(
     session: &Session,
     topics: &[String],
 ) -> Result<BTreeSet<TopicPartition>, Failure> {
-    let (mut found, mut whole) = (BTreeSet::new(), Vec::new());
+    let mut found = BTreeSet::new();
+    let mut whole = Vec::new();
     for text in topics {
         let Some((topic, numbers)) = text.split_once(':') else {
             whole.push(text.clone());
@@ -279,7 +298,7 @@ async fn partitions(
             let number = number
                 .trim()
                 .parse()
-                .map_err(|_| format!("--topic {text}: `{number}` is no partition"))?;
+                .map_err(|_| format!("--topic {text}: `{number}` is not a partition number"))?;
             found.insert(TopicPartition::new(topic, number));
         }
     }
@@ -293,7 +312,7 @@ async fn partitions(
     Ok(found)
 }
 
-/// A number, or the sign that there is none.
+/// Formats an optional number for a table cell.
 fn shown_number(number: Option<i64>) -> String {
     number.map_or_else(|| NOTHING.to_owned(), |number| number.to_string())
 }

@@ -1,4 +1,5 @@
-//! Has groups go on elsewhere: works out new offsets, shows them, and commits them if that is wanted.
+//! `milena groups --reset-offsets`: computes new offsets, prints them, and commits them with
+//! `--execute`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -13,48 +14,50 @@ use crate::cli::table::Table;
 use milena_client::{IsolationLevel, OffsetAndMetadata, OffsetSpec};
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
-/// Where a group goes on.
+/// The options of `--reset-offsets`.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "With --reset-offsets")]
+#[command(next_help_heading = "Reset options (with --reset-offsets)")]
 pub(super) struct ResetArguments {
-    /// Do it
+    /// Commit the new offsets
     #[arg(long)]
     execute: bool,
-    /// Show what would be done; the default
+    /// Show the new offsets without committing them (default)
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
-    /// Print it as CSV, which --from-file reads
+    /// Print the new offsets as CSV, for use with --from-file
     #[arg(long)]
     export: bool,
-    /// With the first record that is there
+    /// Reset to the earliest offset
     #[arg(long, group = "to")]
     to_earliest: bool,
-    /// With the next one that comes
+    /// Reset to the latest offset
     #[arg(long, group = "to")]
     to_latest: bool,
-    /// Where it is; at the end of partitions of which it has committed nothing
+    /// Keep the committed offsets, and use the latest offset where there is none
     #[arg(long, group = "to")]
     to_current: bool,
-    /// With this offset
+    /// Reset to this offset
     #[arg(long, group = "to", value_name = "OFFSET")]
     to_offset: Option<i64>,
-    /// So many records later, or earlier if it is negative
+    /// Shift the committed offsets by this amount, which may be negative
     #[arg(long, group = "to", value_name = "COUNT", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// With the first record since then: 2026-01-31T12:00:00.000, in UTC if it does not say
+    /// Reset to the first record at or after this time, such as 2026-01-31T12:00:00.000 (UTC unless
+    /// a zone is given)
     #[arg(long, group = "to", value_name = "TIME", value_parser = date_time)]
     to_datetime: Option<Timestamp>,
-    /// With the first record of the last: P1DT2H3M4S is a day, two hours, three minutes and four seconds
+    /// Reset to the first record within this ISO 8601 duration before now, such as P1DT2H3M4S
     #[arg(long, group = "to", value_name = "DURATION", value_parser = duration)]
     by_duration: Option<i64>,
-    /// As a CSV file says: topic,partition,offset, or with the group in front
+    /// Reset to the offsets in a CSV file with lines of topic,partition,offset or
+    /// group,topic,partition,offset
     #[arg(long, group = "to", value_name = "FILE")]
     from_file: Option<PathBuf>,
 }
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 
-/// Does what the arguments say.
+/// Resets the offsets of the selected groups.
 pub(super) async fn reset(session: &Session, arguments: &GroupsArguments) -> Done {
     let reset = &arguments.reset;
     let ids = chosen(session, arguments).await?;
@@ -69,7 +72,7 @@ pub(super) async fn reset(session: &Session, arguments: &GroupsArguments) -> Don
                 )
                 .into());
             }
-            // It is made by its first offset.
+            // The first commit creates the group.
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
             group => drop(group?),
         }
@@ -83,18 +86,20 @@ pub(super) async fn reset(session: &Session, arguments: &GroupsArguments) -> Don
     }
     print(session, reset, &plans);
     if !reset.execute && !reset.dry_run {
-        session.note("nothing was changed: add --execute to do it");
+        session.note("dry run: nothing was changed; add --execute to commit these offsets");
     }
     Ok(())
 }
 
 async fn commit(session: &Session, id: &str, plan: &Offsets) -> Done {
-    let offsets = plan.iter();
-    let offsets = offsets.map(|(at, offset)| (at.clone(), OffsetAndMetadata::from(*offset)));
-    let committed = session
+    let offsets = plan
+        .iter()
+        .map(|(at, offset)| (at.clone(), OffsetAndMetadata::from(*offset)));
+    for (at, result) in session
         .admin
-        .alter_consumer_group_offsets(id, offsets.collect());
-    for (at, result) in committed.await? {
+        .alter_consumer_group_offsets(id, offsets.collect())
+        .await?
+    {
         if let Err(error) = result {
             session.failed(format!("{}-{}", at.topic, at.partition), &error);
         }
@@ -133,15 +138,19 @@ fn print(session: &Session, reset: &ResetArguments, plans: &BTreeMap<String, Off
         ];
         let mut table = Table::new(columns);
         for (id, topic, partition, offset) in rows {
-            let (partition, offset) = (partition.to_string(), offset.to_string());
-            table.row([id.clone(), topic.to_owned(), partition, offset]);
+            table.row([
+                id.clone(),
+                topic.to_owned(),
+                partition.to_string(),
+                offset.to_string(),
+            ]);
         }
         session.print("\n");
         session.print_table(&table);
     }
 }
 
-/// Where a group is to go on.
+/// Computes the new offsets of one group.
 async fn plan(
     session: &Session,
     arguments: &GroupsArguments,
@@ -158,32 +167,36 @@ async fn plan(
                 path.display()
             ));
         }
-        return within(session, wanted).await;
+        return clamped(session, wanted).await;
     }
     let committed = session
         .admin
-        .list_consumer_group_offsets(vec![id.to_owned()]);
-    let committed = committed.await?.into_values().next().transpose()?;
-    let committed = committed.unwrap_or_default().into_iter();
-    let committed: Offsets = committed.map(|(at, one)| (at, one.offset)).collect();
+        .list_consumer_group_offsets(vec![id.to_owned()])
+        .await?;
+    let committed = committed.into_values().next().transpose()?;
+    let committed: Offsets = committed
+        .unwrap_or_default()
+        .into_iter()
+        .map(|(at, item)| (at, item.offset))
+        .collect();
     let all: BTreeSet<TopicPartition> = match (arguments.all_topics, arguments.topic.is_empty()) {
         (true, _) => committed.keys().cloned().collect(),
         (_, false) => partitions(session, &arguments.topic).await?,
-        _ => return Err("in which topics? Add --topic NAME, or --all-topics".into()),
+        _ => return Err("no topic specified; add --topic NAME or --all-topics".into()),
     };
     if let Some(offset) = reset.to_offset {
         let wanted = all.into_iter().map(|at| (at, Offset(offset)));
-        return within(session, wanted.collect()).await;
+        return clamped(session, wanted.collect()).await;
     }
     if let Some(count) = reset.shift_by {
         let shifted = all.into_iter().map(|at| match committed.get(&at) {
             Some(offset) => Ok((at, *offset + count)),
             None => Err(Failure::from(format!(
-                "{}-{} cannot be shifted: the group has committed nothing there",
+                "{}-{} cannot be shifted: the group has no committed offset for it",
                 at.topic, at.partition
             ))),
         });
-        return within(session, shifted.collect::<Result<_, _>>()?).await;
+        return clamped(session, shifted.collect::<Result<_, _>>()?).await;
     }
     if reset.to_current {
         let (known, unknown) = all.into_iter().partition(|at| committed.contains_key(at));
@@ -201,19 +214,22 @@ async fn plan(
         (true, ..) => find(session, all, OffsetSpec::Earliest).await,
         (_, true, _) => find(session, all, OffsetSpec::Latest).await,
         (.., Some(time)) => find(session, all, OffsetSpec::ForTimestamp(time)).await,
-        _ => Err("where to? Add --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration, --to-current or --from-file".into()),
+        _ => Err("no reset target specified; add --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration, --to-current or --from-file".into()),
     }
 }
 
-/// These offsets of partitions; the end where there is no such record.
+/// Looks up an offset in each partition, falling back to the latest offset if no record matches.
 async fn find(
     session: &Session,
     partitions: BTreeSet<TopicPartition>,
     spec: OffsetSpec,
 ) -> Result<Offsets, Failure> {
-    let asked = partitions.into_iter().map(|at| (at, spec)).collect();
-    let listed = session.admin.list_offsets(asked, IsolationLevel::default());
-    let (mut found, mut without) = (Offsets::new(), BTreeSet::new());
+    let requested = partitions.into_iter().map(|at| (at, spec)).collect();
+    let listed = session
+        .admin
+        .list_offsets(requested, IsolationLevel::default());
+    let mut found = Offsets::new();
+    let mut without = BTreeSet::new();
     for (at, listed) in listed.await? {
         let name = format!("{}-{}", at.topic, at.partition);
         let listed = listed.map_err(|error| format!("{name}: {error}"))?;
@@ -228,22 +244,22 @@ async fn find(
     Ok(found)
 }
 
-/// The nearest offsets that are there.
-async fn within(session: &Session, wanted: Offsets) -> Result<Offsets, Failure> {
+/// Clamps each offset to its partition's range.
+async fn clamped(session: &Session, wanted: Offsets) -> Result<Offsets, Failure> {
     let all: BTreeSet<TopicPartition> = wanted.keys().cloned().collect();
     let first = find(session, all.clone(), OffsetSpec::Earliest).await?;
     let end = find(session, all, OffsetSpec::Latest).await?;
-    let within = wanted.into_iter().map(|(at, offset)| {
+    let clamped = wanted.into_iter().map(|(at, offset)| {
         let first = first.get(&at).copied().unwrap_or(offset);
         let end = end.get(&at).copied().unwrap_or(offset).max(first);
         let nearest = offset.clamp(first, end);
         if nearest != offset {
             let name = format!("{}-{}", at.topic, at.partition);
-            session.note(&format!("note: {name} has {first} to {end}, not {offset}"));
+            session.note(&format!("note: offset {offset} is outside the range of {name} ({first} to {end}); using {nearest}"));
         }
         (at, nearest)
     });
-    Ok(within.collect())
+    Ok(clamped.collect())
 }
 
 fn date_time(text: &str) -> Result<Timestamp, String> {
@@ -251,33 +267,36 @@ fn date_time(text: &str) -> Result<Timestamp, String> {
     let found = DateTime::parse_from_rfc3339(text)
         .or_else(|_| DateTime::parse_from_rfc3339(&in_utc))
         .or_else(|_| DateTime::parse_from_str(text, "%Y-%m-%dT%H:%M:%S%.f%#z"));
-    let found = found.map_err(|_| "write it like 2026-01-31T12:00:00.000")?;
+    let found = found.map_err(|_| "expected a time such as 2026-01-31T12:00:00.000")?;
     Ok(Timestamp(found.timestamp_millis()))
 }
 
-/// Milliseconds of an ISO 8601 duration of days and less.
+/// Parses an ISO 8601 duration of days, hours, minutes and seconds into milliseconds.
 fn duration(text: &str) -> Result<i64, String> {
-    let wrong = || "write it like P1DT2H3M4S".to_owned();
+    let invalid = || "expected an ISO 8601 duration such as P1DT2H3M4S".to_owned();
     let (days, time) = text.split_once('T').unwrap_or((text, ""));
-    let mut rest = days.strip_prefix('P').ok_or_else(wrong)?.to_owned();
+    let mut rest = days.strip_prefix('P').ok_or_else(invalid)?.to_owned();
     rest.push_str(time);
-    let units = match time.is_empty() {
-        true => &[('D', 86_400.0)][..],
-        false => &[('D', 86_400.0), ('H', 3_600.0), ('M', 60.0), ('S', 1.0)],
+    let units = if time.is_empty() {
+        &[('D', 86_400.0)][..]
+    } else {
+        &[('D', 86_400.0), ('H', 3_600.0), ('M', 60.0), ('S', 1.0)]
     };
-    let (mut seconds, mut rest) = (0.0, rest.as_str());
+    let mut seconds = 0.0;
+    let mut rest = rest.as_str();
     for (unit, length) in units {
         if let Some((number, after)) = rest.split_once(*unit) {
-            let number: f64 = number.parse().map_err(|_| wrong())?;
-            (seconds, rest) = (seconds + number * length, after);
+            let number: f64 = number.parse().map_err(|_| invalid())?;
+            seconds = seconds + number * length;
+            rest = after;
         }
     }
-    match rest.is_empty() && !text.ends_with(['P', 'T']) && seconds >= 0.0 {
-        // Larger than a clock shows is as good as that.
-        #[allow(clippy::cast_possible_truncation)]
-        true => Ok((seconds * 1000.0) as i64),
-        false => Err(wrong()),
+    if !(rest.is_empty() && !text.ends_with(['P', 'T']) && seconds >= 0.0) {
+        return Err(invalid());
     }
+    // The cast saturates, which is fine for a duration that long.
+    #[allow(clippy::cast_possible_truncation)]
+    Ok((seconds * 1000.0) as i64)
 }
 
 #[cfg(test)]
@@ -285,12 +304,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_days_and_times() {
+    fn iso_8601_durations_are_parsed() {
         assert_eq!(duration("P1DT2H3M4S"), Ok(93_784_000));
         assert_eq!(duration("PT0.5S"), Ok(500));
         assert_eq!(duration("P2D"), Ok(172_800_000));
-        for wrong in ["P", "1D", "PT", "PT5", "P5M", "PTxS", "P-1D"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
+        for invalid in ["P", "1D", "PT", "PT5", "P5M", "PTxS", "P-1D"] {
+            assert!(duration(invalid).is_err(), "{invalid}");
         }
     }
 

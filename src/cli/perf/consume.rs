@@ -1,4 +1,4 @@
-//! `milena perf consume`: what `kafka-consumer-perf-test` does.
+//! `milena perf consume`, the equivalent of `kafka-consumer-perf-test.sh`.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -16,45 +16,45 @@ use crate::cli::terminal::Progress;
 use milena_client::{Consumer, ConsumerRebalanceListener};
 use milena_wire::model::TopicPartition;
 
-/// What is read.
+/// The arguments of `milena perf consume`.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct PerfConsumeArguments {
-    /// The topic
+    /// Topic to consume
     #[arg(long, value_name = "NAME", required_unless_present = "include")]
     topic: Option<String>,
-    /// All topics that fit a pattern
+    /// Consume all topics that match this regular expression
     #[arg(long, value_name = "PATTERN", conflicts_with = "topic")]
     include: Option<String>,
-    /// A line for each interval, instead of one for all
+    /// Print statistics for each reporting interval instead of one summary
     #[arg(long)]
     show_detailed_stats: bool,
-    /// How long such an interval is
+    /// Reporting interval in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     reporting_interval: u64,
-    /// How many records
+    /// Number of records to consume
     #[arg(long, alias = "messages", value_name = "COUNT")]
     num_records: u64,
-    /// The group that reads [default: a new one]
+    /// Consumer group ID [default: a new group]
     #[arg(long, value_name = "ID")]
     group: Option<String>,
-    /// Begin with what comes from now on, where the group was not yet
+    /// Start at the latest offset, unless the group has a committed offset
     #[arg(long)]
     from_latest: bool,
-    /// max.partition.fetch.bytes
+    /// Maximum bytes per partition in each fetch (max.partition.fetch.bytes)
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]
     fetch_size: u32,
-    /// End when none came for so long, in milliseconds
+    /// Stop if no record arrives within this many milliseconds
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     timeout: u64,
-    /// Without the names of the columns
+    /// Omit the header line
     #[arg(long)]
     hide_header: bool,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Notes when the group gave partitions, in milliseconds since the beginning.
-struct Joining {
+/// Records the time of the first assignment, in milliseconds since the start.
+struct JoinTimer {
     began: Instant,
     joined_ms: Arc<AtomicU64>,
 }
@@ -63,44 +63,42 @@ fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl ConsumerRebalanceListener for Joining {
+impl ConsumerRebalanceListener for JoinTimer {
     async fn assigned(&mut self, _: &Consumer, _: &[TopicPartition]) {
         let joined = milliseconds(self.began.elapsed());
-        // The first time counts.
+        // Keep only the first assignment.
         let _ = self
             .joined_ms
             .compare_exchange(0, joined, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
-/// Runs the command.
+/// Runs `milena perf consume`.
 pub(super) fn run(arguments: &PerfConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         read(session, arguments).await
     })
 }
 
-/// How much had come at one moment.
+/// A snapshot of the counters.
 #[derive(Debug, Clone, Copy, Default)]
-struct Reading {
+struct Snapshot {
     elapsed_ms: u64,
     joining_ms: u64,
     count: u64,
     bytes: u64,
 }
 
-impl Reading {
+impl Snapshot {
     const COLUMNS: &str = "data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec";
 
-    /// The sums, and the rates since an earlier moment.
-    fn since(self, before: Reading) -> String {
+    /// Formats the totals, and the rates since the snapshot `before`.
+    fn since(self, before: Snapshot) -> String {
         let elapsed = self.elapsed_ms - before.elapsed_ms;
         let joining = self.joining_ms - before.joining_ms;
         let fetching = elapsed.saturating_sub(joining);
-        let (count, size) = (
-            real(self.count - before.count),
-            megabytes(self.bytes - before.bytes),
-        );
+        let count = real(self.count - before.count);
+        let size = megabytes(self.bytes - before.bytes);
         let rate = |amount: f64, ms: u64| amount * 1000.0 / real(ms.max(1));
         format!(
             "{:.4}, {:.4}, {}, {:.4}, {joining}, {fetching}, {:.4}, {:.4}",
@@ -117,7 +115,7 @@ impl Reading {
 async fn subscribe(
     session: &Session,
     arguments: &PerfConsumeArguments,
-    listener: Joining,
+    listener: JoinTimer,
 ) -> Result<Consumer, Failure> {
     let own = format!("perf-consumer-{}", Utc::now().timestamp_millis());
     let fetch_size = arguments.fetch_size.to_string();
@@ -144,9 +142,10 @@ async fn subscribe(
 
 async fn read(session: &Session, arguments: &PerfConsumeArguments) -> Done {
     let now = || Utc::now().format("%Y-%m-%d %H:%M:%S:%3f").to_string();
-    let (start, began) = (now(), Instant::now());
+    let start = now();
+    let began = Instant::now();
     let joined_ms = Arc::new(AtomicU64::new(0));
-    let listener = Joining {
+    let listener = JoinTimer {
         began,
         joined_ms: Arc::clone(&joined_ms),
     };
@@ -158,10 +157,11 @@ async fn read(session: &Session, arguments: &PerfConsumeArguments) -> Done {
         } else {
             "start.time, end.time"
         };
-        session.print(&format!("{first}, {}\n", Reading::COLUMNS));
+        session.print(&format!("{first}, {}\n", Snapshot::COLUMNS));
     }
     let mut progress = Progress::new(arguments.num_records, "records");
-    let (mut read, mut told) = (Reading::default(), Reading::default());
+    let mut read = Snapshot::default();
+    let mut reported = Snapshot::default();
     while read.count < arguments.num_records {
         let records = consumer
             .poll(Duration::from_millis(arguments.timeout))
@@ -170,35 +170,38 @@ async fn read(session: &Session, arguments: &PerfConsumeArguments) -> Done {
             break;
         }
         let parts = records.iter().flat_map(|it| [&it.key, &it.value]).flatten();
-        read = Reading {
+        read = Snapshot {
             elapsed_ms: milliseconds(began.elapsed()),
             joining_ms: joined_ms.load(Ordering::Relaxed),
             count: read.count + records.len() as u64,
             bytes: read.bytes + parts.map(|part| part.len() as u64).sum::<u64>(),
         };
-        if is_detailed && read.elapsed_ms - told.elapsed_ms >= arguments.reporting_interval {
+        if is_detailed && read.elapsed_ms - reported.elapsed_ms >= arguments.reporting_interval {
             progress.hide();
-            session.print(&format!("{}, 0, {}\n", now(), read.since(told)));
-            told = read;
+            session.print(&format!("{}, 0, {}\n", now(), read.since(reported)));
+            reported = read;
         }
         progress.show(read.count);
     }
     drop(progress);
     consumer.close().await?;
     if read.count < arguments.num_records {
-        let (count, timeout) = (read.count, arguments.timeout);
-        session.note(&format!("only {count} records came: none for {timeout} ms"));
+        let count = read.count;
+        let timeout = arguments.timeout;
+        session.note(&format!(
+            "received only {count} records: none arrived for {timeout} ms"
+        ));
     }
     if !is_detailed {
         let figures = json!({
             "records": read.count, "bytes": read.bytes, "elapsedMs": read.elapsed_ms, "rebalanceMs": read.joining_ms,
         });
         session.tell(
-            &format!("{start}, {}, {}", now(), read.since(told)),
+            &format!("{start}, {}, {}", now(), read.since(reported)),
             &figures,
         );
-    } else if read.count > told.count {
-        session.print(&format!("{}, 0, {}\n", now(), read.since(told)));
+    } else if read.count > reported.count {
+        session.print(&format!("{}, 0, {}\n", now(), read.since(reported)));
     }
     Ok(())
 }

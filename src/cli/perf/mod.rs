@@ -1,4 +1,5 @@
-//! `milena perf`: how fast a cluster takes and gives records, as Kafka's scripts for that tell it.
+//! `milena perf`: producer and consumer benchmarks with the output of Kafka's performance test
+//! scripts.
 
 mod consume;
 mod produce;
@@ -9,16 +10,16 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-/// What is measured.
+/// The subcommands of `milena perf`.
 #[derive(Debug, Subcommand)]
 pub(super) enum PerfAction {
-    /// Send records, and tell how many were stored and how long each took.
+    /// Measure producer throughput and latency.
     Produce(Box<produce::PerfProduceArguments>),
-    /// Read records, and tell how many came.
+    /// Measure consumer throughput.
     Consume(Box<consume::PerfConsumeArguments>),
 }
 
-/// Runs the command.
+/// Runs `milena perf`.
 pub(super) fn run(action: &PerfAction) -> ExitCode {
     match action {
         PerfAction::Produce(arguments) => produce::run(arguments),
@@ -26,16 +27,16 @@ pub(super) fn run(action: &PerfAction) -> ExitCode {
     }
 }
 
-/// A number as one that is divided.
+/// Converts a counter to a float for computing rates.
 #[allow(
     clippy::cast_precision_loss,
-    reason = "what is printed has a few digits"
+    reason = "rates are printed with only a few digits"
 )]
 fn real(number: u64) -> f64 {
     number as f64
 }
 
-/// Bytes in MB, as Kafka's tools count them.
+/// Converts bytes to the MB of Kafka's tools, which are 2^20 bytes.
 fn megabytes(bytes: u64) -> f64 {
     real(bytes) / f64::from(1 << 20)
 }

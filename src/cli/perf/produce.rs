@@ -1,4 +1,4 @@
-//! `milena perf produce`: what `kafka-producer-perf-test` does.
+//! `milena perf produce`, the equivalent of `kafka-producer-perf-test.sh`.
 
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,55 +17,55 @@ use crate::cli::stops::Stops;
 use crate::cli::terminal::Progress;
 use milena_client::{ClientError, Producer, ProducerRecord};
 
-/// How long a transaction is open where nobody says otherwise.
+/// The default for `--transaction-duration-ms`.
 const TRANSACTION_MS: u64 = 3_000;
 const TRANSACTIONAL_ID: &str = "transactional.id";
-/// Nobody sees a shorter pause than this between records.
+/// The shortest sleep for throttling. Shorter delays accumulate until they exceed it.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// What is sent, and how fast.
+/// The arguments of `milena perf produce`.
 #[derive(Debug, Args)]
 #[command(mut_arg("command_property", |argument| argument.num_args(1..)))]
 pub(in crate::cli) struct PerfProduceArguments {
-    /// The topic
+    /// Topic to produce to
     #[arg(long, value_name = "NAME")]
     topic: String,
-    /// How many records
+    /// Number of records to produce
     #[arg(long, value_name = "COUNT")]
     num_records: u64,
     #[command(flatten)]
     records: RecordsArguments,
-    /// So many of the first are left out of a second summary
+    /// Number of initial records to exclude from an additional steady-state summary
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     warmup_records: u64,
-    /// Send in transactions, under this id
+    /// Produce in transactions with this transactional ID
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// Send in transactions, each committed after so long [default: 3000]
+    /// Produce in transactions, committing each after this many milliseconds [default: 3000]
     #[arg(long, value_name = "MS")]
     transaction_duration_ms: Option<u64>,
-    /// No more than so many records a second; -1 is as many as there can be
+    /// Maximum records per second; -1 is unlimited
     #[arg(long, value_name = "COUNT", default_value_t = -1, allow_hyphen_values = true)]
     throughput: i64,
-    /// Keys of the producer: acks=all linger.ms=5
+    /// Producer properties, such as acks=all linger.ms=5
     #[arg(long, alias = "producer-props", value_name = "KEY=VALUE", num_args = 1..)]
     props: Vec<String>,
-    /// How often something is told, in milliseconds
+    /// Reporting interval in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     reporting_interval: u64,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// What became of the records so far.
+/// The results so far, updated by the send callbacks.
 #[derive(Default)]
 struct Tallies {
     all: Tally,
-    /// Since something was told last.
+    /// The records since the last report.
     window: Tally,
-    /// Behind the warm-up.
+    /// The records after the warm-up.
     steady: Tally,
-    /// When that ended.
+    /// The time at which the warm-up ended.
     warm: Option<Instant>,
     failure: Option<ClientError>,
 }
@@ -74,7 +74,7 @@ fn lock(tallies: &Mutex<Tallies>) -> MutexGuard<'_, Tallies> {
     tallies.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs the command.
+/// Runs `milena perf produce`.
 pub(super) fn run(arguments: &PerfProduceArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         measure(session, arguments).await
@@ -82,7 +82,8 @@ pub(super) fn run(arguments: &PerfProduceArguments) -> ExitCode {
 }
 
 impl PerfProduceArguments {
-    /// The producer, and how long its transactions are if it has any; the first one is begun.
+    /// Creates the producer. If it is transactional, begins the first transaction and also returns
+    /// the commit interval.
     async fn producer(&self, session: &Session) -> Result<(Producer, Option<Duration>), Failure> {
         let props = properties_of(None, &self.props)?;
         session::warn_about_ignored(&props);
@@ -109,8 +110,8 @@ impl PerfProduceArguments {
         Ok((producer, duration.map(Duration::from_millis)))
     }
 
-    /// Waits until this record is due.
-    async fn pace(&self, began: Instant, number: u64) {
+    /// Sleeps until record `number` is due according to `--throughput`.
+    async fn throttle(&self, began: Instant, number: u64) {
         if let Ok(limit @ 1..) = u32::try_from(self.throughput) {
             let due = began + Duration::from_secs_f64(real(number) / f64::from(limit));
             if due > Instant::now() + PAUSE_MIN {
@@ -146,18 +147,20 @@ impl Tallies {
 
 async fn measure(session: &Session, arguments: &PerfProduceArguments) -> Done {
     if arguments.warmup_records >= arguments.num_records.max(1) {
-        return Err("--warmup-records leaves none of --num-records".into());
+        return Err("--warmup-records must be less than --num-records".into());
     }
     let records = arguments.records.records()?;
     let (producer, transaction) = arguments.producer(session).await?;
-    let mut stops = Stops::listen().map_err(|error| format!("signals: {error}"))?;
-    let (tallies, began) = (Arc::default(), Instant::now());
+    let mut stops =
+        Stops::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+    let tallies = Arc::default();
+    let began = Instant::now();
     let sent = tokio::select! {
         biased;
         (_, status) = stops.next() => Err(Failure::stopped(status)),
         sent = send_all(session, arguments, (&producer, transaction), &records, &tallies) => sent,
     };
-    // A transaction that stays open holds up everybody who reads committed records.
+    // Always end the transaction, because an open one blocks read_committed consumers.
     let ending = async {
         match (transaction, &sent) {
             (None, _) => {}
@@ -186,14 +189,20 @@ async fn send_all(
     let interval = Duration::from_millis(arguments.reporting_interval.max(1));
     let mut progress = Progress::new(arguments.num_records, "records");
     let began = Instant::now();
-    let (mut told, mut committed, mut is_warm) = (began, began, false);
+    let mut reported = began;
+    let mut committed = began;
+    let mut is_warm = false;
     for number in 0..arguments.num_records {
-        arguments.pace(began, number).await;
+        arguments.throttle(began, number).await;
         producer.ready().await?;
-        let (key, value) = (records.key(number), records.value(number));
-        let (sent, size, counted) = (Instant::now(), value.len(), Arc::clone(tallies));
+        let key = records.key(number);
+        let value = records.value(number);
+        let sent = Instant::now();
+        let size = value.len();
+        let counted = Arc::clone(tallies);
         if number > 0 && number == arguments.warmup_records {
-            (is_warm, lock(tallies).warm) = (true, Some(sent));
+            is_warm = true;
+            lock(tallies).warm = Some(sent);
         }
         let record = ProducerRecord::new(&*value).key(key.as_deref());
         producer.send_with(&arguments.topic, record, move |stored| match stored {
@@ -205,14 +214,14 @@ async fn send_all(
             producer.begin_transaction()?;
             committed = Instant::now();
         }
-        if sent - told >= interval && !session.is_json() {
+        if sent - reported >= interval && !session.is_json() {
             let window = std::mem::take(&mut lock(tallies).window);
             progress.hide();
-            session.print(&format!("{}.\n", window.line(sent - told)));
-            told = sent;
+            session.print(&format!("{}.\n", window.line(sent - reported)));
+            reported = sent;
         }
         progress.show(number);
-        // So that a signal is heard while nothing has to be waited for.
+        // Yield now and then, so that signals are handled even if no send ever waits.
         tokio::task::consume_budget().await;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The keys and values that `perf produce` sends.
+//! Generates the keys and values for `milena perf produce`.
 
 use std::borrow::Cow;
 use std::num::NonZeroU64;
@@ -9,31 +9,32 @@ use regex::bytes::Regex;
 
 use crate::cli::session::read_file;
 
-/// Values are cut out of so many letters, more than a batch has: else they would compress to nothing.
+/// The size of the pool of random letters from which values are sliced. It exceeds a batch, so that
+/// values do not compress unrealistically well.
 const LETTERS: usize = 4 << 20;
 
-/// What is in the records.
+/// Selects the record contents.
 #[derive(Debug, Args)]
 pub(super) struct RecordsArguments {
-    /// The size of each, in bytes
+    /// Size of each record value in bytes
     #[arg(long, value_name = "BYTES", group = "payload", required_unless_present_any = ["payload_file", "payload_monotonic"])]
     record_size: Option<u32>,
-    /// The lines of a file instead, one after the other
+    /// Use the lines of this file as values, in rotation
     #[arg(long, value_name = "FILE", group = "payload")]
     payload_file: Option<PathBuf>,
-    /// What parts them there
+    /// Regular expression that separates the values in --payload-file
     #[arg(long, value_name = "PATTERN", default_value = r"\n")]
     payload_delimiter: Regex,
-    /// Numbers instead, one after the other
+    /// Use increasing numbers as values
     #[arg(long, group = "payload")]
     payload_monotonic: bool,
-    /// Which keys they have
+    /// How record keys are generated
     #[arg(long, value_enum, default_value_t, requires_ifs = [("range", "record_key_range"), ("random", "record_key_range")])]
     key_distribution: Keys,
-    /// Keys are numbers below this
+    /// Number of distinct keys; keys range from 0 to COUNT-1
     #[arg(long, value_name = "COUNT", requires = "key_distribution")]
     record_key_range: Option<NonZeroU64>,
-    /// The same seed gives the same records
+    /// Seed for the random keys and values
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     random_seed: u64,
 }
@@ -43,9 +44,9 @@ enum Keys {
     /// No keys
     #[default]
     None,
-    /// One after the other
+    /// Cycle through the key range
     Range,
-    /// By chance
+    /// Pick keys at random from the key range
     Random,
 }
 
@@ -55,21 +56,25 @@ enum Values {
     Numbers,
 }
 
-/// See the module.
+/// A deterministic source of keys and values, by record number.
 pub(super) struct Records<'a> {
     arguments: &'a RecordsArguments,
     values: Values,
 }
 
 impl RecordsArguments {
-    /// The error is a sentence.
+    /// Creates the generator, reading `--payload-file` if given.
     pub(super) fn records(&self) -> Result<Records<'_>, String> {
         let values = if let Some(path) = &self.payload_file {
             let file = read_file(path)?;
-            let parts = self.payload_delimiter.split(&file).map(<[u8]>::to_vec);
-            let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+            let parts: Vec<_> = self
+                .payload_delimiter
+                .split(&file)
+                .map(<[u8]>::to_vec)
+                .filter(|part| !part.is_empty())
+                .collect();
             if parts.is_empty() {
-                return Err(format!("{} has no lines", path.display()));
+                return Err(format!("{} contains no payloads", path.display()));
             }
             Values::Parts(parts)
         } else if let Some(size) = self.record_size {
@@ -86,7 +91,7 @@ impl RecordsArguments {
         })
     }
 
-    /// The number at this place of the seed's sequence (SplitMix64).
+    /// Returns the element at index `at` of the seed's SplitMix64 sequence.
     fn random(&self, at: u64) -> u64 {
         let mix = |bits: u64, shift, factor| {
             u64::wrapping_mul(bits ^ u64::wrapping_shr(bits, shift), factor)

@@ -1,4 +1,4 @@
-//! How many records `perf produce` has stored, and how long they took.
+//! Throughput and latency statistics for `milena perf produce`.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use serde_json::{Value, json};
 
 use super::{megabytes, real};
 
-/// Longer waits count as this, in milliseconds.
+/// The cap on recorded latencies, in milliseconds.
 const LATENCY_MAX: usize = 120_000;
 
-/// What is known of the records so far.
+/// Counters and a latency histogram for acknowledged records.
 #[derive(Default)]
 pub(super) struct Tally {
     count: u64,
     bytes: u64,
     latency_ms: u64,
     latency_max: usize,
-    /// How many took so many milliseconds.
+    /// The number of records for each latency in milliseconds.
     latencies: Vec<u64>,
 }
 
@@ -46,7 +46,7 @@ impl Tally {
         )
     }
 
-    /// Within how many milliseconds so many of a thousand were stored.
+    /// Returns a latency quantile, given in thousandths.
     fn within(&self, of_thousand: u64) -> usize {
         let mut left = (self.count * of_thousand).div_ceil(1000);
         let found = self.latencies.iter().position(|count| {
@@ -56,7 +56,7 @@ impl Tally {
         found.unwrap_or(self.latency_max)
     }
 
-    /// The line with its percentiles, and the same for programs.
+    /// Returns the summary with percentiles, as a line of text and as JSON.
     pub(super) fn summary(&self, elapsed: Duration) -> (String, Value) {
         let [p50, p95, p99, p999] = [500, 950, 990, 999].map(|part| self.within(part));
         let line = self.line(elapsed);
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latencies_are_told_by_how_many_were_faster() {
+    fn percentiles_come_from_the_latency_histogram() {
         let mut tally = Tally::default();
         for latency in 1..=100 {
             tally.add(10, Duration::from_millis(latency));

@@ -1,22 +1,23 @@
-//! What a line of standard input says: the properties of Kafka's `LineMessageReader`.
+//! Parses input lines into headers, key and value, with the properties of Kafka's
+//! `LineMessageReader`.
 
 use std::borrow::Cow;
 
-/// Names, and values that may be null.
+/// Header names with their nullable values.
 pub(super) type Headers<'a> = Vec<(Cow<'a, str>, Option<&'a [u8]>)>;
 
-/// A line, taken apart.
+/// A parsed line.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Line<'a> {
-    /// `None` is null.
+    /// `None` for a null key.
     pub(super) key: Option<&'a [u8]>,
-    /// `None` is null.
+    /// `None` for a null value.
     pub(super) value: Option<&'a [u8]>,
-    /// None where nobody parses them.
+    /// Empty unless `parse.headers` is set.
     pub(super) headers: Headers<'a>,
 }
 
-/// How lines are read.
+/// The settings for parsing lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LineReader {
     parses_keys: bool,
@@ -45,12 +46,12 @@ impl Default for LineReader {
 }
 
 impl LineReader {
-    /// One with these properties, `key=value` each. The error is a sentence.
+    /// Creates a reader from `--reader-property` values.
     pub(super) fn new(properties: &[(String, String)]) -> Result<LineReader, String> {
         let mut reader = LineReader::default();
         for (key, value) in properties {
             let is_true = value.trim().eq_ignore_ascii_case("true");
-            // Whoever writes \t in a shell means a tab.
+            // Accept \t and \n as escapes, since shells pass them literally.
             let text = || value.replace("\\t", "\t").replace("\\n", "\n");
             match key.as_str() {
                 "parse.key" => reader.parses_keys = is_true,
@@ -63,7 +64,7 @@ impl LineReader {
                 "null.marker" => reader.null_marker = Some(text()),
                 _ => {
                     return Err(format!(
-                        "--reader-property {key}: there are parse.key, parse.headers, key.separator, headers.delimiter, headers.separator, headers.key.separator, null.marker and ignore.error"
+                        "unknown --reader-property {key}: expected parse.key, parse.headers, key.separator, headers.delimiter, headers.separator, headers.key.separator, null.marker or ignore.error"
                     ));
                 }
             }
@@ -71,9 +72,10 @@ impl LineReader {
         Ok(reader)
     }
 
-    /// Takes a line apart. The error says what is missing.
+    /// Parses a line. The error names the missing separator.
     pub(super) fn read<'a>(&self, line: &'a [u8]) -> Result<Line<'a>, &'static str> {
-        let (mut rest, mut found) = (line, Line::default());
+        let mut rest = line;
+        let mut found = Line::default();
         if self.parses_headers {
             match split(rest, &self.headers_delimiter) {
                 Some((headers, after)) => {
@@ -81,7 +83,7 @@ impl LineReader {
                     found.headers = self.headers(headers)?;
                 }
                 None if self.ignores_errors => {}
-                None => return Err("it has no headers.delimiter"),
+                None => return Err("no headers.delimiter found"),
             }
         }
         if self.parses_keys {
@@ -91,7 +93,7 @@ impl LineReader {
                     found.key = self.known(key);
                 }
                 None if self.ignores_errors => {}
-                None => return Err("it has no key.separator"),
+                None => return Err("no key.separator found"),
             }
         }
         found.value = self.known(rest);
@@ -99,13 +101,14 @@ impl LineReader {
     }
 
     fn headers<'a>(&self, text: &'a [u8]) -> Result<Headers<'a>, &'static str> {
-        let (mut headers, mut rest) = (Vec::new(), Some(text));
+        let mut headers = Vec::new();
+        let mut rest = Some(text);
         if self.known(text).is_none() {
             return Ok(headers);
         }
         while let Some(text) = rest {
-            let one = split(text, &self.headers_separator);
-            let (header, after) = one.map_or((text, None), |(one, after)| (one, Some(after)));
+            let item = split(text, &self.headers_separator);
+            let (header, after) = item.map_or((text, None), |(item, after)| (item, Some(after)));
             rest = after;
             match split(header, &self.header_key_separator) {
                 Some((key, value)) => {
@@ -118,18 +121,19 @@ impl LineReader {
         Ok(headers)
     }
 
-    /// The bytes, unless they mean null.
+    /// Returns `bytes` unless they equal the null marker.
     fn known<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let marker = self.null_marker.as_ref().map(String::as_bytes);
         Some(bytes).filter(|bytes| Some(*bytes) != marker)
     }
 }
 
-/// What stands before and behind the first separator.
+/// Splits at the first occurrence of `separator`.
 fn split<'a>(bytes: &'a [u8], separator: &str) -> Option<(&'a [u8], &'a [u8])> {
     let separator = separator.as_bytes();
-    let mut windows = bytes.windows(separator.len().max(1));
-    let at = windows.position(|window| window == separator)?;
+    let at = bytes
+        .windows(separator.len().max(1))
+        .position(|window| window == separator)?;
     Some((&bytes[..at], &bytes[at + separator.len()..]))
 }
 
@@ -138,19 +142,20 @@ mod tests {
     use super::*;
 
     fn reader(properties: &[(&str, &str)]) -> LineReader {
-        let properties = properties.iter();
-        let properties = properties.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let properties = properties
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         LineReader::new(&properties.collect::<Vec<_>>()).unwrap()
     }
 
     #[test]
-    fn a_line_is_a_value_unless_somebody_says_more() {
+    fn whole_line_is_the_value_by_default() {
         let line = reader(&[]).read(b"a\tb").unwrap();
         assert_eq!((line.key, line.value), (None, Some(&b"a\tb"[..])));
     }
 
     #[test]
-    fn headers_and_a_key_stand_in_front() {
+    fn headers_and_key_precede_the_value() {
         let reader = reader(&[
             ("parse.key", "true"),
             ("parse.headers", "true"),
@@ -166,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_may_be_ignored() {
+    fn ignore_error_tolerates_a_missing_separator() {
         let properties = [
             ("parse.key", "true"),
             ("key.separator", "\\t"),

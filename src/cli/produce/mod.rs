@@ -1,7 +1,8 @@
-//! `milena produce`: lines of standard input become records, as with `kafka-console-producer`.
+//! `milena produce`, the equivalent of `kafka-console-producer.sh`: sends each line of standard
+//! input as a record.
 //!
-//! [`input`] reads lines, and [`lines`] parses one. Invariant: whoever sees status 0 knows that every line is stored; each one
-//! that is not is named by its number.
+//! [`input`] reads the lines and [`lines`] parses them. Exit status 0 guarantees that every line
+//! was stored. Each line that failed is reported by its number.
 
 mod input;
 mod lines;
@@ -18,22 +19,23 @@ use super::stops::Stops;
 use milena_client::{ClientError, Producer};
 use milena_wire::record::ProducerRecord;
 
-/// Where lines go, and how they are read.
+/// The arguments of `milena produce`.
 #[derive(Debug, Args)]
 pub(super) struct ProduceArguments {
-    /// The topic; it is made on first use if the brokers do that
+    /// Topic to produce to; created on first use if the brokers allow it
     #[arg(long, value_name = "NAME")]
     topic: String,
-    /// How lines are read: parse.key=true, key.separator=:, parse.headers=true, null.marker=NULL
+    /// Line parsing property, such as parse.key=true, key.separator=:, parse.headers=true or
+    /// null.marker=NULL (repeatable)
     #[arg(long, alias = "property", value_name = "KEY=VALUE")]
     reader_property: Vec<String>,
-    /// A file with such properties
+    /// Properties file with line parsing properties
     #[arg(long, value_name = "FILE")]
     reader_config: Option<PathBuf>,
-    /// none, gzip, snappy, lz4 or zstd; gzip without a value
+    /// Compression codec: none, gzip, snappy, lz4 or zstd; gzip if given without a value
     #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip")]
     compression_codec: Option<String>,
-    /// Send a line when the one before is stored
+    /// Wait for each record to be acknowledged before sending the next
     #[arg(long)]
     sync: bool,
     #[command(flatten)]
@@ -42,35 +44,35 @@ pub(super) struct ProduceArguments {
     session: SessionArguments,
 }
 
-/// Options of Kafka's tool that are keys of producers.
+/// The options of Kafka's tool that map to producer properties.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Keys of producers")]
+#[command(next_help_heading = "Producer options")]
 struct Tuning {
-    /// acks: all, 1 or 0
+    /// Required acknowledgements: all, 1 or 0 (acks)
     #[arg(long, value_name = "ACKS", allow_hyphen_values = true)]
     request_required_acks: Option<String>,
-    /// linger.ms
+    /// Time to wait for more records before sending a batch (linger.ms)
     #[arg(long, value_name = "MS")]
     timeout: Option<String>,
-    /// batch.size
+    /// Maximum batch size per partition (batch.size)
     #[arg(long, alias = "max-partition-memory-bytes", value_name = "BYTES")]
     batch_size: Option<String>,
-    /// buffer.memory
+    /// Memory for buffering unsent records (buffer.memory)
     #[arg(long, value_name = "BYTES")]
     max_memory_bytes: Option<String>,
-    /// max.block.ms
+    /// Maximum wait for metadata or buffer space (max.block.ms)
     #[arg(long, value_name = "MS")]
     max_block_ms: Option<String>,
-    /// retries
+    /// Maximum number of retries per batch (retries)
     #[arg(long, value_name = "COUNT")]
     message_send_max_retries: Option<String>,
-    /// retry.backoff.ms
+    /// Delay before a retry (retry.backoff.ms)
     #[arg(long, value_name = "MS")]
     retry_backoff_ms: Option<String>,
-    /// request.timeout.ms
+    /// Timeout for each request (request.timeout.ms)
     #[arg(long, value_name = "MS")]
     request_timeout_ms: Option<String>,
-    /// metadata.max.age.ms
+    /// Interval between metadata refreshes (metadata.max.age.ms)
     #[arg(long, value_name = "MS")]
     metadata_expiry_ms: Option<String>,
 }
@@ -90,54 +92,56 @@ impl ProduceArguments {
             ("request.timeout.ms", &tuning.request_timeout_ms),
             ("metadata.max.age.ms", &tuning.metadata_expiry_ms),
         ];
-        let set = keys.into_iter();
-        set.filter_map(|(key, value)| Some((key, value.as_deref()?)))
+        keys.into_iter()
+            .filter_map(|(key, value)| Some((key, value.as_deref()?)))
             .collect()
     }
 }
 
-/// Runs the command.
+/// Runs `milena produce`.
 pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let file = arguments.reader_config.as_deref();
         let properties = properties_of(file, &arguments.reader_property)?;
         let reader = LineReader::new(&properties)?;
         let producer = session.client.producer(&arguments.settings())?;
-        let sending = Sending {
+        let sender = LineSender {
             topic: &arguments.topic,
             is_sync: arguments.sync,
             reader,
             failures: mpsc::channel(),
         };
-        sending.run(session, producer).await
+        sender.run(session, producer).await
     })
 }
 
-/// Lines on their way.
-struct Sending<'a> {
+/// Sends lines and collects their failures.
+struct LineSender<'a> {
     topic: &'a str,
     is_sync: bool,
     reader: LineReader,
-    /// The numbers of lines that are not stored, and why.
+    /// The numbers of the lines that failed, with their errors.
     failures: (Failures, mpsc::Receiver<(u64, ClientError)>),
 }
 
 type Failures = mpsc::Sender<(u64, ClientError)>;
 
-impl Sending<'_> {
-    /// Sends what comes until the input ends, or somebody stops it; what was sent is stored first, unless he
-    /// stops it again.
+impl LineSender<'_> {
+    /// Sends lines until the input ends or a signal arrives, then flushes. A second signal skips
+    /// the flush.
     async fn run(self, session: &Session, producer: Producer) -> Done {
-        let mut stops = Stops::listen().map_err(|error| format!("signals: {error}"))?;
+        let mut stops =
+            Stops::listen().map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let mut lines = input::read_ahead(producer.max_request_size());
-        let (mut number, mut stopped) = (0, None);
-        let wrong = loop {
+        let mut number = 0;
+        let mut stopped = None;
+        let input_error = loop {
             let next = async {
-                let Some(some) = lines.recv().await else {
+                let Some(batch) = lines.recv().await else {
                     return Ok(false);
                 };
-                let some = some.map_err(|error| format!("line {}: {error}", number + 1))?;
-                self.send(&producer, &some, &mut number)
+                let batch = batch.map_err(|error| format!("line {}: {error}", number + 1))?;
+                self.send(&producer, &batch, &mut number)
                     .await
                     .map(|()| true)
             };
@@ -155,11 +159,12 @@ impl Sending<'_> {
                 Err(failure) => break Some(failure),
             }
         };
-        // What it says is said of each line as well.
+        // An error from `close` duplicates one of the per-line failures, so it is reported only if
+        // there are none.
         let closed = tokio::select! {
             closed = producer.close() => closed,
             (_, status) = stops.next() => {
-                session.note("milena: stopped while lines were on their way: some of the last ones may not be stored");
+                session.note("milena: stopped with records in flight; some of the last lines may not be stored");
                 return Err(Failure::stopped(status));
             }
         };
@@ -170,7 +175,7 @@ impl Sending<'_> {
         if failed.is_empty() {
             closed?;
         }
-        match (wrong, stopped) {
+        match (input_error, stopped) {
             (Some(failure), _) => Err(failure),
             (None, Some(status)) => Err(Failure::stopped(status)),
             (None, None) => Ok(()),
@@ -187,7 +192,8 @@ impl Sending<'_> {
                 record = record.header(name, *value);
             }
             producer.ready().await?;
-            let (failures, number) = (self.failures.0.clone(), *number);
+            let failures = self.failures.0.clone();
+            let number = *number;
             if self.is_sync {
                 if let Err(error) = producer.send(self.topic, record).await {
                     let _ = failures.send((number, error));
@@ -196,7 +202,7 @@ impl Sending<'_> {
             }
             producer.send_with(self.topic, record, move |stored| {
                 if let Err(error) = stored {
-                    // It is read when everything has its outcome.
+                    // The receiver is drained after the producer has closed.
                     let _ = failures.send((number, error));
                 }
             });

@@ -1,6 +1,7 @@
-//! `milena reassign`: what `kafka-reassign-partitions` does.
+//! `milena reassign`, the equivalent of `kafka-reassign-partitions.sh`.
 //!
-//! [`plan`] reads and makes the files, [`throttles`] says how fast replicas may move.
+//! [`plan`] reads and generates reassignment files, and [`throttles`] sets and clears replication
+//! throttles.
 
 mod plan;
 mod throttles;
@@ -18,63 +19,65 @@ use super::session::{self, Done, Failure, Session, SessionArguments, read_json};
 use milena_client::{LogDirDescription, PartitionReassignment, TopicPartitionInfo};
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 
-/// How often it is looked whether a replica is there that is to lie in a certain directory.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// The retry interval for a log directory move whose replica does not exist yet.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What is to be done with which replicas. Without an action those that move are listed.
+/// The arguments of `milena reassign`.
 #[derive(Debug, Args)]
 pub(super) struct ReassignArguments {
-    /// List the partitions whose replicas move
+    /// List the reassignments in progress (default)
     #[arg(long, group = "action")]
     list: bool,
-    /// Have replicas move as a file says
+    /// Start the reassignments in --reassignment-json-file
     #[arg(long, group = "action")]
     execute: bool,
-    /// Tell how far the moves of a file are
+    /// Show the progress of the reassignments in the file, and clear the throttles once all are
+    /// complete
     #[arg(long, group = "action")]
     verify: bool,
-    /// Stop the moves of a file
+    /// Cancel the reassignments in the file
     #[arg(long, group = "action")]
     cancel: bool,
-    /// Print a file that spreads topics over brokers
+    /// Propose a reassignment that spreads topics over the brokers in --broker-list
     #[arg(long, group = "action", requires_all = ["topics_to_move_json_file", "broker_list"])]
     generate: bool,
-    /// {"version":1,"partitions":[{"topic":"letters","partition":0,"replicas":[1,2]}]}
+    /// Reassignment file:
+    /// {"version":1,"partitions":[{"topic":"orders","partition":0,"replicas":[1,2]}]}
     #[arg(long, value_name = "FILE")]
     reassignment_json_file: Option<PathBuf>,
-    /// {"version":1,"topics":[{"topic":"letters"}]}
+    /// With --generate, a file with the topics to move: {"version":1,"topics":[{"topic":"orders"}]}
     #[arg(long, value_name = "FILE")]
     topics_to_move_json_file: Option<PathBuf>,
-    /// The brokers that are to have them, with commas in between
+    /// With --generate, the comma-separated IDs of the target brokers
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     broker_list: Vec<i32>,
-    /// Begin although others move
+    /// Start even if other reassignments are in progress
     #[arg(long)]
     additional: bool,
-    /// Refuse to change how many replicas partitions have
+    /// Reject reassignments that change a partition's replication factor
     #[arg(long)]
     disallow_replication_factor_change: bool,
-    /// How long replicas may take until they are in the directories that a file names, in milliseconds
+    /// Maximum wait, in milliseconds, for log directory moves to start
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     timeout: u64,
-    /// Spread replicas over brokers, whatever racks they are in
+    /// Ignore broker racks when generating a reassignment
     #[arg(long)]
     disable_rack_aware: bool,
-    /// The most bytes a second that replicas may take and give on each broker while they move; with
-    /// --additional, also those that move already
+    /// Limit the replication traffic of the moving replicas, in bytes per second per broker. With
+    /// --additional, also applies to reassignments in progress
     #[arg(long, value_name = "BYTES", allow_hyphen_values = true, default_value_t = -1, hide_default_value = true)]
     throttle: i64,
-    /// The most bytes a second that replicas may write that move between directories of a broker
+    /// Limit moves between the log directories of a broker, in bytes per second
     #[arg(long, value_name = "BYTES", allow_hyphen_values = true, default_value_t = -1, hide_default_value = true)]
     replica_alter_log_dirs_throttle: i64,
-    /// Leave throttles as they are when nothing moves any more
+    /// Do not clear the throttles after --verify or --cancel
     #[arg(long)]
     preserve_throttles: bool,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Runs the command.
+/// Runs `milena reassign`.
 pub(super) fn run(arguments: &ReassignArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         if arguments.generate {
@@ -84,7 +87,9 @@ pub(super) fn run(arguments: &ReassignArguments) -> ExitCode {
             return list(session).await;
         }
         let path = arguments.reassignment_json_file.as_ref();
-        let plan = Plan::read(path.ok_or("which ones? Add --reassignment-json-file FILE")?)?;
+        let plan = Plan::read(
+            path.ok_or("no reassignment specified; add --reassignment-json-file FILE")?,
+        )?;
         if arguments.execute {
             execute(session, arguments, plan).await
         } else if arguments.cancel {
@@ -115,25 +120,30 @@ async fn list(session: &Session) -> Done {
         session.print("No partition reassignments found.\n");
         return Ok(());
     }
-    let lines = moving.iter().map(|(at, moving)| {
-        let more = |what, brokers: &[BrokerId]| match brokers.is_empty() {
-            true => String::new(),
-            false => format!("  {what}: {}.", ids(brokers)),
-        };
-        let (adding, removing) = (&moving.adding_replicas, &moving.removing_replicas);
-        let (adding, removing) = (more("adding", adding), more("removing", removing));
-        format!(
-            "{}: replicas: {}.{adding}{removing}\n",
-            name(at),
-            ids(&moving.replicas)
-        )
-    });
-    let lines: String = lines.collect();
+    let lines: String = moving
+        .iter()
+        .map(|(at, moving)| {
+            let more = |label, brokers: &[BrokerId]| {
+                if brokers.is_empty() {
+                    String::new()
+                } else {
+                    format!("  {label}: {}.", ids(brokers))
+                }
+            };
+            let adding = more("adding", &moving.adding_replicas);
+            let removing = more("removing", &moving.removing_replicas);
+            format!(
+                "{}: replicas: {}.{adding}{removing}\n",
+                name(at),
+                ids(&moving.replicas)
+            )
+        })
+        .collect();
     session.print(&format!("Current partition reassignments:\n{lines}"));
     Ok(())
 }
 
-/// The partitions of topics as they are.
+/// Returns the current partitions of `topics`.
 async fn described(
     session: &Session,
     topics: impl IntoIterator<Item = String>,
@@ -149,23 +159,29 @@ async fn described(
 }
 
 fn replicas(topics: &BTreeMap<String, Vec<TopicPartitionInfo>>) -> Replicas {
-    let partitions = topics.iter().flat_map(|(topic, partitions)| {
-        let at = |info: &TopicPartitionInfo| TopicPartition::new(topic.as_str(), info.partition);
-        partitions
-            .iter()
-            .map(move |info| (at(info), info.replicas.clone()))
-    });
-    partitions.collect()
+    topics
+        .iter()
+        .flat_map(|(topic, partitions)| {
+            let at =
+                |info: &TopicPartitionInfo| TopicPartition::new(topic.as_str(), info.partition);
+            partitions
+                .iter()
+                .map(move |info| (at(info), info.replicas.clone()))
+        })
+        .collect()
 }
 
-/// The file that brings replicas back to where they are now; into any directory of a broker that does not tell.
-async fn way_back(session: &Session, current: &Replicas) -> Value {
+/// Returns the rollback file for the current assignment. Log directories that a broker does not
+/// report become `any`.
+async fn rollback_plan(session: &Session, current: &Replicas) -> Value {
     let mut directories = Directories::new();
-    let told = session.admin.describe_log_dirs(None).await;
-    for (broker, found) in told.into_iter().flatten() {
+    let results = session.admin.describe_log_dirs(None).await;
+    for (broker, found) in results.into_iter().flatten() {
         for directory in found.into_iter().flatten() {
-            let replicas = directory.replicas.into_iter();
-            let replicas = replicas.filter(|(_, replica)| !replica.is_future);
+            let replicas = directory
+                .replicas
+                .into_iter()
+                .filter(|(_, replica)| !replica.is_future);
             directories.extend(replicas.map(|(at, _)| ((broker, at), directory.path.clone())));
         }
     }
@@ -174,22 +190,25 @@ async fn way_back(session: &Session, current: &Replicas) -> Value {
 
 async fn generate(session: &Session, arguments: &ReassignArguments) -> Done {
     let path = arguments.topics_to_move_json_file.as_ref();
-    let path = path.ok_or("which topics? Add --topics-to-move-json-file FILE")?;
+    let path = path.ok_or("no topics specified; add --topics-to-move-json-file FILE")?;
     let file = read_json(path)?;
     let topics = file.get("topics").and_then(Value::as_array);
-    let topics = topics.into_iter().flatten();
-    let topics = topics.filter_map(|topic| Some(topic.get("topic")?.as_str()?.to_owned()));
+    let topics = topics
+        .into_iter()
+        .flatten()
+        .filter_map(|topic| Some(topic.get("topic")?.as_str()?.to_owned()));
     let topics = described(session, topics).await?;
     if topics.is_empty() {
-        return Err(format!("{} names no `topics`", path.display()).into());
+        return Err(format!("{} lists no `topics`", path.display()).into());
     }
     let nodes = session.admin.describe_cluster(false).await?.nodes;
     let rack = |id: &i32| {
         let node = nodes.iter().find(|node| node.id == BrokerId(*id));
         node.and_then(|node| node.rack.clone())
     };
-    let brokers = arguments.broker_list.iter();
-    let brokers: Vec<_> = brokers
+    let brokers: Vec<_> = arguments
+        .broker_list
+        .iter()
         .map(|id| {
             (
                 BrokerId(*id),
@@ -202,9 +221,11 @@ async fn generate(session: &Session, arguments: &ReassignArguments) -> Done {
         .iter()
         .filter(|(id, _)| nodes.iter().all(|node| node.id != *id))
     {
-        session.note(&format!("warning: no broker {id} runs in this cluster"));
+        session.note(&format!(
+            "warning: broker {id} is not a live broker of this cluster"
+        ));
     }
-    let current = way_back(session, &replicas(&topics)).await;
+    let current = rollback_plan(session, &replicas(&topics)).await;
     let proposed = to_json(&proposed, &Directories::new());
     let lines = format!(
         "Current partition replica assignment\n{current}\n\nProposed partition reassignment configuration\n{proposed}"
@@ -216,33 +237,38 @@ async fn generate(session: &Session, arguments: &ReassignArguments) -> Done {
 async fn execute(session: &Session, arguments: &ReassignArguments, plan: Plan) -> Done {
     let moving = session.admin.list_partition_reassignments(None).await?;
     if !moving.is_empty() && !arguments.additional {
-        return Err("other partitions move already: wait for them, or add --additional".into());
+        return Err(
+            "other reassignments are in progress; wait for them, or add --additional".into(),
+        );
     }
     let topics = plan.replicas.keys().map(|at| at.topic.to_string());
     let mut current = replicas(&described(session, topics).await?);
     current.retain(|at, _| plan.replicas.contains_key(at));
     session.print(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during rollback\n",
-        way_back(session, &current).await
+        rollback_plan(session, &current).await
     ));
-    let moves = plan.replicas.iter();
-    let moves: BTreeMap<_, _> = moves
+    let moves: BTreeMap<_, _> = plan
+        .replicas
+        .iter()
         .map(|(at, ids)| (at.clone(), Some(ids.clone())))
         .collect();
     throttle(session, arguments, &current, &plan).await?;
     let may_change = !arguments.disallow_replication_factor_change;
     let mut started = Vec::new();
-    let told = session
+    for (at, result) in session
         .admin
-        .alter_partition_reassignments(moves, may_change);
-    for (at, result) in told.await? {
+        .alter_partition_reassignments(moves, may_change)
+        .await?
+    {
         match result {
             Ok(()) => started.push(name(&at)),
             Err(error) => session.failed(name(&at), &error),
         }
     }
     if !started.is_empty() {
-        let (all, plural) = (started.join(","), if started.len() > 1 { "s" } else { "" });
+        let all = started.join(",");
+        let plural = if started.len() > 1 { "s" } else { "" };
         session.print(&format!(
             "Successfully started partition reassignment{plural} for {all}\n"
         ));
@@ -250,17 +276,15 @@ async fn execute(session: &Session, arguments: &ReassignArguments, plan: Plan) -
     choose_directories(session, plan, Duration::from_millis(arguments.timeout)).await
 }
 
-/// Sets the throttles that were asked for.
+/// Sets the requested throttles.
 async fn throttle(
     session: &Session,
     arguments: &ReassignArguments,
     current: &Replicas,
     plan: &Plan,
 ) -> Done {
-    let (rate, directories) = (
-        arguments.throttle,
-        arguments.replica_alter_log_dirs_throttle,
-    );
+    let rate = arguments.throttle;
+    let directories = arguments.replica_alter_log_dirs_throttle;
     if rate < 0 && directories < 0 {
         return Ok(());
     }
@@ -277,10 +301,10 @@ async fn throttle(
     Ok(())
 }
 
-/// Has replicas go to the directories that were named, as soon as they are there.
+/// Moves replicas to the plan's log directories, retrying until each replica exists on its broker.
 async fn choose_directories(session: &Session, plan: Plan, timeout: Duration) -> Done {
     let mut open = plan.directories;
-    let mut rounds = timeout.as_millis() / LOOK_AGAIN.as_millis();
+    let mut rounds = timeout.as_millis() / RETRY_INTERVAL.as_millis();
     while !open.is_empty() {
         for (replica, result) in session.admin.alter_replica_log_dirs(open.clone()).await? {
             let (broker, at) = &replica;
@@ -301,7 +325,7 @@ async fn choose_directories(session: &Session, plan: Plan, timeout: Duration) ->
         }
         rounds = rounds.saturating_sub(1);
         if !open.is_empty() {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
     Ok(())
@@ -309,15 +333,19 @@ async fn choose_directories(session: &Session, plan: Plan, timeout: Duration) ->
 
 async fn cancel(session: &Session, arguments: &ReassignArguments, plan: Plan) -> Done {
     let moving = session.admin.list_partition_reassignments(None).await?;
-    let moves = plan.replicas.keys().filter(|at| moving.contains_key(at));
-    let moves: BTreeMap<_, _> = moves.map(|at| (at.clone(), None)).collect();
+    let moves: BTreeMap<_, _> = plan
+        .replicas
+        .keys()
+        .filter(|at| moving.contains_key(at))
+        .map(|at| (at.clone(), None))
+        .collect();
     if moves.is_empty() {
         session.print("None of the specified partition reassignments are active.\n");
         return Ok(());
     }
-    let told = session.admin.alter_partition_reassignments(moves, true);
+    let results = session.admin.alter_partition_reassignments(moves, true);
     let mut cancelled = Vec::new();
-    for (at, result) in told.await? {
+    for (at, result) in results.await? {
         match result {
             Ok(()) => cancelled.push(name(&at)),
             Err(error) => session.failed(name(&at), &error),
@@ -327,9 +355,10 @@ async fn cancel(session: &Session, arguments: &ReassignArguments, plan: Plan) ->
     session.print(&format!(
         "Successfully cancelled partition reassignments for: {all}\n"
     ));
-    match arguments.preserve_throttles {
-        true => Ok(()),
-        false => throttles::clear(session, &plan.replicas).await,
+    if arguments.preserve_throttles {
+        Ok(())
+    } else {
+        throttles::clear(session, &plan.replicas).await
     }
 }
 
@@ -348,7 +377,7 @@ async fn verify(session: &Session, arguments: &ReassignArguments, plan: Plan) ->
     throttles::clear(session, &plan.replicas).await
 }
 
-/// Tells whether replicas are in the directories that were named; answers whether some are on their way.
+/// Prints the status of each log directory move, and returns whether any is still in progress.
 async fn verify_directories(session: &Session, plan: &Plan) -> Result<bool, Failure> {
     if plan.directories.is_empty() {
         return Ok(false);
@@ -360,8 +389,8 @@ async fn verify_directories(session: &Session, plan: &Plan) -> Result<bool, Fail
     for ((broker, at), path) in &plan.directories {
         let directories = found.get(broker).and_then(|found| found.as_ref().ok());
         let directories = directories.map_or(&[][..], Vec::as_slice);
-        session.print(&place(*broker, at, path, directories));
-        let mut replicas = directories.iter().filter_map(|one| one.replicas.get(at));
+        session.print(&directory_status(*broker, at, path, directories));
+        let mut replicas = directories.iter().filter_map(|item| item.replicas.get(at));
         is_moving |= replicas.any(|replica| replica.is_future);
     }
     Ok(is_moving)
@@ -386,7 +415,7 @@ fn progress(
     }
 }
 
-fn place(
+fn directory_status(
     broker: BrokerId,
     at: &TopicPartition,
     path: &str,
@@ -394,12 +423,11 @@ fn place(
 ) -> String {
     let name = name(at);
     let found = |is_future: bool| {
-        let mut directories = directories.iter();
-        let found = directories.find(|one| {
-            let replica = one.replicas.get(at);
+        let found = directories.iter().find(|item| {
+            let replica = item.replicas.get(at);
             replica.is_some_and(|replica| replica.is_future == is_future)
         });
-        found.map(|one| one.path.as_str())
+        found.map(|item| item.path.as_str())
     };
     match (found(false), found(true)) {
         (_, Some(future)) if future == path => {

@@ -1,4 +1,5 @@
-//! A reassignment: which brokers are to have which partitions, and in which of their directories.
+//! Reads, writes and generates reassignment plans: the replicas of each partition and their log
+//! directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,35 +10,36 @@ use crate::cli::partition_files::{self, Entry};
 use milena_client::TopicPartitionInfo;
 use milena_wire::model::{BrokerId, TopicPartition};
 
-/// Any directory will do.
+/// The `log_dirs` entry that lets the broker choose.
 const ANY: &str = "any";
 
-/// The replicas of partitions, the preferred leader first.
+/// The replicas of each partition, preferred leader first.
 pub(super) type Replicas = BTreeMap<TopicPartition, Vec<BrokerId>>;
 
-/// The log directories of replicas.
+/// The log directory of each replica.
 pub(super) type Directories = BTreeMap<(BrokerId, TopicPartition), String>;
 
-/// See the module.
+/// The contents of a reassignment file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) replicas: Replicas,
-    /// Directories that were named.
+    /// Only the directories that are not `any`.
     pub(super) directories: Directories,
 }
 
 impl Plan {
-    /// Reads a file as Kafka's tool has it. The error is a sentence.
+    /// Reads a reassignment file in the format of Kafka's tool.
     pub(super) fn read(path: &Path) -> Result<Plan, String> {
         let mut plan = Plan::default();
         for entry in partition_files::read(path)? {
             let name = format!("{}-{}", entry.at.topic, entry.at.partition);
-            let wrong = |why| format!("{}: {name} {why}", path.display());
-            plan.add(entry).map_err(wrong)?;
+            let invalid = |why| format!("{}: {name} {why}", path.display());
+            plan.add(entry).map_err(invalid)?;
         }
-        match plan.replicas.is_empty() {
-            true => Err(format!("{} names no partitions", path.display())),
-            false => Ok(plan),
+        if plan.replicas.is_empty() {
+            Err(format!("{} lists no partitions", path.display()))
+        } else {
+            Ok(plan)
         }
     }
 
@@ -45,15 +47,16 @@ impl Plan {
         let replicas = entry.field("replicas").and_then(Value::as_array);
         let id = |value: &Value| Some(BrokerId(i32::try_from(value.as_i64()?).ok()?));
         let replicas = replicas.and_then(|ids| ids.iter().map(id).collect::<Option<Vec<_>>>());
-        let replicas = replicas.filter(|ids| !ids.is_empty());
-        let replicas = replicas.ok_or("has no list `replicas` of broker ids")?;
+        let replicas = replicas
+            .filter(|ids| !ids.is_empty())
+            .ok_or("needs a non-empty `replicas` array of broker ids")?;
         if replicas.iter().collect::<BTreeSet<_>>().len() < replicas.len() {
-            return Err("names a broker twice");
+            return Err("lists a broker twice");
         }
         let directories = entry.field("log_dirs").and_then(Value::as_array);
         let directories = directories.map_or(&[][..], Vec::as_slice);
         if !directories.is_empty() && directories.len() != replicas.len() {
-            return Err("has another number of `log_dirs` than of `replicas`");
+            return Err("must have as many `log_dirs` as `replicas`");
         }
         for (broker, directory) in replicas.iter().zip(directories) {
             let path = directory.as_str().unwrap_or(ANY);
@@ -67,7 +70,7 @@ impl Plan {
     }
 }
 
-/// The file that brings about this assignment.
+/// Returns the reassignment file for an assignment.
 pub(super) fn to_json(replicas: &Replicas, directories: &Directories) -> Value {
     let partitions = replicas.iter().map(|(at, brokers)| {
         let directory = |id: &BrokerId| {
@@ -85,32 +88,29 @@ pub(super) fn to_json(replicas: &Replicas, directories: &Directories) -> Value {
     json!({"version": 1, "partitions": partitions.collect::<Vec<_>>()})
 }
 
-/// A broker and the rack it is in.
-pub(super) type Place = (BrokerId, Option<String>);
+/// A broker and its rack.
+pub(super) type BrokerRack = (BrokerId, Option<String>);
 
-/// Spreads partitions over brokers: each leads as many as any other, those of one that fails go to different
-/// ones, and the replicas of a partition are in as many racks as there are.
+/// Distributes partitions over `brokers`. Leaders are balanced, the partitions of a failed broker
+/// fail over to different brokers, and each partition's replicas span as many racks as possible.
 pub(super) fn spread(
     topics: &BTreeMap<String, Vec<TopicPartitionInfo>>,
-    brokers: &[Place],
+    brokers: &[BrokerRack],
 ) -> Result<Replicas, String> {
     let without = brokers.iter().filter(|(_, rack)| rack.is_none()).count();
     if without > 0 && without < brokers.len() {
-        return Err(
-            "some of these brokers have a rack and some have none: add --disable-rack-aware"
-                .to_owned(),
-        );
+        return Err("only some of these brokers have a rack; add --disable-rack-aware".to_owned());
     }
-    let brokers = through_racks(brokers);
+    let brokers = alternate_racks(brokers);
     let mut spread = Replicas::new();
     let mut first = 0;
     for (topic, partitions) in topics {
         for info in partitions {
             let count = info.replicas.len();
             if count > brokers.len() {
-                let room = brokers.len();
+                let available = brokers.len();
                 return Err(format!(
-                    "{topic} has {count} replicas, and there are {room} brokers"
+                    "{topic} has {count} replicas, but --broker-list has only {available} brokers"
                 ));
             }
             let at = TopicPartition::new(topic.as_str(), info.partition);
@@ -121,37 +121,44 @@ pub(super) fn spread(
     Ok(spread)
 }
 
-/// The brokers in an order that goes from rack to rack.
-fn through_racks(brokers: &[Place]) -> Vec<&Place> {
+/// Orders the brokers so that their racks alternate.
+fn alternate_racks(brokers: &[BrokerRack]) -> Vec<&BrokerRack> {
     let mut racks = BTreeMap::<&Option<String>, usize>::new();
-    let rounds = brokers.iter().map(|place| {
-        let round = racks.entry(&place.1).or_default();
-        *round += 1;
-        (*round, place)
-    });
-    let mut rounds: Vec<_> = rounds.collect();
+    let mut rounds: Vec<_> = brokers
+        .iter()
+        .map(|broker| {
+            let round = racks.entry(&broker.1).or_default();
+            *round += 1;
+            (*round, broker)
+        })
+        .collect();
     rounds.sort_by_key(|(round, _)| *round);
-    rounds.into_iter().map(|(_, place)| place).collect()
+    rounds.into_iter().map(|(_, broker)| broker).collect()
 }
 
-/// The replicas of the partition that is the `first`th: each in the rack that has fewest of them so far.
-fn replicas(brokers: &[&Place], first: usize, count: usize) -> Vec<BrokerId> {
-    // The followers begin one further with each round.
+/// Chooses the replicas for partition number `first`. Each replica goes to the rack that has the
+/// fewest so far.
+fn replicas(brokers: &[&BrokerRack], first: usize, count: usize) -> Vec<BrokerId> {
+    // Shift the followers by one on each pass over the brokers.
     let shift = first / brokers.len();
     let followers = (0..brokers.len().saturating_sub(1))
         .map(|next| (first + 1 + (next + shift) % (brokers.len() - 1)) % brokers.len());
-    let order = std::iter::once(first % brokers.len()).chain(followers);
-    let mut left: Vec<&Place> = order.filter_map(|at| brokers.get(at).copied()).collect();
-    let mut chosen: Vec<&Place> = Vec::new();
+    let mut left: Vec<&BrokerRack> = std::iter::once(first % brokers.len())
+        .chain(followers)
+        .filter_map(|at| brokers.get(at).copied())
+        .collect();
+    let mut chosen: Vec<&BrokerRack> = Vec::new();
     while chosen.len() < count && !left.is_empty() {
-        let in_rack = |place: &Place| {
-            let chosen = chosen
+        let in_rack = |broker: &BrokerRack| {
+            chosen
                 .iter()
-                .filter(|other| place.1.is_some() && other.1 == place.1);
-            chosen.count()
+                .filter(|other| broker.1.is_some() && other.1 == broker.1)
+                .count()
         };
-        let ranked = left.iter().enumerate();
-        let next = ranked.min_by_key(|(at, place)| (in_rack(place), *at));
+        let next = left
+            .iter()
+            .enumerate()
+            .min_by_key(|(at, broker)| (in_rack(broker), *at));
         let next = next.map_or(0, |(at, _)| at);
         chosen.push(left.remove(next));
     }
@@ -163,10 +170,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicas_are_in_different_racks_and_leaders_everywhere() {
+    fn replicas_span_racks_and_leaders_are_balanced() {
         let racks = [(1, "a"), (2, "a"), (3, "b"), (4, "b")];
         let brokers = racks.map(|(id, rack)| (BrokerId(id), Some(rack.to_owned())));
-        let brokers = through_racks(&brokers)
+        let brokers = alternate_racks(&brokers)
             .into_iter()
             .cloned()
             .collect::<Vec<_>>();
@@ -174,7 +181,7 @@ mod tests {
             brokers.iter().map(|(id, _)| id.0).collect::<Vec<_>>(),
             [1, 3, 2, 4]
         );
-        let brokers: Vec<&Place> = brokers.iter().collect();
+        let brokers: Vec<&BrokerRack> = brokers.iter().collect();
         let placed: Vec<_> = (0..8).map(|first| replicas(&brokers, first, 2)).collect();
         let rack = |id: &BrokerId| (id.0 - 1) / 2;
         for replicas in &placed {

@@ -1,7 +1,7 @@
-//! How fast replicas may move: set before a reassignment begins, taken away when nothing moves any more.
+//! Sets replication throttles before a reassignment and clears them after it.
 //!
-//! A throttle is a rate on each broker that takes part, and on each topic the list of the replicas that it is
-//! for. Invariant: replicas in sync are never in such a list as followers.
+//! A throttle consists of a rate on each participating broker and a list of throttled replicas on
+//! each topic. Existing replicas are never throttled as followers, so they stay in the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,12 +28,13 @@ async fn alter(session: &Session, changes: Changes) -> Done {
     }
     let altered = session.admin.incremental_alter_configs(changes, false);
     for (resource, altered) in altered.await? {
-        altered.map_err(|error| format!("the throttle of {}: {error}", resource.name))?;
+        altered
+            .map_err(|error| format!("cannot update the throttle of {}: {error}", resource.name))?;
     }
     Ok(())
 }
 
-/// Replicas that move between brokers take and give at most `rate` bytes a second on each.
+/// Limits the reassignment traffic on each participating broker to `rate` bytes per second.
 pub(super) async fn between_brokers(
     session: &Session,
     current: &Replicas,
@@ -57,7 +58,7 @@ pub(super) async fn between_brokers(
     Ok(())
 }
 
-/// Replicas that move between directories of these brokers write at most `rate` bytes a second.
+/// Limits moves between the log directories of `brokers` to `rate` bytes per second.
 pub(super) async fn between_directories(
     session: &Session,
     brokers: BTreeSet<BrokerId>,
@@ -72,24 +73,23 @@ pub(super) async fn between_directories(
     Ok(())
 }
 
-/// Takes every throttle away, of all brokers and of the topics of these partitions.
+/// Clears the throttles of all brokers and of the topics of `partitions`.
 pub(super) async fn clear(session: &Session, partitions: &Replicas) -> Done {
     let cluster = session.admin.describe_cluster(false).await?;
     let brokers: BTreeSet<BrokerId> = cluster.nodes.iter().map(|node| node.id).collect();
     let topics: BTreeSet<String> = partitions.keys().map(|at| at.topic.to_string()).collect();
     let deleted = |keys: &[&str]| {
-        let keys = keys
-            .iter()
-            .map(|key| ((*key).to_owned(), AlterConfigOp::Delete));
-        keys.collect::<BTreeMap<_, _>>()
+        keys.iter()
+            .map(|key| ((*key).to_owned(), AlterConfigOp::Delete))
+            .collect::<BTreeMap<_, _>>()
     };
     let ids: Vec<String> = brokers.iter().map(ToString::to_string).collect();
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     session.print(&format!(
         "\nClearing broker-level throttles on {} {}\nClearing topic-level throttles on {} {}\n",
-        some(ids.len(), "broker"),
+        plural(ids.len(), "broker"),
         ids.join(","),
-        some(names.len(), "topic"),
+        plural(names.len(), "topic"),
         names.join(",")
     ));
     let rates = deleted(&[LEADER_RATE, FOLLOWER_RATE, DIRECTORY_RATE]);
@@ -106,29 +106,30 @@ fn set(value: &impl ToString) -> AlterConfigOp {
     AlterConfigOp::Set(value.to_string())
 }
 
-fn some(count: usize, what: &str) -> String {
-    format!("{what}{}", if count == 1 { "" } else { "s" })
+fn plural(count: usize, label: &str) -> String {
+    format!("{label}{}", if count == 1 { "" } else { "s" })
 }
 
-/// The replicas of a topic that give, and those that take, as the lists are written.
+/// A topic's throttled leader and follower replicas, as `partition:broker` entries.
 type Lists = [Vec<String>; 2];
 
-/// The brokers that take part, and the lists of each topic.
+/// Returns the participating brokers and the throttled replicas of each topic.
 fn throttled(
     current: &Replicas,
     wanted: &Replicas,
 ) -> (BTreeSet<BrokerId>, BTreeMap<String, Lists>) {
-    let (mut brokers, mut lists) = (BTreeSet::new(), BTreeMap::<String, Lists>::new());
+    let mut brokers = BTreeSet::new();
+    let mut lists = BTreeMap::<String, Lists>::new();
     for (at, wanted) in wanted {
         let sources = current.get(at).map_or(&[][..], Vec::as_slice);
-        let mut takers = wanted.iter().filter(|id| !sources.contains(id)).peekable();
-        if takers.peek().is_none() {
+        let mut destinations = wanted.iter().filter(|id| !sources.contains(id)).peekable();
+        if destinations.peek().is_none() {
             continue;
         }
         let name = |at: &TopicPartition, id: &BrokerId| format!("{}:{id}", at.partition);
         let [leaders, followers] = lists.entry(at.topic.to_string()).or_default();
         leaders.extend(sources.iter().map(|id| name(at, id)));
-        followers.extend(takers.map(|id| name(at, id)));
+        followers.extend(destinations.map(|id| name(at, id)));
         brokers.extend(sources.iter().chain(wanted));
     }
     (brokers, lists)
@@ -139,15 +140,17 @@ mod tests {
     use super::*;
 
     fn replicas(partitions: &[(i32, &[i32])]) -> Replicas {
-        let replicas = partitions.iter().map(|(partition, ids)| {
-            let ids = ids.iter().map(|id| BrokerId(*id)).collect();
-            (TopicPartition::new("letters", *partition), ids)
-        });
-        replicas.collect()
+        partitions
+            .iter()
+            .map(|(partition, ids)| {
+                let ids = ids.iter().map(|id| BrokerId(*id)).collect();
+                (TopicPartition::new("letters", *partition), ids)
+            })
+            .collect()
     }
 
     #[test]
-    fn who_has_a_replica_gives_and_who_gets_one_takes() {
+    fn current_replicas_are_throttled_as_leaders_and_new_ones_as_followers() {
         let current = replicas(&[(0, &[1, 2]), (1, &[2, 3])]);
         let wanted = replicas(&[(0, &[1, 4]), (1, &[3, 2])]);
         let (brokers, lists) = throttled(&current, &wanted);

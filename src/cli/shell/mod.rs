@@ -1,6 +1,4 @@
-//! `milena shell`: a cluster as a tree of directories, to be walked through.
-//!
-//! [`tree`] asks the cluster for what is looked at. Invariant: nothing is changed.
+//! `milena shell`: a read-only browser that presents cluster metadata as a directory tree.
 
 mod tree;
 
@@ -14,35 +12,35 @@ use self::tree::Node;
 use super::session::{self, Done, Failure, Session, SessionArguments};
 
 const HELP: &str = "\
-ls [PATH]     list what is there
-cat PATH      show a file
-tree [PATH]   show everything below, with files
-cd [PATH]     go there
-pwd           say where you are
-exit          leave
+ls [PATH]     list a directory
+cat PATH      print a file
+tree [PATH]   print a directory recursively, with file contents
+cd [PATH]     change the current directory
+pwd           print the current directory
+exit          leave the shell
 ";
 
-/// Where one begins, or what is done at once.
+/// The arguments of `milena shell`.
 #[derive(Debug, Args)]
 pub(super) struct ShellArguments {
-    /// A command, such as: ls /brokers; without one they are read from standard input
+    /// Command to run, such as ls /brokers [default: read commands from standard input]
     #[arg(value_name = "COMMAND")]
     command: Vec<String>,
     #[command(flatten)]
     session: SessionArguments,
 }
 
-/// Runs the command.
+/// Runs `milena shell`.
 pub(super) fn run(arguments: &ShellArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let mut place = Vec::new();
+        let mut current = Vec::new();
         if !arguments.command.is_empty() {
-            return obey(session, &mut place, &arguments.command.join(" ")).await;
+            return execute(session, &mut current, &arguments.command.join(" ")).await;
         }
         let is_terminal = std::io::stdin().is_terminal();
         loop {
             if is_terminal {
-                session.print(&format!("/{}> ", place.join("/")));
+                session.print(&format!("/{}> ", current.join("/")));
             }
             let mut line = String::new();
             let read = std::io::stdin().lock().read_line(&mut line);
@@ -52,19 +50,20 @@ pub(super) fn run(arguments: &ShellArguments) -> ExitCode {
             if matches!(line.trim(), "exit" | "quit") {
                 return Ok(());
             }
-            match obey(session, &mut place, &line).await {
+            match execute(session, &mut current, &line).await {
                 Err(failure) if is_terminal => session.note(&failure.to_string()),
-                told => told?,
+                result => result?,
             }
         }
     })
 }
 
-/// Where a path leads from a place.
-fn resolve(place: &[String], path: &str) -> Vec<String> {
-    let mut found = match path.starts_with('/') {
-        true => Vec::new(),
-        false => place.to_vec(),
+/// Resolves `path` relative to the current directory.
+fn resolve(current: &[String], path: &str) -> Vec<String> {
+    let mut found = if path.starts_with('/') {
+        Vec::new()
+    } else {
+        current.to_vec()
     };
     for part in path.split('/') {
         match part {
@@ -76,12 +75,12 @@ fn resolve(place: &[String], path: &str) -> Vec<String> {
     found
 }
 
-async fn obey(session: &Session, place: &mut Vec<String>, line: &str) -> Done {
+async fn execute(session: &Session, current: &mut Vec<String>, line: &str) -> Done {
     let mut words = line.split_whitespace();
     let Some(command) = words.next() else {
         return Ok(());
     };
-    let path = resolve(place, words.next().unwrap_or("."));
+    let path = resolve(current, words.next().unwrap_or("."));
     match command {
         "ls" => session.print(&listing(&find(session, &path).await?, &path)),
         "cat" => match find(session, &path).await? {
@@ -90,17 +89,17 @@ async fn obey(session: &Session, place: &mut Vec<String>, line: &str) -> Done {
         },
         "tree" => session.print(&branches(&find(session, &path).await?, 0)),
         "cd" => match find(session, &path).await? {
-            Node::Directory(_) => *place = path,
+            Node::Directory(_) => *current = path,
             Node::File(_) => return Err(format!("/{} is a file", path.join("/")).into()),
         },
-        "pwd" => session.print(&format!("/{}\n", place.join("/"))),
+        "pwd" => session.print(&format!("/{}\n", current.join("/"))),
         "help" | "man" => session.print(HELP),
-        other => return Err(format!("{other} is no command here; help lists them").into()),
+        other => return Err(format!("unknown command {other}; type help for the list").into()),
     }
     Ok(())
 }
 
-/// What lies at a path.
+/// Loads the node at `path`.
 async fn find(session: &Session, path: &[String]) -> Result<Node, Failure> {
     let mut node = tree::load(session, path).await?;
     for name in path {
@@ -108,7 +107,7 @@ async fn find(session: &Session, path: &[String]) -> Result<Node, Failure> {
             Node::Directory(mut names) => names.remove(name),
             Node::File(_) => None,
         };
-        node = below.ok_or_else(|| format!("there is no /{}", path.join("/")))?;
+        node = below.ok_or_else(|| format!("/{} does not exist", path.join("/")))?;
     }
     Ok(node)
 }
@@ -120,7 +119,7 @@ fn listing(node: &Node, path: &[String]) -> String {
     }
 }
 
-/// A file's text: what is a text in itself goes without quotes.
+/// Formats a file's contents. Strings are printed without quotes.
 fn text(value: &Value) -> String {
     match value {
         Value::String(text) => milena_wire::model::shown(text).to_string(),
@@ -133,11 +132,13 @@ fn branches(node: &Node, depth: usize) -> String {
         return String::new();
     };
     let indent = "  ".repeat(depth);
-    let lines = names.iter().map(|(name, node)| match node {
-        Node::File(value) => format!("{indent}{name}: {}\n", text(value)),
-        Node::Directory(_) => format!("{indent}{name}/\n{}", branches(node, depth + 1)),
-    });
-    lines.collect()
+    names
+        .iter()
+        .map(|(name, node)| match node {
+            Node::File(value) => format!("{indent}{name}: {}\n", text(value)),
+            Node::Directory(_) => format!("{indent}{name}/\n{}", branches(node, depth + 1)),
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -145,8 +146,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_lead_from_where_one_is() {
-        let place = ["brokers".to_owned(), "ids".to_owned()];
+    fn paths_resolve_relative_to_the_current_directory() {
+        let current = ["brokers".to_owned(), "ids".to_owned()];
         for (path, expected) in [
             ("1", "brokers/ids/1"),
             ("../topics/", "brokers/topics"),
@@ -154,7 +155,7 @@ mod tests {
             ("../../..", ""),
             (".", "brokers/ids"),
         ] {
-            assert_eq!(resolve(&place, path).join("/"), expected, "{path}");
+            assert_eq!(resolve(&current, path).join("/"), expected, "{path}");
         }
     }
 }

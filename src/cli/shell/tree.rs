@@ -1,4 +1,4 @@
-//! The tree that the shell walks through, made of a cluster's answers when somebody looks at it.
+//! Builds the shell's directory tree from admin requests, on demand.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,10 @@ use crate::cli::session::{Failure, Session};
 use milena_client::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, GroupFilter};
 use milena_wire::model::BrokerId;
 
-/// What lies at a path.
+/// A directory or a file in the tree.
 #[derive(Debug, Clone)]
 pub(super) enum Node {
-    /// Names, and what lies there.
     Directory(BTreeMap<String, Node>),
-    /// Something to read.
     File(Value),
 }
 
@@ -25,34 +23,35 @@ fn file(value: impl Into<Value>) -> Node {
     Node::File(value.into())
 }
 
-/// The root, with what is needed of it for this path.
+/// Returns the root, with only the subtree that `path` needs.
 pub(super) async fn load(session: &Session, path: &[String]) -> Result<Node, Failure> {
-    let is_asked = |name: &str| path.first().is_none_or(|first| first == name);
+    let is_needed = |name: &str| path.first().is_none_or(|first| first == name);
     let mut root = BTreeMap::new();
-    if is_asked("cluster") || is_asked("controller") {
+    if is_needed("cluster") || is_needed("controller") {
         let cluster = session.admin.describe_cluster(false).await?;
         let id = ("id".to_owned(), file(cluster.cluster_id));
         root.insert("cluster".to_owned(), directory([id]));
         let controller = cluster.controller.map(|id| id.0);
         root.insert("controller".to_owned(), file(controller));
     }
-    if is_asked("brokers") {
+    if is_needed("brokers") {
         let brokers = [
             ("ids".to_owned(), brokers(session).await?),
             ("topics".to_owned(), topics(session).await?),
         ];
         root.insert("brokers".to_owned(), directory(brokers));
     }
-    if is_asked("config") {
+    if is_needed("config") {
         root.insert("config".to_owned(), config(session).await?);
     }
-    if is_asked("groups") {
+    if is_needed("groups") {
         root.insert("groups".to_owned(), groups(session).await?);
     }
-    if is_asked("features") {
+    if is_needed("features") {
         let features = session.admin.describe_features().await?.finalized;
-        let features = features.into_iter();
-        let features = features.map(|(name, levels)| (name, file(levels.max)));
+        let features = features
+            .into_iter()
+            .map(|(name, levels)| (name, file(levels.max)));
         root.insert("features".to_owned(), directory(features));
     }
     Ok(Node::Directory(root))
@@ -77,7 +76,7 @@ async fn topics(session: &Session) -> Result<Node, Failure> {
     let names = names.into_iter().map(|topic| topic.name).collect();
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect::<Vec<_>>();
     let topics = session.admin.describe_topics(names).await?;
-    // One that was deleted meanwhile is not there.
+    // Skip topics that were deleted since the listing.
     let topics = topics.into_iter().filter_map(|(name, topic)| {
         let topic = topic.ok()?;
         let partitions = topic.partitions.into_iter().map(|info| {
@@ -112,7 +111,7 @@ async fn config(session: &Session) -> Result<Node, Failure> {
             ConfigResourceType::Topic => "topics",
             _ => "brokers",
         };
-        // One that was deleted meanwhile is not there.
+        // Skip resources that were deleted since the listing.
         if let Ok(entries) = entries {
             let named = kinds.entry(kind.to_owned()).or_default();
             named.insert(resource.name, keys(entries));
@@ -124,22 +123,23 @@ async fn config(session: &Session) -> Result<Node, Failure> {
     ))
 }
 
-/// The keys that somebody has set.
+/// Returns a directory with the keys that do not have their default value.
 fn keys(entries: Vec<ConfigEntry>) -> Node {
-    let set = entries.into_iter();
-    let set = set.filter(|entry| entry.source != ConfigSource::DefaultConfig);
+    let set = entries
+        .into_iter()
+        .filter(|entry| entry.source != ConfigSource::DefaultConfig);
     directory(set.map(|entry| (entry.name, file(entry.value))))
 }
 
 async fn groups(session: &Session) -> Result<Node, Failure> {
     let groups = session.admin.list_groups(GroupFilter::default()).await?;
     let groups = groups.into_values().flatten().flatten().map(|group| {
-        let told = json!({
+        let result = json!({
             "type": group.group_type,
             "state": group.state,
             "protocol": group.protocol_type,
         });
-        (group.group_id, file(told))
+        (group.group_id, file(result))
     });
     Ok(directory(groups))
 }

@@ -1,5 +1,5 @@
-//! `milena verifiable-producer` and `verifiable-consumer`: clients that tell everything that happens to them as
-//! JSON, for tests of clusters, as those of Kafka do.
+//! `milena verifiable-producer` and `verifiable-consumer`: clients for system tests that print
+//! every event as JSON, like Kafka's tools of the same names.
 
 pub(super) mod consumer;
 pub(super) mod producer;
@@ -7,8 +7,8 @@ pub(super) mod producer;
 use chrono::Utc;
 use serde_json::{Value, json};
 
-/// Prints an event: its name, when it happened, and what belongs to it.
-fn tell(name: &str, mut fields: Value) {
+/// Prints an event with its name and the current time.
+fn print_event(name: &str, mut fields: Value) {
     fields["name"] = json!(name);
     fields["timestamp"] = json!(Utc::now().timestamp_millis());
     super::print(&format!("{fields}\n"));

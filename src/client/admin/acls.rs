@@ -1,4 +1,4 @@
-//! Who may do what in a cluster.
+//! Admin operations on ACLs: describe, create and delete.
 
 use super::Admin;
 use super::asking::Call;
@@ -12,15 +12,15 @@ use milena_wire::protocol::messages::{
     DescribeAclsRequest, StrBytes,
 };
 
-/// "Anything", for what a filter does not name.
+/// The wire code for `ANY`, sent for the fields that a filter leaves unset.
 const ANY: i8 = 1;
 
 impl Admin {
-    /// The ACLs that a filter matches. What this client does not know, because the cluster is newer, is left
-    /// out.
+    /// Returns the ACLs that match `filter`. ACLs with a resource type, pattern type, operation or
+    /// permission that this client does not know are omitted.
     ///
     /// # Errors
-    /// When no broker answers, or it has no authorizer.
+    /// Fails if no broker responds or the cluster has no authorizer.
     pub async fn describe_acls(&self, filter: AclFilter) -> Result<Vec<Acl>, ClientError> {
         self.call(async |call: Call| {
             let build = move |_| {
@@ -35,18 +35,18 @@ impl Admin {
                     permission_type: filter.permission_type,
                 })
             };
-            let answer = call.ask(build).await?;
-            ClientError::of_answer(answer.error_code, answer.error_message.as_deref())?;
-            let found = answer.resources.into_iter().flat_map(|resource| {
-                let (kind, pattern) = (resource.resource_type, resource.pattern_type);
+            let response = call.ask(build).await?;
+            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let found = response.resources.into_iter().flat_map(|resource| {
+                let kind = resource.resource_type;
+                let pattern = resource.pattern_type;
                 let name = resource.resource_name;
-                let acls = resource.acls.into_iter();
-                acls.filter_map(move |acl| {
-                    let who = (acl.principal, acl.host);
-                    of_wire(
+                resource.acls.into_iter().filter_map(move |acl| {
+                    let subject = (acl.principal, acl.host);
+                    from_wire(
                         kind,
                         (pattern, &name),
-                        who,
+                        subject,
                         (acl.operation, acl.permission_type),
                     )
                 })
@@ -56,10 +56,10 @@ impl Admin {
         .await
     }
 
-    /// Creates ACLs; each is answered, in order.
+    /// Creates ACLs and returns one result for each, in the same order.
     ///
     /// # Errors
-    /// When no broker is reached; of an ACL, when it cannot be.
+    /// The call fails if no broker is reachable. An individual ACL fails if it is invalid.
     pub async fn create_acls(
         &self,
         acls: Vec<Acl>,
@@ -81,21 +81,24 @@ impl Admin {
                     creations: acls.into_iter().map(creation).collect()
                 })
             };
-            let error =
-                |answer: &CreateAclsResponse| answer.results.first().map(|one| one.error_code);
-            let answer = call.change(build, error).await?;
-            let results = answer.results.into_iter();
-            let told = results
-                .map(|one| ClientError::of_change(one.error_code, one.error_message.as_deref()));
-            Ok(told.collect())
+            let error = |response: &CreateAclsResponse| {
+                response.results.first().map(|item| item.error_code)
+            };
+            let response = call.change(build, error).await?;
+            Ok(response
+                .results
+                .into_iter()
+                .map(|item| ClientError::of_change(item.error_code, item.error_message.as_deref()))
+                .collect())
         })
         .await
     }
 
-    /// Deletes what the filters match, and gives what that was for each.
+    /// Deletes the ACLs that match `filters` and returns the deleted ACLs for each filter.
     ///
     /// # Errors
-    /// When no broker is reached; of a filter, when nothing was deleted for it.
+    /// The call fails if no broker is reachable. An individual filter fails if the broker rejects
+    /// it; nothing is deleted for that filter.
     pub async fn delete_acls(
         &self,
         filters: Vec<AclFilter>,
@@ -106,20 +109,25 @@ impl Admin {
                     filters: filters.iter().map(to_wire).collect()
                 })
             };
-            let error = |answer: &DeleteAclsResponse| {
-                answer.filter_results.first().map(|one| one.error_code)
+            let error = |response: &DeleteAclsResponse| {
+                response.filter_results.first().map(|item| item.error_code)
             };
-            let answer = call.change(build, error).await?;
-            let told = answer.filter_results.into_iter().map(|one| {
-                ClientError::of_change(one.error_code, one.error_message.as_deref())?;
-                let acls = one.matching_acls.into_iter().filter_map(|acl| {
+            let response = call.change(build, error).await?;
+            let results = response.filter_results.into_iter().map(|item| {
+                ClientError::of_change(item.error_code, item.error_message.as_deref())?;
+                let acls = item.matching_acls.into_iter().filter_map(|acl| {
                     let pattern = (acl.pattern_type, &acl.resource_name);
-                    let what = (acl.operation, acl.permission_type);
-                    of_wire(acl.resource_type, pattern, (acl.principal, acl.host), what)
+                    let access = (acl.operation, acl.permission_type);
+                    from_wire(
+                        acl.resource_type,
+                        pattern,
+                        (acl.principal, acl.host),
+                        access,
+                    )
                 });
                 Ok(acls.collect())
             });
-            Ok(told.collect())
+            Ok(results.collect())
         })
         .await
     }
@@ -139,7 +147,7 @@ fn to_wire(filter: &AclFilter) -> DeleteAclsFilter {
     })
 }
 
-fn of_wire(
+fn from_wire(
     resource: i8,
     (pattern, name): (i8, &StrBytes),
     (principal, host): (StrBytes, StrBytes),

@@ -1,7 +1,8 @@
-//! Finds who is to be asked, and asks again what passes by itself.
+//! Routes admin requests to the right broker and retries transient errors.
 //!
-//! Every method of `Admin` goes through a [`Call`]. Invariant: a question is repeated until its deadline; a
-//! change is sent again only when it surely had no effect.
+//! Every method of `Admin` goes through a [`Call`]. Read-only requests are retried until the
+//! deadline. A request that modifies the cluster is resent only if the previous attempt certainly
+//! had no effect.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -19,28 +20,29 @@ use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 use milena_wire::protocol::messages::{Request, RequestResponsePair};
 use milena_wire::protocol::{api_key, supported_versions};
 
-/// How many things are asked about at a time.
-const AT_ONCE: usize = 64;
+/// The maximum number of concurrent requests in [`Call::each`].
+const CONCURRENCY_MAX: usize = 64;
 
-/// How long a topic that a broker does not know may be new.
-const NEWS_TRAVEL: Duration = Duration::from_secs(1);
+/// How long UNKNOWN_TOPIC_OR_PARTITION is retried, because a new topic's metadata may still be
+/// propagating.
+const NEW_TOPIC_GRACE: Duration = Duration::from_secs(1);
 
-/// Whether it does harm to ask twice.
+/// Whether a request is safe to resend when its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Intent {
-    /// Nothing changes.
+    /// The request is read-only.
     Ask,
-    /// Something may have changed when no answer comes.
+    /// The request modifies state, and may have taken effect even if no response arrives.
     Change,
 }
 
-/// Questions about partitions, by topic.
+/// Per-partition request parameters, grouped by topic.
 pub(super) type ByTopic<Q> = BTreeMap<Arc<str>, Vec<(i32, Q)>>;
 
-/// Takes apart what an answer says of each partition.
+/// Splits a response into per-partition results.
 pub(super) type Read<A, T> = fn(A) -> Vec<(TopicPartition, Result<T, ClientError>)>;
 
-/// One call of a method: the cluster, and when it must have ended. See the module.
+/// One invocation of an `Admin` method: the cluster connections and the deadline.
 #[derive(Clone)]
 pub(super) struct Call {
     cluster: Cluster,
@@ -48,7 +50,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// One that begins now (`default.api.timeout.ms`).
+    /// Starts a call that times out after `default.api.timeout.ms`.
     pub(super) fn begin(cluster: Cluster) -> Call {
         let now = Instant::now();
         let deadline = now.checked_add(cluster.settings().api_timeout);
@@ -58,35 +60,33 @@ impl Call {
         }
     }
 
-    /// The same with another end.
+    /// Replaces the deadline with `timeout` from now.
     pub(super) fn within(self, timeout: Duration) -> Call {
         let now = Instant::now();
         let deadline = now.checked_add(timeout).unwrap_or(now);
         Call { deadline, ..self }
     }
 
-    /// The connections.
     pub(super) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// When it must have ended.
     pub(super) fn deadline(&self) -> Instant {
         self.deadline
     }
 
-    /// How long one question may take.
+    /// Returns the timeout for one request: `request.timeout.ms`, capped by the deadline.
     pub(super) fn timeout(&self) -> Duration {
         let rest = self.deadline.saturating_duration_since(Instant::now());
         rest.min(self.cluster.settings().request_timeout)
     }
 
-    /// How long a broker may take.
+    /// Returns [`Call::timeout`] in milliseconds, for the timeout field of a request.
     pub(super) fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout().as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Asks any broker.
+    /// Sends a read-only request to any broker.
     pub(super) async fn ask<R: RequestResponsePair>(
         &self,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,
@@ -94,8 +94,8 @@ impl Call {
         self.cluster.ask_any(self.deadline, build).await
     }
 
-    /// Has something changed by the controller, to which any broker hands it on. `error` is that of the
-    /// first item of an answer.
+    /// Sends a mutating request to any broker, which forwards it to the controller. Retries on
+    /// NOT_CONTROLLER; `error` extracts the error code of the response's first item.
     pub(super) async fn change<R: RequestResponsePair>(
         &self,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,
@@ -103,18 +103,18 @@ impl Call {
     ) -> Result<R::Response, ClientError> {
         let mut retry = self.cluster.retry(self.deadline);
         loop {
-            let answer = self.change_once(build.clone()).await;
-            let passes = match &answer {
-                Ok(answer) => error(answer) == Some(ErrorCode::NotController.code()),
+            let response = self.change_once(build.clone()).await;
+            let should_retry = match &response {
+                Ok(response) => error(response) == Some(ErrorCode::NotController.code()),
                 Err(error) => matches!(error, ClientError::Unreachable(_)),
             };
-            if !passes || !retry.wait().await {
-                return answer;
+            if !should_retry || !retry.wait().await {
+                return response;
             }
         }
     }
 
-    /// Goes from broker to broker until one has surely got it.
+    /// Tries each broker in turn, and stops at the first one that may have received the request.
     async fn change_once<R: RequestResponsePair>(
         &self,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,
@@ -124,17 +124,17 @@ impl Call {
             let connector = self.cluster.connector_to(Purpose::Questions, &host, port);
             match send(&connector, self.timeout(), build.clone()).await {
                 Err(CallError::NotSent(why)) => failures.push(failure(&host, port, why)),
-                answered => return Ok(answered?),
+                other => return Ok(other?),
             }
         }
         self.cluster.check_authentication()?;
         let tried = failures.join("; ");
         Err(ClientError::Unreachable(format!(
-            "no broker was reached in time ({tried})"
+            "timed out connecting to the cluster ({tried})"
         )))
     }
 
-    /// The brokers that are alive.
+    /// Refreshes the metadata and returns the ids of the live brokers.
     pub(super) async fn brokers(&self) -> Result<Vec<BrokerId>, ClientError> {
         let none = Topics::Named {
             names: Vec::new(),
@@ -144,7 +144,7 @@ impl Call {
         Ok(self.cluster.view().brokers.keys().copied().collect())
     }
 
-    /// Asks one broker.
+    /// Sends a request to `broker`, retrying while it is unreachable.
     pub(super) async fn ask_broker<R: RequestResponsePair>(
         &self,
         broker: BrokerId,
@@ -156,21 +156,21 @@ impl Call {
             return Err(ClientError::Refused {
                 code: ErrorCode::BrokerNotAvailable,
                 message: Some(format!(
-                    "broker {broker} is not in the cluster, or not alive"
+                    "broker {broker} is offline or not registered in the cluster"
                 )),
             });
         }
         let mut retry = self.cluster.retry(self.deadline);
         loop {
-            let answer = self.send_to(broker, intent, build.clone()).await;
-            let passes = matches!(answer, Err(ClientError::Unreachable(_)));
-            if !passes || !retry.wait().await {
-                return answer;
+            let response = self.send_to(broker, intent, build.clone()).await;
+            let should_retry = matches!(response, Err(ClientError::Unreachable(_)));
+            if !should_retry || !retry.wait().await {
+                return response;
             }
         }
     }
 
-    /// Asks each of these brokers, or all.
+    /// Runs `ask` for each of `brokers`, or for every live broker if `None`.
     pub(super) async fn ask_brokers<T, F>(
         &self,
         brokers: Option<Vec<BrokerId>>,
@@ -187,7 +187,8 @@ impl Call {
         Ok(self.each(brokers, ask).await)
     }
 
-    /// Asks the coordinator of a group or a transactional id, wherever it is.
+    /// Sends a request to the coordinator of a group or transactional id, and finds the coordinator
+    /// again on retriable errors.
     pub(super) async fn ask_coordinator<R: RequestResponsePair>(
         &self,
         (coordinated, key): (Coordinated, &str),
@@ -197,23 +198,28 @@ impl Call {
     ) -> Result<(BrokerId, R::Response), ClientError> {
         let mut retry = self.cluster.retry(self.deadline);
         loop {
-            let coordinator = self.cluster.coordinator(coordinated, key, self.deadline);
-            let coordinator = coordinator.await?;
-            let answer = self.send_to(coordinator, intent, build.clone()).await;
-            let passes = match &answer {
-                Ok(answer) => error(answer).is_some_and(|code| has_to_wait(code, intent)),
+            let coordinator = self
+                .cluster
+                .coordinator(coordinated, key, self.deadline)
+                .await?;
+            let response = self.send_to(coordinator, intent, build.clone()).await;
+            let should_retry = match &response {
+                Ok(response) => {
+                    error(response).is_some_and(|code| is_coordinator_retriable(code, intent))
+                }
                 Err(error) => matches!(error, ClientError::Unreachable(_)),
             };
-            if !passes || !retry.wait().await {
-                return answer.map(|answer| (coordinator, answer));
+            if !should_retry || !retry.wait().await {
+                return response.map(|response| (coordinator, response));
             }
         }
     }
 
-    /// Asks the leaders of partitions, each about its own. `read` gives what an answer says of each.
+    /// Sends one request to each partition leader, and retries the partitions that fail with a
+    /// retriable error. `read` splits a response into per-partition results.
     pub(super) async fn ask_leaders<R, Q, T>(
         &self,
-        mut open: BTreeMap<TopicPartition, Q>,
+        mut pending: BTreeMap<TopicPartition, Q>,
         intent: Intent,
         build: impl Fn(ByTopic<Q>, i32) -> R + Copy + Send + 'static,
         read: Read<R::Response, T>,
@@ -224,58 +230,72 @@ impl Call {
         T: 'static,
     {
         let mut retry = self.cluster.retry(self.deadline);
-        let is_new_until = Instant::now() + NEWS_TRAVEL;
-        let mut told = BTreeMap::new();
+        let grace_end = Instant::now() + NEW_TOPIC_GRACE;
+        let mut results = BTreeMap::new();
         loop {
-            let (by_leader, mut failed) = self.find_leaders(&open).await;
+            let (by_leader, mut failed) = self.find_leaders(&pending).await;
             let ask = |call: Call, leader: BrokerId| {
-                let asked = by_leader.get(&leader).cloned().unwrap_or_default();
-                async move { Ok(call.ask_leader(leader, asked, intent, build, read).await) }
+                let requested = by_leader.get(&leader).cloned().unwrap_or_default();
+                async move {
+                    Ok(call
+                        .ask_leader(leader, requested, intent, build, read)
+                        .await)
+                }
             };
             let leaders = by_leader.keys().copied().collect();
-            for (_, answers) in self.each(leaders, ask).await {
-                failed.extend(answers.unwrap_or_default());
+            for (_, responses) in self.each(leaders, ask).await {
+                failed.extend(responses.unwrap_or_default());
             }
             for (partition, result) in failed {
-                let passes = result.as_ref().err().and_then(ClientError::code);
-                let passes = passes.is_some_and(|code| match code {
-                    ErrorCode::UnknownTopicOrPartition => Instant::now() < is_new_until,
+                let should_retry = result.as_ref().err().and_then(ClientError::code);
+                let should_retry = should_retry.is_some_and(|code| match code {
+                    ErrorCode::UnknownTopicOrPartition => Instant::now() < grace_end,
                     code => is_retriable(code),
                 }) || matches!(result, Err(ClientError::Unreachable(_)));
-                if !passes {
-                    open.remove(&partition);
+                if !should_retry {
+                    pending.remove(&partition);
                 }
-                told.insert(partition, result);
+                results.insert(partition, result);
             }
-            if open.is_empty() || !retry.wait().await {
-                return told;
+            if pending.is_empty() || !retry.wait().await {
+                return results;
             }
         }
     }
 
-    /// Who leads what, and why some are led by nobody.
+    /// Groups `pending` by leader, refreshing the metadata if needed. Also returns an error for each
+    /// partition without a leader.
     async fn find_leaders<Q: Clone, T>(
         &self,
-        open: &BTreeMap<TopicPartition, Q>,
+        pending: &BTreeMap<TopicPartition, Q>,
     ) -> (BTreeMap<BrokerId, ByTopic<Q>>, Each<TopicPartition, T>) {
         let leader = |at: &TopicPartition| self.cluster.view().leader(&at.topic, at.partition);
-        let without = open.keys().filter(|partition| leader(partition).is_none());
-        let mut names: Vec<String> = without.map(|at| at.topic.to_string()).collect();
+        let leaderless = pending
+            .keys()
+            .filter(|partition| leader(partition).is_none());
+        let mut names: Vec<String> = leaderless.map(|at| at.topic.to_string()).collect();
         names.dedup();
         let mut failure = None;
         if !names.is_empty() {
-            let create = false;
-            let learnt = self
+            failure = self
                 .cluster
-                .learn(Topics::Named { names, create }, self.deadline);
-            failure = learnt.await.err();
+                .learn(
+                    Topics::Named {
+                        names,
+                        create: false,
+                    },
+                    self.deadline,
+                )
+                .await
+                .err();
         }
-        let (mut led, mut without) = (BTreeMap::<_, ByTopic<Q>>::new(), BTreeMap::new());
-        for (at, question) in open {
+        let mut by_leader = BTreeMap::<_, ByTopic<Q>>::new();
+        let mut leaderless = BTreeMap::new();
+        for (at, parameters) in pending {
             if let Some((leader, _)) = leader(at) {
-                let topics = led.entry(leader).or_default();
+                let topics = by_leader.entry(leader).or_default();
                 let partitions = topics.entry(Arc::clone(&at.topic)).or_default();
-                partitions.push((at.partition, question.clone()));
+                partitions.push((at.partition, parameters.clone()));
                 continue;
             }
             let code = self.cluster.why_no_leader(&at.topic, at.partition);
@@ -283,15 +303,15 @@ impl Call {
                 code,
                 message: None,
             };
-            without.insert(at.clone(), Err(failure.clone().unwrap_or(refused)));
+            leaderless.insert(at.clone(), Err(failure.clone().unwrap_or(refused)));
         }
-        (led, without)
+        (by_leader, leaderless)
     }
 
     async fn ask_leader<R, Q, T>(
         self,
         leader: BrokerId,
-        asked: ByTopic<Q>,
+        requested: ByTopic<Q>,
         intent: Intent,
         build: impl Fn(ByTopic<Q>, i32) -> R + Copy + Send + 'static,
         read: Read<R::Response, T>,
@@ -300,12 +320,12 @@ impl Call {
         R: RequestResponsePair,
         Q: Clone + Send + 'static,
     {
-        let partitions = asked.iter().flat_map(|(topic, partitions)| {
+        let partitions = requested.iter().flat_map(|(topic, partitions)| {
             let at = |(partition, _): &(i32, Q)| TopicPartition::new(Arc::clone(topic), *partition);
             partitions.iter().map(at)
         });
-        let silent = || {
-            let why = format!("broker {leader} says nothing about it");
+        let omitted = || {
+            let why = format!("the response of broker {leader} omits the partition");
             match intent {
                 Intent::Ask => ClientError::Refused {
                     code: ErrorCode::UnknownServerError,
@@ -314,16 +334,17 @@ impl Call {
                 Intent::Change => ClientError::Undecided(why),
             }
         };
-        let mut told: Each<TopicPartition, T> = partitions.map(|at| (at, Err(silent()))).collect();
+        let mut results: Each<TopicPartition, T> =
+            partitions.map(|at| (at, Err(omitted()))).collect();
         let timeout_ms = self.timeout_ms();
-        let answer = self.send_to(leader, intent, move |_| build(asked, timeout_ms));
-        match answer.await {
-            Ok(answer) => told.extend(read(answer)),
-            Err(error) => told
+        let response = self.send_to(leader, intent, move |_| build(requested, timeout_ms));
+        match response.await {
+            Ok(response) => results.extend(read(response)),
+            Err(error) => results
                 .values_mut()
                 .for_each(|result| *result = Err(error.clone())),
         }
-        for (at, result) in &told {
+        for (at, result) in &results {
             if result.is_err() {
                 let forget = |view: &mut crate::cluster::ClusterView| {
                     view.forget_leader(&at.topic, at.partition);
@@ -331,10 +352,11 @@ impl Call {
                 self.cluster.change_view(forget);
             }
         }
-        told
+        results
     }
 
-    /// Sends a request to a broker once. A question without an answer may be asked again.
+    /// Sends a request to a broker once. For a read-only request, an unknown outcome is reported as
+    /// `Unreachable` so that it is retried.
     async fn send_to<R: RequestResponsePair>(
         &self,
         broker: BrokerId,
@@ -342,9 +364,9 @@ impl Call {
         build: impl FnOnce(i16) -> R + Send + 'static,
     ) -> Result<R::Response, ClientError> {
         let connector = self.cluster.connector(broker)?;
-        let answer = send(&connector, self.timeout(), build).await;
+        let response = send(&connector, self.timeout(), build).await;
         let of_broker = |why: String| format!("broker {broker}: {why}");
-        answer.map_err(|error| match error {
+        response.map_err(|error| match error {
             CallError::NotSent(why) => ClientError::Unreachable(of_broker(why)),
             CallError::OutcomeUnknown(why) if intent == Intent::Ask => {
                 ClientError::Unreachable(of_broker(why))
@@ -353,26 +375,27 @@ impl Call {
         })
     }
 
-    /// Does something for each of many, several at a time.
+    /// Runs `ask` for each key, at most [`CONCURRENCY_MAX`] concurrently.
     pub(super) async fn each<K, T, F>(&self, keys: Vec<K>, ask: impl Fn(Call, K) -> F) -> Each<K, T>
     where
         K: Ord + Clone,
         T: 'static,
         F: Future<Output = Result<T, ClientError>> + 'static,
     {
-        let mut told = BTreeMap::new();
-        for some in keys.chunks(AT_ONCE) {
+        let mut results = BTreeMap::new();
+        for chunk in keys.chunks(CONCURRENCY_MAX) {
             let start = |key: &K| (key.clone(), actix_rt::spawn(ask(self.clone(), key.clone())));
-            let tasks: Vec<_> = some.iter().map(start).collect();
+            let tasks: Vec<_> = chunk.iter().map(start).collect();
             for (key, task) in tasks {
-                told.insert(key, task.await.unwrap_or(Err(ClientError::Closed)));
+                results.insert(key, task.await.unwrap_or(Err(ClientError::Closed)));
             }
         }
-        told
+        results
     }
 }
 
-/// Sends a request once, in a version that names topics: from version 10 on offsets have ids instead.
+/// Sends a request once. OffsetCommit and OffsetFetch are capped at version 9, because version 10
+/// identifies topics by id instead of by name.
 async fn send<R: RequestResponsePair>(
     connector: &Connector,
     timeout: Duration,
@@ -381,31 +404,33 @@ async fn send<R: RequestResponsePair>(
     let api_key = <R as Request>::API_KEY.value();
     let versions = match api_key {
         api_key::OFFSET_COMMIT => (2, 9),
-        // Before version 8 it is about one group, and looks different.
+        // Versions before 8 use a different, single-group layout.
         api_key::OFFSET_FETCH => (8, 9),
         _ => supported_versions(api_key).unwrap_or_default(),
     };
     ask_within(connector, versions, timeout, build).await
 }
 
-/// Whether somebody else coordinates, or this one is busy; nothing has changed then.
-fn has_to_wait(code: i16, intent: Intent) -> bool {
-    let passing = [
+/// Returns whether `code` means that the coordinator moved or is busy, and the request had no
+/// effect.
+fn is_coordinator_retriable(code: i16, intent: Intent) -> bool {
+    let retriable = [
         ErrorCode::NotCoordinator,
         ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::ConcurrentTransactions,
     ];
-    // One that cannot tell whether a change was stored says that it is not available.
+    // A coordinator also returns COORDINATOR_NOT_AVAILABLE when it cannot determine whether a write
+    // was stored, so only read-only requests retry it.
     let is_unavailable = code == ErrorCode::CoordinatorNotAvailable.code();
-    passing.iter().any(|error| error.code() == code) || is_unavailable && intent == Intent::Ask
+    retriable.iter().any(|error| error.code() == code) || is_unavailable && intent == Intent::Ask
 }
 
-/// Partitions by topic, as requests have them.
+/// Groups partitions by topic, as requests do.
 pub(super) fn by_topic<Q>(partitions: impl IntoIterator<Item = (TopicPartition, Q)>) -> ByTopic<Q> {
     let mut topics = ByTopic::new();
-    for (at, question) in partitions {
+    for (at, parameters) in partitions {
         let partitions = topics.entry(at.topic).or_default();
-        partitions.push((at.partition, question));
+        partitions.push((at.partition, parameters));
     }
     topics
 }
@@ -415,11 +440,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_that_may_have_been_stored_is_not_sent_again() {
+    fn mutating_request_with_unknown_outcome_is_not_retried() {
         let unavailable = ErrorCode::CoordinatorNotAvailable.code();
-        assert!(has_to_wait(unavailable, Intent::Ask));
-        assert!(!has_to_wait(unavailable, Intent::Change));
+        assert!(is_coordinator_retriable(unavailable, Intent::Ask));
+        assert!(!is_coordinator_retriable(unavailable, Intent::Change));
         let elsewhere = ErrorCode::NotCoordinator.code();
-        assert!(has_to_wait(elsewhere, Intent::Change));
+        assert!(is_coordinator_retriable(elsewhere, Intent::Change));
     }
 }

@@ -1,4 +1,4 @@
-//! The brokers of a cluster: who is there, what each of them can do, and forgetting one that is gone.
+//! Admin operations on brokers: describe the cluster, list API versions, unregister a broker.
 
 use std::time::Duration;
 
@@ -12,19 +12,20 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{api_name, supported_versions};
 
-/// A broker, and where it listens.
+/// A broker and its advertised address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Node {
-    /// `node.id`.
+    /// The broker's `node.id`.
     pub id: BrokerId,
-    /// The host that clients connect to; empty if it is not known.
+    /// The advertised host, or empty if unknown.
     pub host: String,
-    /// Its port.
+    /// The advertised port.
     pub port: u16,
-    /// `broker.rack`, if it has one.
+    /// The broker's `broker.rack`, if set.
     pub rack: Option<String>,
-    /// Whether it leads nothing for now, because it is starting, stopping or silent.
+    /// Whether the broker is fenced: it is starting, stopping or missing heartbeats, and leads no
+    /// partitions.
     pub is_fenced: bool,
 }
 
@@ -41,47 +42,48 @@ impl Node {
     }
 }
 
-/// A cluster.
+/// The result of [`Admin::describe_cluster`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterDescription {
-    /// Its id.
+    /// The cluster id.
     pub cluster_id: String,
-    /// A broker that takes administrative requests.
+    /// A broker that accepts admin requests.
     pub controller: Option<BrokerId>,
-    /// Its brokers, in order of their ids.
+    /// The brokers, sorted by id.
     pub nodes: Vec<Node>,
 }
 
-/// A request that a broker knows.
+/// The range of versions that a broker supports for one API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApiVersion {
-    /// Its number.
+    /// The API key.
     pub api_key: i16,
-    /// Its name, as Kafka has it; `None` for one that is not known here.
+    /// Kafka's name for the API, or `None` if this client does not know it.
     pub name: Option<&'static str>,
-    /// The lowest version.
+    /// The lowest version that the broker supports.
     pub min: i16,
-    /// The highest.
+    /// The highest version that the broker supports.
     pub max: i16,
-    /// The highest that is known here as well, if there is one.
+    /// The highest version that both the broker and this client support, if any.
     pub usable: Option<i16>,
 }
 
 impl Admin {
-    /// Waits until a broker answers, and learns who the others are.
+    /// Waits until a broker responds, and fetches the list of brokers.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] when none does within this time: it says who was asked.
+    /// Returns [`ClientError::Unreachable`], with the addresses tried, if no broker responds within
+    /// the given time.
     pub async fn connect(&self, within: Duration) -> Result<(), ClientError> {
         self.call(async move |call: Call| call.within(within).brokers().await.map(|_| ()))
             .await
     }
 
-    /// The cluster's id and its brokers; with those that are fenced, if they are asked for.
+    /// Returns the cluster id and the brokers, optionally including fenced brokers.
     ///
     /// # Errors
-    /// When no broker answers, or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn describe_cluster(
         &self,
         include_fenced_brokers: bool,
@@ -92,20 +94,23 @@ impl Admin {
                     include_fenced_brokers: include_fenced_brokers
                 })
             };
-            let answer = call.ask(build).await?;
-            ClientError::of_answer(answer.error_code, answer.error_message.as_deref())?;
-            let nodes = answer.brokers.into_iter().map(|broker| Node {
-                id: BrokerId(broker.broker_id),
-                host: broker.host.to_string(),
-                port: u16::try_from(broker.port).unwrap_or_default(),
-                rack: broker.rack.map(|rack| rack.to_string()),
-                is_fenced: broker.is_fenced,
-            });
-            let mut nodes: Vec<Node> = nodes.collect();
+            let response = call.ask(build).await?;
+            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let mut nodes: Vec<Node> = response
+                .brokers
+                .into_iter()
+                .map(|broker| Node {
+                    id: BrokerId(broker.broker_id),
+                    host: broker.host.to_string(),
+                    port: u16::try_from(broker.port).unwrap_or_default(),
+                    rack: broker.rack.map(|rack| rack.to_string()),
+                    is_fenced: broker.is_fenced,
+                })
+                .collect();
             nodes.sort_by_key(|node| node.id);
-            let controller = answer.controller_id;
+            let controller = response.controller_id;
             Ok(ClusterDescription {
-                cluster_id: answer.cluster_id.to_string(),
+                cluster_id: response.cluster_id.to_string(),
                 controller: (controller >= 0).then_some(BrokerId(controller)),
                 nodes,
             })
@@ -113,19 +118,20 @@ impl Admin {
         .await
     }
 
-    /// The requests that each broker knows, in order of their numbers.
+    /// Returns the API versions that each broker supports, sorted by API key.
     ///
     /// # Errors
-    /// When no broker answers; of a broker, when that one does not.
+    /// The call fails if no broker responds. A broker's entry fails if that broker does not
+    /// respond.
     pub async fn api_versions(&self) -> Result<Each<BrokerId, Vec<ApiVersion>>, ClientError> {
-        self.call(async |call: Call| call.ask_brokers(None, known_by).await)
+        self.call(async |call: Call| call.ask_brokers(None, api_versions_of).await)
             .await
     }
 
-    /// Has the cluster forget a broker that will not come back.
+    /// Unregisters a broker that has been permanently removed from the cluster.
     ///
     /// # Errors
-    /// When no broker is reached, or the cluster refuses.
+    /// Fails if no broker is reachable or the request is rejected.
     pub async fn unregister_broker(&self, broker: BrokerId) -> Result<(), ClientError> {
         self.call(async move |call: Call| {
             let build = move |_| {
@@ -133,37 +139,41 @@ impl Admin {
                     broker_id: broker.0
                 })
             };
-            let error = |answer: &UnregisterBrokerResponse| Some(answer.error_code);
-            let answer = call.change(build, error).await?;
-            ClientError::of_change(answer.error_code, answer.error_message.as_deref())
+            let error = |response: &UnregisterBrokerResponse| Some(response.error_code);
+            let response = call.change(build, error).await?;
+            ClientError::of_change(response.error_code, response.error_message.as_deref())
         })
         .await
     }
 }
 
-async fn known_by(call: Call, broker: BrokerId) -> Result<Vec<ApiVersion>, ClientError> {
-    let answer = call.ask_broker(broker, Intent::Ask, api_versions).await?;
-    ClientError::of_answer(answer.error_code, None)?;
-    let known = answer.api_keys.into_iter().map(|one| ApiVersion {
-        api_key: one.api_key,
-        name: api_name(one.api_key),
-        min: one.min_version,
-        max: one.max_version,
-        usable: usable(one.api_key, (one.min_version, one.max_version)),
-    });
-    let mut known: Vec<ApiVersion> = known.collect();
+async fn api_versions_of(call: Call, broker: BrokerId) -> Result<Vec<ApiVersion>, ClientError> {
+    let response = call.ask_broker(broker, Intent::Ask, api_versions).await?;
+    ClientError::of_answer(response.error_code, None)?;
+    let mut known: Vec<ApiVersion> = response
+        .api_keys
+        .into_iter()
+        .map(|item| ApiVersion {
+            api_key: item.api_key,
+            name: api_name(item.api_key),
+            min: item.min_version,
+            max: item.max_version,
+            usable: usable(item.api_key, (item.min_version, item.max_version)),
+        })
+        .collect();
     known.sort();
     Ok(known)
 }
 
-/// The highest version that both ends know.
+/// Returns the highest version that both sides support.
 fn usable(api_key: i16, theirs: (i16, i16)) -> Option<i16> {
     let ours = supported_versions(api_key)?;
     let highest = ours.1.min(theirs.1);
     (highest >= ours.0.max(theirs.0)).then_some(highest)
 }
 
-/// Asks what a broker can do. It wants to know who asks (KIP-511).
+/// Builds an ApiVersions request. From version 3 it carries the client's software name and version
+/// (KIP-511).
 pub(super) fn api_versions(version: i16) -> ApiVersionsRequest {
     match version {
         ..=2 => ApiVersionsRequest::default(),

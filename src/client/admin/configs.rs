@@ -1,4 +1,5 @@
-//! Configurations of topics, brokers, their loggers, groups and client metrics.
+//! Admin operations on the configuration of topics, brokers, broker loggers, groups and client
+//! metrics subscriptions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,24 +18,24 @@ use milena_wire::protocol::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
 };
 
-/// What kind of thing has a configuration.
+/// The type of a [`ConfigResource`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i8)]
 pub enum ConfigResourceType {
     /// A topic.
     Topic = 2,
-    /// A broker, or all of them.
+    /// One broker, or the cluster-wide broker defaults.
     Broker = 4,
-    /// The levels at which a broker logs.
+    /// The log levels of a broker.
     BrokerLogger = 8,
-    /// A subscription of client metrics (KIP-714).
+    /// A client metrics subscription (KIP-714).
     ClientMetrics = 16,
     /// A group (KIP-848).
     Group = 32,
 }
 
 impl ConfigResourceType {
-    /// All of them.
+    /// All resource types.
     pub const ALL: [ConfigResourceType; 5] = [
         ConfigResourceType::Topic,
         ConfigResourceType::Broker,
@@ -44,17 +45,17 @@ impl ConfigResourceType {
     ];
 }
 
-/// Something that has a configuration.
+/// A resource that has a configuration, such as a topic or a broker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
-    /// What it is.
+    /// The type of the resource.
     pub resource_type: ConfigResourceType,
-    /// Its name; a broker's is its number, and that of the default of all brokers is empty.
+    /// The resource name. For a broker this is its id, or empty for the cluster-wide defaults.
     pub name: String,
 }
 
 impl ConfigResource {
-    /// Names one.
+    /// Creates a reference to the resource with this type and name.
     pub fn new(resource_type: ConfigResourceType, name: impl Into<String>) -> ConfigResource {
         let name = name.into();
         ConfigResource {
@@ -63,7 +64,7 @@ impl ConfigResource {
         }
     }
 
-    /// Who has to be asked, if not anybody can answer.
+    /// Returns the broker that must handle requests for this resource, or `None` if any broker can.
     fn broker(&self) -> Result<Option<BrokerId>, ClientError> {
         let is_of_broker = matches!(
             self.resource_type,
@@ -73,33 +74,36 @@ impl ConfigResource {
             return Ok(None);
         }
         let id = self.name.parse().map_err(|_| {
-            ClientError::Invalid(format!("`{}` is no broker: name its number", self.name))
+            ClientError::Invalid(format!(
+                "invalid broker id `{}`: expected a number",
+                self.name
+            ))
         })?;
         Ok(Some(BrokerId(id)))
     }
 }
 
-/// Where a value comes from.
+/// The source of a configuration value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ConfigSource {
-    /// Set for this topic.
+    /// A topic-level override.
     DynamicTopicConfig,
-    /// Set for this broker while it runs.
+    /// A dynamic setting for this broker.
     DynamicBrokerConfig,
-    /// Set for all brokers while they run.
+    /// A dynamic cluster-wide default for all brokers.
     DynamicDefaultBrokerConfig,
-    /// From the broker's file.
+    /// The broker's static configuration (`server.properties`).
     StaticBrokerConfig,
-    /// Nobody has set it.
+    /// The built-in default.
     DefaultConfig,
-    /// A level set while the broker runs.
+    /// A log level set at runtime.
     DynamicBrokerLoggerConfig,
-    /// Set for this subscription of client metrics.
+    /// A setting of this client metrics subscription.
     DynamicClientMetricsConfig,
-    /// Set for this group.
+    /// A group-level override.
     DynamicGroupConfig,
-    /// Something newer than this client.
+    /// A source that this client does not know.
     Unknown,
 }
 
@@ -119,7 +123,7 @@ impl ConfigSource {
     }
 }
 
-/// As Kafka's tools name it.
+/// Uses the names that Kafka's tools print.
 impl fmt::Display for ConfigSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -136,158 +140,167 @@ impl fmt::Display for ConfigSource {
     }
 }
 
-/// A key and its value.
+/// A configuration key with its effective value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigEntry {
-    /// The key.
+    /// The configuration key.
     pub name: String,
-    /// Its value; `None` for a secret.
+    /// The effective value, or `None` if it is sensitive.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// The source of the effective value.
     pub source: ConfigSource,
-    /// Whether it is a secret.
+    /// Whether the value is a secret, such as a password.
     pub is_sensitive: bool,
-    /// Whether it can only be changed by a restart.
+    /// Whether changing the value requires a restart.
     pub is_read_only: bool,
-    /// Everything that was set, from what counts most to what counts least.
+    /// All values that apply to this key, from highest to lowest precedence.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
-/// A value that was set somewhere.
+/// The value of a configuration key in one [`ConfigSource`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The key there.
+    /// The name of the key in that source.
     pub name: String,
-    /// The value; `None` for a secret.
+    /// The value, or `None` if it is sensitive.
     pub value: Option<String>,
-    /// Where it was set.
+    /// The source that sets the value.
     pub source: ConfigSource,
 }
 
-/// A change of one key.
+/// An operation on one configuration key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AlterConfigOp {
-    /// It gets this value.
+    /// Sets the value.
     Set(String),
-    /// It gets its default.
+    /// Removes the override, restoring the default.
     Delete,
-    /// These are added to the list it has.
+    /// Adds comma-separated items to a list value.
     Append(String),
-    /// These are taken from the list it has.
+    /// Removes comma-separated items from a list value.
     Subtract(String),
 }
 
 impl Admin {
-    /// The configurations of things: every key with its value.
+    /// Returns all configuration entries of each resource.
     ///
     /// # Errors
-    /// When no broker answers; of a thing, when there is none.
+    /// The call fails if a broker id is not a number. A resource fails if it does not exist or its
+    /// broker does not respond.
     pub async fn describe_configs(
         &self,
         resources: Vec<ConfigResource>,
     ) -> Result<Each<ConfigResource, Vec<ConfigEntry>>, ClientError> {
         let describe = async |call: Call| {
-            let answers = call.each(by_broker(resources)?, describe).await;
-            let mut told = Each::new();
-            for ((_, resources), answer) in answers {
-                match answer {
-                    Ok(answer) => told.extend(answer),
+            let responses = call.each(by_broker(resources)?, describe).await;
+            let mut results = Each::new();
+            for ((_, resources), response) in responses {
+                match response {
+                    Ok(response) => results.extend(response),
                     Err(error) => {
-                        told.extend(resources.into_iter().map(|one| (one, Err(error.clone()))));
+                        results
+                            .extend(resources.into_iter().map(|item| (item, Err(error.clone()))));
                     }
                 }
             }
-            Ok(told)
+            Ok(results)
         };
         self.call(describe).await
     }
 
-    /// Changes single keys, and leaves the others.
+    /// Applies operations to individual keys and leaves all other keys unchanged. With
+    /// `validate_only` the changes are checked but not applied.
     ///
     /// # Errors
-    /// When no broker is reached; of a thing, when a value cannot be, and then none of its keys has
-    /// changed.
+    /// The call fails if a broker id is not a number. A resource fails if no broker is reachable,
+    /// or if a value is invalid, in which case none of its keys is changed.
     pub async fn incremental_alter_configs(
         &self,
         changes: BTreeMap<ConfigResource, BTreeMap<String, AlterConfigOp>>,
         validate_only: bool,
     ) -> Result<Each<ConfigResource, ()>, ClientError> {
         let alter = async move |call: Call| {
-            let mut told = Each::new();
+            let mut results = Each::new();
             for (broker, resources) in by_broker(changes.keys().cloned().collect())? {
-                let wanted = resources.iter().filter_map(|one| {
-                    let keys = changes.get(one)?;
-                    Some(altered(one, keys))
-                });
-                let wanted: Vec<_> = wanted.collect();
+                let altered_resources: Vec<_> = resources
+                    .iter()
+                    .filter_map(|item| {
+                        let keys = changes.get(item)?;
+                        Some(altered(item, keys))
+                    })
+                    .collect();
                 let build = move |_| {
                     message!(IncrementalAlterConfigsRequest {
-                        resources: wanted,
+                        resources: altered_resources,
                         validate_only: validate_only,
                     })
                 };
                 let first =
-                    |answer: &milena_wire::protocol::messages::IncrementalAlterConfigsResponse| {
-                        answer.responses.first().map(|one| one.error_code)
+                    |response: &milena_wire::protocol::messages::IncrementalAlterConfigsResponse| {
+                        response.responses.first().map(|item| item.error_code)
                     };
-                let answer = match broker {
+                let response = match broker {
                     Some(broker) => call.ask_broker(broker, Intent::Change, build).await,
                     None => call.change(build, first).await,
                 };
-                match answer {
-                    Ok(answer) => {
-                        told.extend(answer.responses.into_iter().filter_map(|one| {
-                            let resource = named(one.resource_type, &one.resource_name)?;
-                            let message = one.error_message.as_deref();
-                            Some((resource, ClientError::of_change(one.error_code, message)))
+                match response {
+                    Ok(response) => {
+                        results.extend(response.responses.into_iter().filter_map(|item| {
+                            let resource = parse_resource(item.resource_type, &item.resource_name)?;
+                            let message = item.error_message.as_deref();
+                            Some((resource, ClientError::of_change(item.error_code, message)))
                         }));
                     }
                     Err(error) => {
-                        told.extend(resources.into_iter().map(|one| (one, Err(error.clone()))));
+                        results
+                            .extend(resources.into_iter().map(|item| (item, Err(error.clone()))));
                     }
                 }
             }
-            Ok(told)
+            Ok(results)
         };
         self.call(alter).await
     }
 
-    /// Things that have a configuration of their own, of these kinds.
+    /// Lists the resources of the given types that have their own configuration.
     ///
     /// # Errors
-    /// When no broker answers, or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn list_config_resources(
         &self,
         types: Vec<ConfigResourceType>,
     ) -> Result<Vec<ConfigResource>, ClientError> {
         let list = async move |call: Call| {
-            let types: Vec<i8> = types.into_iter().map(|one| one as i8).collect();
+            let types: Vec<i8> = types.into_iter().map(|item| item as i8).collect();
             let build = move |version| match version {
-                // It knows client metrics alone.
+                // Version 0 lists only client metrics subscriptions.
                 0 => ListConfigResourcesRequest::default(),
                 _ => message!(ListConfigResourcesRequest {
                     resource_types: types
                 }),
             };
-            let answer = call.ask(build).await?;
-            ClientError::of_answer(answer.error_code, None)?;
-            let found = answer.config_resources.iter();
-            let found = found.filter_map(|one| named(one.resource_type, &one.resource_name));
-            Ok(found.collect())
+            let response = call.ask(build).await?;
+            ClientError::of_answer(response.error_code, None)?;
+            Ok(response
+                .config_resources
+                .iter()
+                .filter_map(|item| parse_resource(item.resource_type, &item.resource_name))
+                .collect())
         };
         self.call(list).await
     }
 }
 
-/// The thing that an answer is about, if it is of a kind that is known.
-fn named(resource_type: i8, name: &str) -> Option<ConfigResource> {
-    let mut types = ConfigResourceType::ALL.into_iter();
-    let resource_type = types.find(|known| *known as i8 == resource_type)?;
+/// Returns the resource that a response refers to, or `None` if its type is unknown.
+fn parse_resource(resource_type: i8, name: &str) -> Option<ConfigResource> {
+    let resource_type = ConfigResourceType::ALL
+        .into_iter()
+        .find(|known| *known as i8 == resource_type)?;
     Some(ConfigResource::new(resource_type, name))
 }
 
-/// Who has to be asked about what.
+/// Resources grouped by the broker that must handle them; `None` means any broker.
 type ByBroker = Vec<(Option<BrokerId>, Vec<ConfigResource>)>;
 
 fn by_broker(resources: Vec<ConfigResource>) -> Result<ByBroker, ClientError> {
@@ -306,10 +319,10 @@ async fn describe(
     (broker, resources): (Option<BrokerId>, Vec<ConfigResource>),
 ) -> Result<Each<ConfigResource, Vec<ConfigEntry>>, ClientError> {
     let build = move |_| {
-        let resource = |one: ConfigResource| {
+        let resource = |item: ConfigResource| {
             message!(DescribeConfigsResource {
-                resource_type: one.resource_type as i8,
-                resource_name: one.name.into(),
+                resource_type: item.resource_type as i8,
+                resource_name: item.name.into(),
                 configuration_keys: None,
             })
         };
@@ -318,24 +331,24 @@ async fn describe(
             include_synonyms: true,
         })
     };
-    let answer = match broker {
+    let response = match broker {
         Some(broker) => call.ask_broker(broker, Intent::Ask, build).await?,
         None => call.ask(build).await?,
     };
-    let results = answer.results.into_iter().filter_map(|one| {
-        let resource = named(one.resource_type, &one.resource_name)?;
-        let told = ClientError::of_answer(one.error_code, one.error_message.as_deref());
-        let entries = one.configs.into_iter().map(entry).collect();
-        Some((resource, told.map(|()| entries)))
+    let results = response.results.into_iter().filter_map(|item| {
+        let resource = parse_resource(item.resource_type, &item.resource_name)?;
+        let results = ClientError::of_answer(item.error_code, item.error_message.as_deref());
+        let entries = item.configs.into_iter().map(entry).collect();
+        Some((resource, results.map(|()| entries)))
     });
     Ok(results.collect())
 }
 
 fn entry(found: DescribeConfigsResourceResult) -> ConfigEntry {
-    let synonyms = found.synonyms.into_iter().map(|one| ConfigSynonym {
-        name: one.name.to_string(),
-        value: one.value.map(|value| value.to_string()),
-        source: ConfigSource::of(one.source),
+    let synonyms = found.synonyms.into_iter().map(|item| ConfigSynonym {
+        name: item.name.to_string(),
+        value: item.value.map(|value| value.to_string()),
+        source: ConfigSource::of(item.source),
     });
     ConfigEntry {
         name: found.name.to_string(),

@@ -1,4 +1,4 @@
-//! Delegation tokens: a user lends his name for a while (KIP-48, KIP-373).
+//! Admin operations on delegation tokens (KIP-48, KIP-373).
 
 use std::fmt;
 use std::time::Duration;
@@ -20,29 +20,30 @@ use milena_wire::protocol::messages::{
     RenewDelegationTokenRequest,
 };
 
-/// A token. Its id and its HMAC are user name and password for SCRAM, with `tokenauth="true"`.
+/// A delegation token. To authenticate with it, use SCRAM with `tokenauth="true"`, the id as the
+/// user name and the HMAC as the password.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DelegationToken {
-    /// Its id.
+    /// The token id.
     pub id: String,
-    /// Its secret, in Base64.
+    /// The token's secret, Base64-encoded.
     pub hmac: String,
-    /// For whom it speaks.
+    /// The principal that the token authenticates as.
     pub owner: Principal,
-    /// Who asked for it.
+    /// The principal that requested the token.
     pub requester: Principal,
-    /// Who may renew it, besides its owner.
+    /// The principals that may renew the token, in addition to the owner.
     pub renewers: Vec<Principal>,
-    /// When it was made.
+    /// The time at which the token was issued.
     pub issued: Timestamp,
-    /// When it ends unless somebody renews it.
+    /// The time at which the token expires unless it is renewed.
     pub expires: Timestamp,
-    /// When it ends whatever anybody does.
+    /// The end of the token's maximum lifetime. It cannot be renewed beyond this time.
     pub ends: Timestamp,
 }
 
-/// Without the secret.
+/// Omits the HMAC.
 impl fmt::Debug for DelegationToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "token {} of {}", self.id, self.owner)
@@ -50,24 +51,26 @@ impl fmt::Debug for DelegationToken {
 }
 
 impl Admin {
-    /// Makes a token for `owner`, or for who asks. Without a lifetime it has the longest that brokers allow.
+    /// Creates a token for `owner`, or for the authenticated principal if `None`. Without
+    /// `lifetime` the token gets the maximum lifetime that the brokers allow.
     ///
     /// # Errors
-    /// When no broker is reached, or it refuses: who asks must have logged in, and not by a token.
+    /// Fails if no broker is reachable or the request is rejected. The client must be
+    /// authenticated, and not with a delegation token.
     pub async fn create_delegation_token(
         &self,
         owner: Option<Principal>,
         renewers: Vec<Principal>,
         lifetime: Option<Duration>,
     ) -> Result<DelegationToken, ClientError> {
-        let named = renewers.iter().map(|one| {
+        let principals = renewers.iter().map(|item| {
             message!(CreatableRenewers {
-                principal_type: (&*one.kind).into(),
-                principal_name: (&*one.name).into(),
+                principal_type: (&*item.kind).into(),
+                principal_name: (&*item.name).into(),
             })
         });
         let mut request = message!(CreateDelegationTokenRequest {
-            renewers: named.collect(),
+            renewers: principals.collect(),
             max_lifetime_ms: milliseconds(lifetime),
         });
         if let Some(owner) = owner {
@@ -75,102 +78,107 @@ impl Admin {
             request.owner_principal_name = Some((&*owner.name).into());
         }
         self.call(async move |call: Call| {
-            let made = call
-                .change(move |_| request, |made| Some(made.error_code))
+            let response = call
+                .change(move |_| request, |response| Some(response.error_code))
                 .await?;
-            ClientError::of_change(made.error_code, None)?;
+            ClientError::of_change(response.error_code, None)?;
             Ok(DelegationToken {
-                id: made.token_id.to_string(),
-                hmac: encode_base64(&made.hmac),
-                owner: principal(&made.principal_type, &made.principal_name),
+                id: response.token_id.to_string(),
+                hmac: encode_base64(&response.hmac),
+                owner: principal(&response.principal_type, &response.principal_name),
                 requester: principal(
-                    &made.token_requester_principal_type,
-                    &made.token_requester_principal_name,
+                    &response.token_requester_principal_type,
+                    &response.token_requester_principal_name,
                 ),
                 renewers,
-                issued: Timestamp(made.issue_timestamp_ms),
-                expires: Timestamp(made.expiry_timestamp_ms),
-                ends: Timestamp(made.max_timestamp_ms),
+                issued: Timestamp(response.issue_timestamp_ms),
+                expires: Timestamp(response.expiry_timestamp_ms),
+                ends: Timestamp(response.max_timestamp_ms),
             })
         })
         .await
     }
 
-    /// Has a token hold so long from now on, or as long as brokers allow; gives when it ends.
+    /// Renews a token for `period` from now, or for the longest period that the brokers allow.
+    /// Returns the new expiry time.
     ///
     /// # Errors
-    /// When no broker is reached, or the token is unknown, has ended or is somebody else's.
+    /// Fails if no broker is reachable, the token is unknown or expired, or the caller is neither
+    /// its owner nor a renewer.
     pub async fn renew_delegation_token(
         &self,
         hmac: &str,
         period: Option<Duration>,
     ) -> Result<Timestamp, ClientError> {
         let request = message!(RenewDelegationTokenRequest {
-            hmac: secret(hmac)?,
+            hmac: decode_hmac(hmac)?,
             renew_period_ms: milliseconds(period),
         });
         self.call(async move |call: Call| {
-            let told = call
-                .change(move |_| request, |told| Some(told.error_code))
+            let response = call
+                .change(move |_| request, |response| Some(response.error_code))
                 .await?;
-            ClientError::of_change(told.error_code, None)?;
-            Ok(Timestamp(told.expiry_timestamp_ms))
+            ClientError::of_change(response.error_code, None)?;
+            Ok(Timestamp(response.expiry_timestamp_ms))
         })
         .await
     }
 
-    /// Ends a token after this time, or at once; gives when that is.
+    /// Expires a token after `after`, or immediately if `None`. Returns the new expiry time.
     ///
     /// # Errors
-    /// As [`Admin::renew_delegation_token`].
+    /// The same as for [`Admin::renew_delegation_token`].
     pub async fn expire_delegation_token(
         &self,
         hmac: &str,
         after: Option<Duration>,
     ) -> Result<Timestamp, ClientError> {
         let request = message!(ExpireDelegationTokenRequest {
-            hmac: secret(hmac)?,
+            hmac: decode_hmac(hmac)?,
             expiry_time_period_ms: milliseconds(after),
         });
         self.call(async move |call: Call| {
-            let told = call
-                .change(move |_| request, |told| Some(told.error_code))
+            let response = call
+                .change(move |_| request, |response| Some(response.error_code))
                 .await?;
-            ClientError::of_change(told.error_code, None)?;
-            Ok(Timestamp(told.expiry_timestamp_ms))
+            ClientError::of_change(response.error_code, None)?;
+            Ok(Timestamp(response.expiry_timestamp_ms))
         })
         .await
     }
 
-    /// The tokens of these owners, or of all, as far as who asks may see them.
+    /// Returns the tokens of `owners`, or of all owners if it is empty. Only tokens that the caller
+    /// may describe are included.
     ///
     /// # Errors
-    /// When no broker answers, or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn describe_delegation_tokens(
         &self,
         owners: Vec<Principal>,
     ) -> Result<Vec<DelegationToken>, ClientError> {
-        let named = owners.iter().map(|one| {
+        let principals = owners.iter().map(|item| {
             message!(DescribeDelegationTokenOwner {
-                principal_type: (&*one.kind).into(),
-                principal_name: (&*one.name).into(),
+                principal_type: (&*item.kind).into(),
+                principal_name: (&*item.name).into(),
             })
         });
         let request = message!(DescribeDelegationTokenRequest {
-            owners: (!owners.is_empty()).then(|| named.collect()),
+            owners: (!owners.is_empty()).then(|| principals.collect()),
         });
         self.call(async move |call: Call| {
-            let told = call.ask(move |_| request).await?;
-            ClientError::of_answer(told.error_code, None)?;
-            Ok(told.tokens.iter().map(described).collect())
+            let response = call.ask(move |_| request).await?;
+            ClientError::of_answer(response.error_code, None)?;
+            Ok(response.tokens.iter().map(described).collect())
         })
         .await
     }
 }
 
 fn described(token: &DescribedDelegationToken) -> DelegationToken {
-    let renewers = token.renewers.iter();
-    let renewers = renewers.map(|one| principal(&one.principal_type, &one.principal_name));
+    let renewers = token
+        .renewers
+        .iter()
+        .map(|item| principal(&item.principal_type, &item.principal_name));
     DelegationToken {
         id: token.token_id.to_string(),
         hmac: encode_base64(&token.hmac),
@@ -187,7 +195,8 @@ fn described(token: &DescribedDelegationToken) -> DelegationToken {
 }
 
 fn principal(kind: &str, name: &str) -> Principal {
-    let (kind, name) = (kind.into(), name.into());
+    let kind = kind.into();
+    let name = name.into();
     Principal { kind, name }
 }
 
@@ -195,7 +204,8 @@ fn milliseconds(time: Option<Duration>) -> i64 {
     time.map_or(-1, |time| time.as_millis().try_into().unwrap_or(i64::MAX))
 }
 
-fn secret(hmac: &str) -> Result<Bytes, ClientError> {
-    let bytes = decode_base64(hmac.as_bytes()).map(Bytes::from);
-    bytes.ok_or_else(|| ClientError::Invalid("the HMAC of a token is written in Base64".to_owned()))
+fn decode_hmac(hmac: &str) -> Result<Bytes, ClientError> {
+    decode_base64(hmac.as_bytes())
+        .map(Bytes::from)
+        .ok_or_else(|| ClientError::Invalid("invalid token HMAC: expected Base64".to_owned()))
 }

@@ -1,4 +1,5 @@
-//! Asks a Milena cluster why something is as it is.
+//! The client side of `milena why`: Milena's own Explain request, which returns the recent history
+//! of a group, transactional id or partition.
 
 use std::time::Duration;
 
@@ -12,17 +13,18 @@ use milena_wire::model::{
 };
 use milena_wire::protocol::{api_key, explanation};
 
-/// Who asks why something hangs is not to wait for long.
+/// The timeout of the whole call. It is short because the user is diagnosing something that already
+/// hangs.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for one of several brokers that know the same.
+/// The timeout for each broker when all brokers are queried.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Admin {
-    /// Why it is so. Of a group or a transactional id its coordinator tells, of a partition the broker that
-    /// remembers for longest.
+    /// Returns the explanation for a group, transactional id or partition. Groups and transactional
+    /// ids are explained by their coordinator, partitions by the broker with the longest history.
     ///
     /// # Errors
-    /// When there is no such thing, when its broker is not reached, and when that is no Milena.
+    /// Fails if the subject does not exist, its broker is unreachable, or the broker is not Milena.
     #[doc(hidden)]
     pub async fn explain(&self, explained: Explained) -> Result<Explanation, ClientError> {
         self.call(async move |call: Call| {
@@ -30,36 +32,37 @@ impl Admin {
             let coordinated = match &explained {
                 Explained::Group(id) => (Coordinated::Group, &**id),
                 Explained::TransactionalId(id) => (Coordinated::Transaction, &**id),
-                Explained::Partition(..) => return ask_everybody(&call, &explained).await,
+                Explained::Partition(..) => return explain_on_all_brokers(&call, &explained).await,
             };
-            ask_coordinator(&call, coordinated, &explained).await
+            explain_on_coordinator(&call, coordinated, &explained).await
         })
         .await
     }
 }
 
-async fn ask_coordinator(
+async fn explain_on_coordinator(
     call: &Call,
     (coordinated, id): (Coordinated, &str),
     explained: &Explained,
 ) -> Result<Explanation, ClientError> {
     let mut retry = call.cluster().retry(call.deadline());
     loop {
-        let coordinator = call.cluster().coordinator(coordinated, id, call.deadline());
-        let coordinator = coordinator
+        let coordinator = call
+            .cluster()
+            .coordinator(coordinated, id, call.deadline())
             .await
-            .map_err(|error| nobody(coordinated, error))?;
-        let answer = ask(call, coordinator, explained).await;
-        // Somebody else may coordinate by now.
-        let passes = answer.as_ref().is_err_and(ClientError::is_retriable);
-        if !passes || !retry.wait().await {
-            return answer;
+            .map_err(|error| no_broker_error(coordinated, error))?;
+        let response = explain_on(call, coordinator, explained).await;
+        // The coordinator may have moved.
+        let should_retry = response.as_ref().is_err_and(ClientError::is_retriable);
+        if !should_retry || !retry.wait().await {
+            return response;
         }
     }
 }
 
-/// That nobody coordinates it is an answer too.
-fn nobody(coordinated: Coordinated, error: ClientError) -> ClientError {
+/// Adds the cause and the next step to a COORDINATOR_NOT_AVAILABLE error.
+fn no_broker_error(coordinated: Coordinated, error: ClientError) -> ClientError {
     let topic = match coordinated {
         Coordinated::Group => CONSUMER_OFFSETS,
         Coordinated::Transaction => TRANSACTION_STATE,
@@ -71,41 +74,47 @@ fn nobody(coordinated: Coordinated, error: ClientError) -> ClientError {
         } => ClientError::Refused {
             code,
             message: Some(format!(
-                "no broker coordinates it, for its partition of {topic} is offline: milena topics --describe --unavailable-partitions names it"
+                "no coordinator is available because its partition of {topic} is offline; run `milena topics --describe --unavailable-partitions` to find the partition"
             )),
         },
         error => error,
     }
 }
 
-/// Every broker remembers what it saw happen to partitions since it was started.
-async fn ask_everybody(call: &Call, explained: &Explained) -> Result<Explanation, ClientError> {
-    let ask = |call: Call, broker| {
+/// Queries all brokers and returns the explanation that reaches back furthest. Each broker records
+/// partition changes only since its own start.
+async fn explain_on_all_brokers(
+    call: &Call,
+    explained: &Explained,
+) -> Result<Explanation, ClientError> {
+    let explain_on = |call: Call, broker| {
         let explained = explained.clone();
-        // Others know it as well as one that stands still.
+        // Do not wait long for an unresponsive broker: the others have the same history.
         let call = call.within(BROKER_TIMEOUT);
-        async move { ask(&call, broker, &explained).await }
+        async move { explain_on(&call, broker, &explained).await }
     };
     let mut longest: Option<Explanation> = None;
     let mut failure = None;
-    for (_, told) in call.ask_brokers(None, ask).await? {
-        let since = |told: &Explanation| told.known_since.as_ref().map(|(since, _)| *since);
-        match told {
-            Ok(told) => {
+    for (_, explanation) in call.ask_brokers(None, explain_on).await? {
+        let since =
+            |explanation: &Explanation| explanation.known_since.as_ref().map(|(since, _)| *since);
+        match explanation {
+            Ok(explanation) => {
                 let known = longest.as_ref().and_then(since);
-                let is_longer = since(&told).is_some_and(|since| known.is_none_or(|k| since < k));
+                let is_longer =
+                    since(&explanation).is_some_and(|since| known.is_none_or(|k| since < k));
                 if longest.is_none() || is_longer {
-                    longest = Some(told);
+                    longest = Some(explanation);
                 }
             }
             Err(error) => failure = Some(error),
         }
     }
-    let nobody = || ClientError::Unreachable("no broker is alive".to_owned());
-    longest.ok_or_else(|| failure.unwrap_or_else(nobody))
+    let no_broker_error = || ClientError::Unreachable("no live brokers".to_owned());
+    longest.ok_or_else(|| failure.unwrap_or_else(no_broker_error))
 }
 
-async fn ask(
+async fn explain_on(
     call: &Call,
     broker: BrokerId,
     explained: &Explained,
@@ -119,21 +128,20 @@ async fn ask(
         body: Box::new(move |_| Ok(vec![body])),
     };
     let connector = call.cluster().connector(broker)?;
-    let answer = connector.send_encoded(request, call.timeout()).await;
-    let answer = answer.map_err(|error| match error {
-        CallError::UnsupportedVersion { .. } => {
-            let only = "this broker cannot say: only Milena keeps such a record";
-            ClientError::Refused {
-                code: ErrorCode::UnsupportedVersion,
-                message: Some(only.to_owned()),
-            }
-        }
-        // Nothing has changed, whatever became of it.
+    let response = connector.send_encoded(request, call.timeout()).await;
+    let response = response.map_err(|error| match error {
+        CallError::UnsupportedVersion { .. } => ClientError::Refused {
+            code: ErrorCode::UnsupportedVersion,
+            message: Some(
+                "the broker does not support explanations: only Milena brokers do".to_owned(),
+            ),
+        },
+        // The request is read-only, so it can be retried whatever its outcome.
         error => ClientError::Unreachable(format!("broker {broker}: {error}")),
     })?;
-    let answer = explanation::read_answer(answer.body);
-    let answer = answer.map_err(|error| ClientError::Invalid(error.to_string()))?;
-    answer.map_err(|(code, message)| ClientError::Refused {
+    let response = explanation::read_answer(response.body);
+    let response = response.map_err(|error| ClientError::Invalid(error.to_string()))?;
+    response.map_err(|(code, message)| ClientError::Refused {
         code,
         message: Some(message).filter(|message| !message.is_empty()),
     })

@@ -1,4 +1,4 @@
-//! Features: which versions a cluster has agreed on (KIP-584).
+//! Admin operations on feature versions (KIP-584).
 
 use std::collections::BTreeMap;
 
@@ -10,65 +10,71 @@ use milena_wire::message;
 use milena_wire::protocol::messages::update_features_request::FeatureUpdateKey;
 use milena_wire::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-/// The features of a cluster.
+/// The result of [`Admin::describe_features`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FeatureMetadata {
-    /// What the cluster has agreed on.
+    /// The finalized version of each feature, which applies to the whole cluster.
     pub finalized: BTreeMap<String, VersionLevels>,
-    /// How often that has changed; `None` where the broker does not say.
+    /// The epoch of the finalized features, or `None` if the broker does not report it.
     pub finalized_epoch: Option<i64>,
-    /// What the broker that answered could do.
+    /// The version ranges that the responding broker supports.
     pub supported: BTreeMap<String, VersionLevels>,
 }
 
-/// The lowest and the highest version of a feature.
+/// A range of feature versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VersionLevels {
-    /// The lowest.
+    /// The lowest version.
     pub min: i16,
-    /// The highest; of what the cluster agreed on, the one that counts.
+    /// The highest version. For a finalized feature, this is the version in effect.
     pub max: i16,
 }
 
-/// Which way a feature may change.
+/// The direction in which a [`FeatureUpdate`] may change a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpgradeType {
-    /// To a higher version.
+    /// Allows only a higher version.
     Upgrade = 1,
-    /// To a lower one that loses nothing.
+    /// Allows a lower version if no metadata is lost.
     SafeDowngrade = 2,
-    /// To a lower one, whatever is lost.
+    /// Allows a lower version even if metadata is lost.
     UnsafeDowngrade = 3,
 }
 
-/// The version a feature is to have.
+/// A requested change to one feature's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FeatureUpdate {
-    /// The version; 0 disables the feature.
+    /// The new version. 0 disables the feature.
     pub max_version_level: i16,
-    /// Which way it may go.
+    /// The permitted direction of the change.
     pub upgrade_type: UpgradeType,
 }
 
 impl Admin {
-    /// What the cluster has agreed on, and what it could do.
+    /// Returns the finalized and the supported feature versions.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn describe_features(&self) -> Result<FeatureMetadata, ClientError> {
         self.call(async |call: Call| {
-            let answer = call.ask(api_versions).await?;
-            ClientError::of_answer(answer.error_code, None)?;
-            let supported = answer.supported_features.into_iter().map(|one| {
-                let (min, max) = (one.min_version, one.max_version);
-                (one.name.to_string(), VersionLevels { min, max })
+            let response = call.ask(api_versions).await?;
+            ClientError::of_answer(response.error_code, None)?;
+            let supported = response.supported_features.into_iter().map(|feature| {
+                let levels = VersionLevels {
+                    min: feature.min_version,
+                    max: feature.max_version,
+                };
+                (feature.name.to_string(), levels)
             });
-            let finalized = answer.finalized_features.into_iter().map(|one| {
-                let (min, max) = (one.min_version_level, one.max_version_level);
-                (one.name.to_string(), VersionLevels { min, max })
+            let finalized = response.finalized_features.into_iter().map(|feature| {
+                let levels = VersionLevels {
+                    min: feature.min_version_level,
+                    max: feature.max_version_level,
+                };
+                (feature.name.to_string(), levels)
             });
-            let epoch = answer.finalized_features_epoch;
+            let epoch = response.finalized_features_epoch;
             Ok(FeatureMetadata {
                 finalized: finalized.collect(),
                 finalized_epoch: (epoch >= 0).then_some(epoch),
@@ -78,10 +84,11 @@ impl Admin {
         .await
     }
 
-    /// Has the cluster agree on other versions: on all that are named, or on none.
+    /// Updates finalized feature versions atomically. With `validate_only` the updates are checked
+    /// but not applied.
     ///
     /// # Errors
-    /// When no broker is reached; of a feature, when it cannot have the version.
+    /// The call fails if no broker is reachable. A feature fails if the version is not allowed.
     pub async fn update_features(
         &self,
         updates: BTreeMap<String, FeatureUpdate>,
@@ -104,16 +111,18 @@ impl Admin {
                     validate_only: validate_only,
                 })
             };
-            let error = |answer: &UpdateFeaturesResponse| Some(answer.error_code);
-            let answer = call.change(build, error).await?;
-            // Newer brokers say it once for all.
-            let all = ClientError::of_change(answer.error_code, answer.error_message.as_deref());
-            let mut told: Each<_, _> = names.into_iter().map(|name| (name, all.clone())).collect();
-            told.extend(answer.results.into_iter().map(|one| {
-                let one_told = ClientError::of_change(one.error_code, one.error_message.as_deref());
-                (one.feature.to_string(), one_told)
+            let error = |response: &UpdateFeaturesResponse| Some(response.error_code);
+            let response = call.change(build, error).await?;
+            // Newer brokers return only a top-level error, which applies to every feature.
+            let all =
+                ClientError::of_change(response.error_code, response.error_message.as_deref());
+            let mut results: Each<_, _> =
+                names.into_iter().map(|name| (name, all.clone())).collect();
+            results.extend(response.results.into_iter().map(|item| {
+                let result = ClientError::of_change(item.error_code, item.error_message.as_deref());
+                (item.feature.to_string(), result)
             }));
-            Ok(told)
+            Ok(results)
         })
         .await
     }

@@ -1,4 +1,4 @@
-//! The log directories of brokers: what lies in them, and moving replicas from one to another.
+//! Admin operations on log directories: describe them and move replicas between them.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +17,17 @@ use milena_wire::protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDir
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogDirDescription {
-    /// Its path on that broker.
+    /// The path on the broker.
     pub path: String,
-    /// Why it is offline, if it is.
+    /// The error that took the directory offline, or `None` if it is online.
     pub error: Option<ErrorCode>,
-    /// The size of its file system in bytes; `None` where the broker does not say.
+    /// The size of the file system in bytes, or `None` if the broker does not report it.
     pub total_bytes: Option<u64>,
-    /// What is free there in bytes; `None` where the broker does not say.
+    /// The free space in bytes, or `None` if the broker does not report it.
     pub usable_bytes: Option<u64>,
-    /// Whether it gets no new replicas (KIP-1066).
+    /// Whether the directory is cordoned, so that it receives no new replicas (KIP-1066).
     pub is_cordoned: bool,
-    /// The replicas in it.
+    /// The replicas stored in the directory.
     pub replicas: BTreeMap<TopicPartition, ReplicaInfo>,
 }
 
@@ -35,19 +35,21 @@ pub struct LogDirDescription {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaInfo {
-    /// Its bytes on the disk.
+    /// The size on disk in bytes.
     pub size: i64,
-    /// How many offsets it lacks.
+    /// The number of offsets by which the replica lags.
     pub offset_lag: i64,
-    /// Whether it takes the place of one in another directory when it has everything.
+    /// Whether this is a future replica, which replaces the one in another directory once it has
+    /// caught up.
     pub is_future: bool,
 }
 
 impl Admin {
-    /// The log directories of these brokers, or of all.
+    /// Describes the log directories of `brokers`, or of all brokers if `None`.
     ///
     /// # Errors
-    /// When no broker answers; of a broker, when that one does not.
+    /// The call fails if no broker responds. A broker's entry fails if that broker does not
+    /// respond.
     pub async fn describe_log_dirs(
         &self,
         brokers: Option<Vec<BrokerId>>,
@@ -56,10 +58,12 @@ impl Admin {
             .await
     }
 
-    /// Has replicas move to another log directory of their broker. It answers when they begin to.
+    /// Moves replicas to another log directory of the same broker. Returns as soon as the moves
+    /// have started.
     ///
     /// # Errors
-    /// When no broker answers; of a replica, when there is none, or no such directory.
+    /// A replica fails if its broker does not respond, or the replica or the directory does not
+    /// exist.
     pub async fn alter_replica_log_dirs(
         &self,
         moves: BTreeMap<(BrokerId, TopicPartition), String>,
@@ -74,10 +78,12 @@ impl Admin {
                 let paths = brokers.get(&broker).cloned().unwrap_or_default();
                 async move { Ok(alter(&call, broker, paths).await) }
             };
-            let answers = call.each(brokers.keys().copied().collect(), alter).await;
-            let results = answers.into_iter().flat_map(|(broker, told)| {
-                let told = told.unwrap_or_default().into_iter();
-                told.map(move |(at, result)| ((broker, at), result))
+            let responses = call.each(brokers.keys().copied().collect(), alter).await;
+            let results = responses.into_iter().flat_map(|(broker, by_partition)| {
+                by_partition
+                    .unwrap_or_default()
+                    .into_iter()
+                    .map(move |(at, result)| ((broker, at), result))
             });
             Ok(results.collect())
         })
@@ -87,9 +93,9 @@ impl Admin {
 
 async fn describe(call: Call, broker: BrokerId) -> Result<Vec<LogDirDescription>, ClientError> {
     let build = |_| message!(DescribeLogDirsRequest { topics: None });
-    let answer = call.ask_broker(broker, Intent::Ask, build).await?;
-    ClientError::of_answer(answer.error_code, None)?;
-    Ok(answer.results.into_iter().map(directory).collect())
+    let response = call.ask_broker(broker, Intent::Ask, build).await?;
+    ClientError::of_answer(response.error_code, None)?;
+    Ok(response.results.into_iter().map(directory).collect())
 }
 
 fn directory(found: DescribeLogDirsResult) -> LogDirDescription {
@@ -118,8 +124,11 @@ fn directory(found: DescribeLogDirsResult) -> LogDirDescription {
 type ByPath = BTreeMap<String, Vec<(TopicPartition, ())>>;
 
 async fn alter(call: &Call, broker: BrokerId, paths: ByPath) -> Each<TopicPartition, ()> {
-    let all = paths.values().flatten();
-    let all: Vec<TopicPartition> = all.map(|(at, ())| at.clone()).collect();
+    let all: Vec<TopicPartition> = paths
+        .values()
+        .flatten()
+        .map(|(at, ())| at.clone())
+        .collect();
     let build = move |_| {
         let numbers = |all: Vec<(i32, ())>| all.into_iter().map(|(number, ())| number).collect();
         let dirs = paths.into_iter().map(|(path, partitions)| {
@@ -138,15 +147,18 @@ async fn alter(call: &Call, broker: BrokerId, paths: ByPath) -> Each<TopicPartit
             dirs: dirs.collect()
         })
     };
-    let answer = match call.ask_broker(broker, Intent::Change, build).await {
-        Ok(answer) => answer,
+    let response = match call.ask_broker(broker, Intent::Change, build).await {
+        Ok(response) => response,
         Err(error) => return all.into_iter().map(|at| (at, Err(error.clone()))).collect(),
     };
-    let results = answer.results.into_iter().flat_map(|topic| {
-        topic.partitions.into_iter().map(move |found| {
-            let at = TopicPartition::new(&*topic.topic_name, found.partition_index);
-            (at, ClientError::of_change(found.error_code, None))
+    response
+        .results
+        .into_iter()
+        .flat_map(|topic| {
+            topic.partitions.into_iter().map(move |found| {
+                let at = TopicPartition::new(&*topic.topic_name, found.partition_index);
+                (at, ClientError::of_change(found.error_code, None))
+            })
         })
-    });
-    results.collect()
+        .collect()
 }

@@ -1,8 +1,8 @@
-//! The admin client: everything that can be asked of a cluster or changed in it.
+//! The admin client, created by [`Client::admin`].
 //!
-//! Made by [`Client::admin`]. One file for each kind of thing, and methods named as those of Kafka's
-//! `Admin`; [`asking`] finds the broker that can answer. Invariant: a change is sent once, and again only
-//! after an answer that says it had no effect.
+//! There is one file per resource type, and methods are named after those of Kafka's `Admin`.
+//! [`asking`] routes and retries the requests. A request that modifies the cluster is resent only
+//! if the previous attempt certainly had no effect.
 
 mod acls;
 mod asking;
@@ -52,13 +52,15 @@ use self::asking::Call;
 use super::cluster::ClusterHandle;
 use super::{Client, ClientError};
 
-/// What became of each of several things.
+/// The results of a batch operation, one per item.
 pub type Each<K, T> = BTreeMap<K, Result<T, ClientError>>;
 
-/// Kafka's `Admin`. Clones share its connections; they may be used on any thread and any runtime.
+/// A client for managing a cluster, equivalent to Kafka's `Admin`. Clones share the same
+/// connections and can be used from any thread and any runtime.
 ///
-/// Each method ends within `default.api.timeout.ms`. An error of the whole call means that nobody was
-/// reached, or that everything was refused; one that concerns a single item stands beside that item.
+/// Every method completes within `default.api.timeout.ms`. The outer `Result` is an error if no
+/// broker was reachable or the whole request was rejected. Errors that affect a single item are
+/// returned with that item, usually in an [`Each`].
 ///
 /// ```no_run
 /// use milena::client::{Client, ClientError, NewTopic};
@@ -78,10 +80,10 @@ pub struct Admin {
 }
 
 impl Client {
-    /// An admin client with connections of its own.
+    /// Creates an admin client with its own connections.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] for a setting that cannot be.
+    /// Returns [`ClientError::Invalid`] if a setting is invalid.
     pub fn admin(&self) -> Result<Admin, ClientError> {
         let settings = self.settings.common()?;
         let cluster = ClusterHandle::start(self.place.clone(), settings);
@@ -90,7 +92,7 @@ impl Client {
 }
 
 impl Admin {
-    /// Does something with the connections, on their thread.
+    /// Runs an operation on the client thread, which owns the connections.
     async fn call<T, F>(
         &self,
         begin: impl FnOnce(Call) -> F + Send + 'static,
@@ -99,7 +101,8 @@ impl Admin {
         T: Send + 'static,
         F: Future<Output = Result<T, ClientError>> + 'static,
     {
-        let run = self.cluster.run(move |cluster| begin(Call::begin(cluster)));
-        run.await
+        self.cluster
+            .run(move |cluster| begin(Call::begin(cluster)))
+            .await
     }
 }

@@ -1,4 +1,4 @@
-//! The offsets that groups have committed.
+//! Admin operations on the committed offsets of consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,10 @@ use milena_wire::protocol::messages::{
 };
 
 impl Admin {
-    /// Everything that groups have committed.
+    /// Returns all committed offsets of each group. A group that does not exist has no offsets.
     ///
     /// # Errors
-    /// When no broker answers; of a group, when its coordinator refuses. A group that is not there has
-    /// committed nothing.
+    /// A group fails if its coordinator is unreachable or rejects the request.
     pub async fn list_consumer_group_offsets(
         &self,
         group_ids: Vec<String>,
@@ -33,10 +32,12 @@ impl Admin {
             .await
     }
 
-    /// Has a group go on elsewhere. It must have no members; one that is not there is made.
+    /// Overwrites the committed offsets of an empty group. The group is created if it does not
+    /// exist.
     ///
     /// # Errors
-    /// When the coordinator is not reached; of a partition, when there is none or the group has members.
+    /// The call fails if the coordinator is unreachable. A partition fails if it does not exist or
+    /// the group has members.
     pub async fn alter_consumer_group_offsets(
         &self,
         group_id: &str,
@@ -52,12 +53,13 @@ impl Admin {
                 })
             };
             let key = (Coordinated::Group, &*group_id);
-            let answer = call.ask_coordinator(key, Intent::Change, build, |answer| {
-                let partitions = answer.topics.first()?.partitions.first()?;
-                Some(partitions.error_code)
-            });
-            let (_, answer) = answer.await?;
-            let results = answer.topics.into_iter().flat_map(|topic| {
+            let (_, response) = call
+                .ask_coordinator(key, Intent::Change, build, |response| {
+                    let partitions = response.topics.first()?.partitions.first()?;
+                    Some(partitions.error_code)
+                })
+                .await?;
+            let results = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |found| {
                     let at = TopicPartition::new(&*topic.name, found.partition_index);
                     (at, ClientError::of_change(found.error_code, None))
@@ -68,11 +70,11 @@ impl Admin {
         .await
     }
 
-    /// Forgets what a group has committed for partitions. Nobody in it may be subscribed to their topics.
+    /// Deletes a group's committed offsets for `partitions`.
     ///
     /// # Errors
-    /// When the coordinator is not reached, or there is no such group; of a partition, when its topic is
-    /// subscribed to.
+    /// The call fails if the coordinator is unreachable or the group does not exist. A partition
+    /// fails if a member is subscribed to its topic.
     pub async fn delete_consumer_group_offsets(
         &self,
         group_id: &str,
@@ -88,13 +90,14 @@ impl Admin {
                 })
             };
             let key = (Coordinated::Group, &*group_id);
-            let error = |answer: &milena_wire::protocol::messages::OffsetDeleteResponse| {
-                Some(answer.error_code)
+            let error = |response: &milena_wire::protocol::messages::OffsetDeleteResponse| {
+                Some(response.error_code)
             };
-            let answer = call.ask_coordinator(key, Intent::Change, build, error);
-            let (_, answer) = answer.await?;
-            ClientError::of_change(answer.error_code, None)?;
-            let results = answer.topics.into_iter().flat_map(|topic| {
+            let (_, response) = call
+                .ask_coordinator(key, Intent::Change, build, error)
+                .await?;
+            ClientError::of_change(response.error_code, None)?;
+            let results = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |found| {
                     let at = TopicPartition::new(&*topic.name, found.partition_index);
                     (at, ClientError::of_change(found.error_code, None))
@@ -121,11 +124,12 @@ async fn committed(
         })
     };
     let key = (Coordinated::Group, &*group_id);
-    let answer = call.ask_coordinator(key, Intent::Ask, build, |answer| {
-        answer.groups.first().map(|group| group.error_code)
-    });
-    let (_, answer) = answer.await?;
-    let group = answer.groups.into_iter().next().unwrap_or_default();
+    let (_, response) = call
+        .ask_coordinator(key, Intent::Ask, build, |response| {
+            response.groups.first().map(|group| group.error_code)
+        })
+        .await?;
+    let group = response.groups.into_iter().next().unwrap_or_default();
     ClientError::of_answer(group.error_code, None)?;
     let mut offsets = BTreeMap::new();
     for topic in group.topics {
@@ -157,13 +161,15 @@ fn to_commit(
             committed_metadata: Some(committed.metadata.into()),
         })
     };
-    let topics = by_topic(offsets).into_iter().map(|(name, partitions)| {
-        message!(OffsetCommitRequestTopic {
-            name: (&*name).into(),
-            partitions: partitions.into_iter().map(partition).collect(),
+    by_topic(offsets)
+        .into_iter()
+        .map(|(name, partitions)| {
+            message!(OffsetCommitRequestTopic {
+                name: (&*name).into(),
+                partitions: partitions.into_iter().map(partition).collect(),
+            })
         })
-    });
-    topics.collect()
+        .collect()
 }
 
 fn to_delete(partitions: BTreeSet<TopicPartition>) -> Vec<OffsetDeleteRequestTopic> {
@@ -173,11 +179,13 @@ fn to_delete(partitions: BTreeSet<TopicPartition>) -> Vec<OffsetDeleteRequestTop
         })
     };
     let partitions = partitions.into_iter().map(|at| (at, ()));
-    let topics = by_topic(partitions).into_iter().map(|(name, partitions)| {
-        message!(OffsetDeleteRequestTopic {
-            name: (&*name).into(),
-            partitions: partitions.into_iter().map(partition).collect(),
+    by_topic(partitions)
+        .into_iter()
+        .map(|(name, partitions)| {
+            message!(OffsetDeleteRequestTopic {
+                name: (&*name).into(),
+                partitions: partitions.into_iter().map(partition).collect(),
+            })
         })
-    });
-    topics.collect()
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! The metadata quorum: who votes, who follows, how far each is.
+//! Admin operations on the metadata quorum: describe it, add and remove voters.
 
 use super::Admin;
 use super::asking::Call;
@@ -13,7 +13,7 @@ use milena_wire::protocol::messages::{
     RemoveRaftVoterResponse, describe_quorum_response, model_uuid, wire_uuid,
 };
 
-/// The name of the metadata log.
+/// The topic name of the metadata log.
 const METADATA: &str = "__cluster_metadata";
 
 /// The state of the metadata quorum.
@@ -22,50 +22,52 @@ const METADATA: &str = "__cluster_metadata";
 pub struct QuorumInfo {
     /// The active controller.
     pub leader_id: BrokerId,
-    /// Since which epoch.
+    /// The current leader epoch.
     pub leader_epoch: i32,
-    /// The end of what is committed.
+    /// The offset after the last committed metadata record.
     pub high_watermark: i64,
-    /// Who votes.
+    /// The replicas that vote.
     pub voters: Vec<QuorumReplica>,
-    /// Who follows without a vote.
+    /// The replicas that follow the log without voting.
     pub observers: Vec<QuorumReplica>,
 }
 
-/// Somebody who has the metadata log.
+/// A replica of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuorumReplica {
-    /// `node.id`.
+    /// The replica's `node.id`.
     pub id: BrokerId,
-    /// The directory the log is in; zero where that does not count.
+    /// The id of the metadata log directory, or zero if the quorum does not track it.
     pub directory_id: DirectoryId,
-    /// The end of its log.
+    /// The replica's log end offset.
     pub log_end_offset: i64,
-    /// When it fetched last, in milliseconds since 1970; `None` where the leader does not say.
+    /// The time of the last fetch in milliseconds since the Unix epoch, or `None` if the leader
+    /// does not report it.
     pub last_fetch_timestamp: Option<i64>,
-    /// When it had everything last, in milliseconds since 1970; `None` where the leader does not say.
+    /// The time at which the replica was last caught up, in milliseconds since the Unix epoch, or
+    /// `None` if the leader does not report it.
     pub last_caught_up_timestamp: Option<i64>,
-    /// Where it listens for others of the quorum, as far as the leader says.
+    /// The replica's controller endpoints, if the leader reports them.
     pub endpoints: Vec<VoterEndpoint>,
 }
 
-/// Where a voter listens.
+/// A controller listener of a voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterEndpoint {
-    /// The name of the listener.
+    /// The listener name.
     pub listener: String,
-    /// The host.
+    /// The host name or IP address.
     pub host: String,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
 }
 
 impl Admin {
-    /// The state of the metadata quorum.
+    /// Returns the leader, voters and observers of the metadata quorum.
     ///
     /// # Errors
-    /// When no broker answers, or there is no quorum.
+    /// Fails if no broker responds or the quorum is unavailable.
     pub async fn describe_metadata_quorum(&self) -> Result<QuorumInfo, ClientError> {
         self.call(async |call: Call| {
             let build = |_| {
@@ -77,12 +79,16 @@ impl Admin {
                     topics: vec![topic]
                 })
             };
-            let answer = call.ask(build).await?;
-            ClientError::of_answer(answer.error_code, answer.error_message.as_deref())?;
-            let mut partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-            let found = partitions.next().unwrap_or_default();
+            let response = call.ask(build).await?;
+            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let found = response
+                .topics
+                .into_iter()
+                .flat_map(|topic| topic.partitions)
+                .next()
+                .unwrap_or_default();
             ClientError::of_answer(found.error_code, found.error_message.as_deref())?;
-            let nodes = answer.nodes;
+            let nodes = response.nodes;
             let replica = |found: ReplicaState| {
                 let node = nodes.iter().find(|node| node.node_id == found.replica_id);
                 let listeners = node.map(|node| node.listeners.as_slice());
@@ -99,10 +105,10 @@ impl Admin {
         .await
     }
 
-    /// Gives a controller that follows a vote (KIP-853).
+    /// Promotes an observer controller to a voter (KIP-853).
     ///
     /// # Errors
-    /// When no broker is reached, or the quorum refuses.
+    /// Fails if no broker is reachable or the quorum rejects the change.
     pub async fn add_raft_voter(
         &self,
         voter: BrokerId,
@@ -112,11 +118,11 @@ impl Admin {
         self.call(async move |call: Call| {
             let timeout_ms = call.timeout_ms();
             let build = move |_| {
-                let listener = |one: VoterEndpoint| {
+                let listener = |item: VoterEndpoint| {
                     message!(Listener {
-                        name: one.listener.into(),
-                        host: one.host.into(),
-                        port: one.port,
+                        name: item.listener.into(),
+                        host: item.host.into(),
+                        port: item.port,
                     })
                 };
                 message!(AddRaftVoterRequest {
@@ -126,17 +132,17 @@ impl Admin {
                     listeners: endpoints.into_iter().map(listener).collect(),
                 })
             };
-            let error = |answer: &AddRaftVoterResponse| Some(answer.error_code);
-            let answer = call.change(build, error).await?;
-            ClientError::of_change(answer.error_code, answer.error_message.as_deref())
+            let error = |response: &AddRaftVoterResponse| Some(response.error_code);
+            let response = call.change(build, error).await?;
+            ClientError::of_change(response.error_code, response.error_message.as_deref())
         })
         .await
     }
 
-    /// Takes a controller's vote (KIP-853).
+    /// Removes a controller from the set of voters (KIP-853).
     ///
     /// # Errors
-    /// When no broker is reached, or the quorum refuses.
+    /// Fails if no broker is reachable or the quorum rejects the change.
     pub async fn remove_raft_voter(
         &self,
         voter: BrokerId,
@@ -149,27 +155,27 @@ impl Admin {
                     voter_directory_id: wire_uuid(directory_id),
                 })
             };
-            let error = |answer: &RemoveRaftVoterResponse| Some(answer.error_code);
-            let answer = call.change(build, error).await?;
-            ClientError::of_change(answer.error_code, answer.error_message.as_deref())
+            let error = |response: &RemoveRaftVoterResponse| Some(response.error_code);
+            let response = call.change(build, error).await?;
+            ClientError::of_change(response.error_code, response.error_message.as_deref())
         })
         .await
     }
 }
 
 fn replica(found: ReplicaState, listeners: &[describe_quorum_response::Listener]) -> QuorumReplica {
-    let endpoints = listeners.iter().map(|one| VoterEndpoint {
-        listener: one.name.to_string(),
-        host: one.host.to_string(),
-        port: one.port,
+    let endpoints = listeners.iter().map(|item| VoterEndpoint {
+        listener: item.name.to_string(),
+        host: item.host.to_string(),
+        port: item.port,
     });
-    let told = |timestamp: i64| (timestamp >= 0).then_some(timestamp);
+    let reported = |timestamp: i64| (timestamp >= 0).then_some(timestamp);
     QuorumReplica {
         id: BrokerId(found.replica_id),
         directory_id: model_uuid(found.replica_directory_id),
         log_end_offset: found.log_end_offset,
-        last_fetch_timestamp: told(found.last_fetch_timestamp),
-        last_caught_up_timestamp: told(found.last_caught_up_timestamp),
+        last_fetch_timestamp: reported(found.last_fetch_timestamp),
+        last_caught_up_timestamp: reported(found.last_caught_up_timestamp),
         endpoints: endpoints.collect(),
     }
 }

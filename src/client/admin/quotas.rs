@@ -1,4 +1,4 @@
-//! Quotas of clients.
+//! Admin operations on client quotas.
 
 use std::collections::BTreeMap;
 
@@ -17,23 +17,23 @@ const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 
-/// Which part of an entity a filter is about.
+/// Matches one component of a quota entity. `None` matches any name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuotaFilter {
-    /// Users, all of them or one.
+    /// Matches the user component.
     User(Option<QuotaName>),
-    /// Client ids, all of them or one.
+    /// Matches the client id component.
     ClientId(Option<QuotaName>),
-    /// Addresses, all of them or one.
+    /// Matches the IP address component.
     Ip(Option<QuotaName>),
 }
 
 impl Admin {
-    /// The quotas of entities that all filters match, by entity and key; with `strict` only of those that have no
-    /// other parts.
+    /// Returns the quotas of the entities that match all `filters`. With `strict`, entities that
+    /// have components not named by a filter are excluded.
     ///
     /// # Errors
-    /// When no broker answers, or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn describe_client_quotas(
         &self,
         filters: Vec<QuotaFilter>,
@@ -46,35 +46,41 @@ impl Admin {
                     strict: strict,
                 })
             };
-            let answer = call.ask(build).await?;
-            ClientError::of_answer(answer.error_code, answer.error_message.as_deref())?;
-            let entries = answer.entries.unwrap_or_default().into_iter();
-            let entries = entries.map(|entry| {
-                let mut entity = QuotaEntity::default();
-                for part in entry.entity {
-                    let name = part.entity_name.map(StrBytes::into_string);
-                    let name = Some(name.map_or(QuotaName::Default, QuotaName::Named));
-                    match &*part.entity_type {
-                        USER => entity.user = name,
-                        CLIENT_ID => entity.client_id = name,
-                        IP => entity.ip = name,
-                        // Newer than this client.
-                        _ => {}
+            let response = call.ask(build).await?;
+            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let entries = response
+                .entries
+                .unwrap_or_default()
+                .into_iter()
+                .map(|entry| {
+                    let mut entity = QuotaEntity::default();
+                    for part in entry.entity {
+                        let name = part.entity_name.map(StrBytes::into_string);
+                        let name = Some(name.map_or(QuotaName::Default, QuotaName::Named));
+                        match &*part.entity_type {
+                            USER => entity.user = name,
+                            CLIENT_ID => entity.client_id = name,
+                            IP => entity.ip = name,
+                            // Ignore entity types that this client does not know.
+                            _ => {}
+                        }
                     }
-                }
-                let values = entry.values.into_iter();
-                let values = values.map(|value| (value.key.into_string(), value.value));
-                (entity, values.collect())
-            });
+                    let values = entry
+                        .values
+                        .into_iter()
+                        .map(|value| (value.key.into_string(), value.value));
+                    (entity, values.collect())
+                });
             Ok(entries.collect())
         })
         .await
     }
 
-    /// Sets quotas of an entity, and removes those without a value.
+    /// Sets the quotas of an entity. A value of `None` removes that quota.
     ///
     /// # Errors
-    /// When no broker is reached, or a value cannot be: then none has changed.
+    /// Fails if no broker is reachable, or if a value is invalid, in which case no quota is
+    /// changed.
     pub async fn alter_client_quotas(
         &self,
         entity: QuotaEntity,
@@ -89,13 +95,13 @@ impl Admin {
                 ];
                 let parts = parts
                     .into_iter()
-                    .filter_map(|(kind, name)| Some((kind, name?)));
-                let parts = parts.map(|(kind, name)| {
-                    message!(EntityData {
-                        entity_type: kind.into(),
-                        entity_name: wire(&name),
-                    })
-                });
+                    .filter_map(|(kind, name)| Some((kind, name?)))
+                    .map(|(kind, name)| {
+                        message!(EntityData {
+                            entity_type: kind.into(),
+                            entity_name: wire(&name),
+                        })
+                    });
                 let operations = values.into_iter().map(|(key, value)| {
                     message!(OpData {
                         key: key.into(),
@@ -111,14 +117,13 @@ impl Admin {
                     entries: vec![entry]
                 })
             };
-            let error = |answer: &AlterClientQuotasResponse| {
-                answer.entries.first().map(|one| one.error_code)
+            let error = |response: &AlterClientQuotasResponse| {
+                response.entries.first().map(|item| item.error_code)
             };
-            let answer = call.change(build, error).await?;
-            let told = answer.entries.iter();
-            let mut told = told
-                .map(|one| ClientError::of_change(one.error_code, one.error_message.as_deref()));
-            told.find(Result::is_err).unwrap_or(Ok(()))
+            let response = call.change(build, error).await?;
+            response.entries.iter().try_for_each(|entry| {
+                ClientError::of_change(entry.error_code, entry.error_message.as_deref())
+            })
         })
         .await
     }

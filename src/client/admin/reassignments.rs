@@ -1,4 +1,4 @@
-//! Who has a partition: moving replicas between brokers, and electing leaders.
+//! Admin operations for partition reassignment and leader election.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,37 +17,37 @@ use milena_wire::protocol::messages::{
     ElectLeadersResponse, ListPartitionReassignmentsRequest,
 };
 
-/// From this version on a reassignment may be kept from changing the number of replicas (KIP-860).
+/// The first version that can forbid a change of the replication factor (KIP-860).
 const KEEP_FACTOR_FROM: i16 = 1;
 
-/// Replicas that are moving.
+/// A reassignment in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionReassignment {
-    /// All replicas for the time being.
+    /// The current replica set, including the replicas being added and removed.
     pub replicas: Vec<BrokerId>,
-    /// Those that are being made.
+    /// The replicas being added.
     pub adding_replicas: Vec<BrokerId>,
-    /// Those that go when the others are there.
+    /// The replicas that are removed once the added ones have caught up.
     pub removing_replicas: Vec<BrokerId>,
 }
 
-/// Who may be elected.
+/// The type of a leader election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ElectionType {
-    /// The first replica, if it is in sync.
+    /// Elects the preferred (first) replica if it is in the ISR.
     Preferred = 0,
-    /// Any replica that is alive, if none that is in sync is. Records may be lost.
+    /// Elects any live replica if no ISR member is available. Records may be lost.
     Unclean = 1,
 }
 
 impl Admin {
-    /// Has partitions move to other brokers, the preferred leader first; `None` stops a move that is
-    /// under way.
+    /// Reassigns partitions to new replica lists, with the preferred leader first. `None` cancels a
+    /// reassignment in progress.
     ///
     /// # Errors
-    /// When no broker is reached, or the cluster refuses all; of a partition, when there is none, or no
-    /// such broker.
+    /// The call fails if no broker is reachable or the whole request is rejected. A partition fails
+    /// if it, or one of the brokers, does not exist.
     pub async fn alter_partition_reassignments(
         &self,
         reassignments: BTreeMap<TopicPartition, Option<Vec<BrokerId>>>,
@@ -65,15 +65,15 @@ impl Admin {
                 }
                 request
             };
-            let error = |answer: &AlterPartitionReassignmentsResponse| Some(answer.error_code);
-            let answer = call.change(build, error).await?;
-            ClientError::of_change(answer.error_code, answer.error_message.as_deref())?;
-            let results = answer.responses.into_iter().flat_map(|topic| {
+            let error = |response: &AlterPartitionReassignmentsResponse| Some(response.error_code);
+            let response = call.change(build, error).await?;
+            ClientError::of_change(response.error_code, response.error_message.as_deref())?;
+            let results = response.responses.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |found| {
                     let at = TopicPartition::new(&*topic.name, found.partition_index);
-                    let told =
+                    let outcome =
                         ClientError::of_change(found.error_code, found.error_message.as_deref());
-                    (at, told)
+                    (at, outcome)
                 })
             });
             Ok(results.collect())
@@ -81,10 +81,10 @@ impl Admin {
         .await
     }
 
-    /// The partitions whose replicas are moving, of these or of all.
+    /// Returns the reassignments in progress for `partitions`, or for all partitions if `None`.
     ///
     /// # Errors
-    /// When no broker answers, or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn list_partition_reassignments(
         &self,
         partitions: Option<BTreeSet<TopicPartition>>,
@@ -94,13 +94,13 @@ impl Admin {
             let build = move |_| {
                 message!(ListPartitionReassignmentsRequest {
                     timeout_ms: timeout_ms,
-                    topics: partitions.map(asked),
+                    topics: partitions.map(requested),
                 })
             };
-            let answer = call.ask(build).await?;
-            ClientError::of_answer(answer.error_code, answer.error_message.as_deref())?;
+            let response = call.ask(build).await?;
+            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
             let brokers = |ids: Vec<i32>| ids.into_iter().map(BrokerId).collect();
-            let found = answer.topics.into_iter().flat_map(|topic| {
+            let found = response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |found| {
                     let at = TopicPartition::new(&*topic.name, found.partition_index);
                     let reassignment = PartitionReassignment {
@@ -116,11 +116,13 @@ impl Admin {
         .await
     }
 
-    /// Elects leaders anew, of these partitions or of all that need it. One that leads already is told as
+    /// Triggers a leader election for `partitions`, or for all partitions that need one if `None`.
+    /// A partition that already has the desired leader returns
     /// [`ElectionNotNeeded`](milena_wire::model::ErrorCode::ElectionNotNeeded).
     ///
     /// # Errors
-    /// When no broker is reached, or the cluster refuses all; of a partition, when nobody can lead it.
+    /// The call fails if no broker is reachable or the whole request is rejected. A partition fails
+    /// if it has no eligible leader.
     pub async fn elect_leaders(
         &self,
         election_type: ElectionType,
@@ -138,18 +140,22 @@ impl Admin {
                 }
                 request
             };
-            let error = |answer: &ElectLeadersResponse| Some(answer.error_code);
-            let answer = call.change(build, error).await?;
-            ClientError::of_change(answer.error_code, None)?;
-            let results = answer.replica_election_results.into_iter();
-            let results = results.flat_map(|topic| {
-                topic.partition_result.into_iter().map(move |found| {
-                    let at = TopicPartition::new(&*topic.topic, found.partition_id);
-                    let told =
-                        ClientError::of_change(found.error_code, found.error_message.as_deref());
-                    (at, told)
-                })
-            });
+            let error = |response: &ElectLeadersResponse| Some(response.error_code);
+            let response = call.change(build, error).await?;
+            ClientError::of_change(response.error_code, None)?;
+            let results = response
+                .replica_election_results
+                .into_iter()
+                .flat_map(|topic| {
+                    topic.partition_result.into_iter().map(move |found| {
+                        let at = TopicPartition::new(&*topic.topic, found.partition_id);
+                        let outcome = ClientError::of_change(
+                            found.error_code,
+                            found.error_message.as_deref(),
+                        );
+                        (at, outcome)
+                    })
+                });
             Ok(results.collect())
         })
         .await
@@ -166,16 +172,18 @@ fn reassigned(
             replicas: replicas.map(ids),
         })
     };
-    let topics = by_topic(partitions).into_iter().map(|(name, partitions)| {
-        message!(ReassignableTopic {
-            name: (&*name).into(),
-            partitions: partitions.into_iter().map(partition).collect(),
+    by_topic(partitions)
+        .into_iter()
+        .map(|(name, partitions)| {
+            message!(ReassignableTopic {
+                name: (&*name).into(),
+                partitions: partitions.into_iter().map(partition).collect(),
+            })
         })
-    });
-    topics.collect()
+        .collect()
 }
 
-/// The numbers of partitions, by the names of their topics.
+/// Groups partition indexes by topic name.
 fn numbers(partitions: BTreeSet<TopicPartition>) -> impl Iterator<Item = (String, Vec<i32>)> {
     let topics = by_topic(partitions.into_iter().map(|at| (at, ())));
     topics.into_iter().map(|(name, partitions)| {
@@ -184,22 +192,24 @@ fn numbers(partitions: BTreeSet<TopicPartition>) -> impl Iterator<Item = (String
     })
 }
 
-fn asked(partitions: BTreeSet<TopicPartition>) -> Vec<ListPartitionReassignmentsTopics> {
-    let topics = numbers(partitions).map(|(name, numbers)| {
-        message!(ListPartitionReassignmentsTopics {
-            name: name.into(),
-            partition_indexes: numbers,
+fn requested(partitions: BTreeSet<TopicPartition>) -> Vec<ListPartitionReassignmentsTopics> {
+    numbers(partitions)
+        .map(|(name, numbers)| {
+            message!(ListPartitionReassignmentsTopics {
+                name: name.into(),
+                partition_indexes: numbers,
+            })
         })
-    });
-    topics.collect()
+        .collect()
 }
 
 fn to_elect(partitions: BTreeSet<TopicPartition>) -> Vec<TopicPartitions> {
-    let topics = numbers(partitions).map(|(name, numbers)| {
-        message!(TopicPartitions {
-            topic: name.into(),
-            partitions: numbers,
+    numbers(partitions)
+        .map(|(name, numbers)| {
+            message!(TopicPartitions {
+                topic: name.into(),
+                partitions: numbers,
+            })
         })
-    });
-    topics.collect()
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! What partitions hold: where it begins and ends, and deleting what is old.
+//! Admin operations on partition contents: list offsets and delete records.
 
 use std::collections::BTreeMap;
 
@@ -17,26 +17,26 @@ use milena_wire::protocol::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 
-/// A client, not a replica.
+/// The replica id that identifies a client rather than a follower.
 const NO_REPLICA: i32 = -1;
 
-/// Which offset is asked for.
+/// Selects the offset that [`Admin::list_offsets`] returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OffsetSpec {
-    /// The first that can be read.
+    /// The log start offset.
     Earliest,
-    /// The one that comes next.
+    /// The offset after the last readable record.
     Latest,
-    /// That of the record with the largest timestamp.
+    /// The offset of the record with the largest timestamp.
     MaxTimestamp,
-    /// The first that is on the leader's own disk (KIP-405).
+    /// The first offset on the leader's local disk (KIP-405).
     EarliestLocal,
-    /// The last that is in tiered storage (KIP-1005).
+    /// The last offset in tiered storage (KIP-1005).
     LatestTiered,
-    /// The first that waits to be copied to tiered storage (KIP-1023).
+    /// The first offset not yet uploaded to tiered storage (KIP-1023).
     EarliestPendingUpload,
-    /// The first whose record is as young as this, or younger.
+    /// The first offset whose timestamp is at or after the given one.
     ForTimestamp(Timestamp),
 }
 
@@ -54,39 +54,39 @@ impl OffsetSpec {
     }
 }
 
-/// Whether records of transactions count that are not committed (`isolation.level`).
+/// Controls the visibility of transactional records (`isolation.level`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// They do.
+    /// All records are visible, including those of open and aborted transactions.
     #[default]
     ReadUncommitted = 0,
-    /// They do not.
+    /// Records of open and aborted transactions are hidden.
     ReadCommitted = 1,
 }
 
-/// An offset that was asked for.
+/// An offset returned by [`Admin::list_offsets`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedOffset {
-    /// The offset; `None` if there is no such record.
+    /// The offset, or `None` if no record matches.
     pub offset: Option<Offset>,
-    /// The timestamp of its record, where one was asked for; else [`Timestamp::NONE`].
+    /// The record's timestamp for a lookup by timestamp, otherwise [`Timestamp::NONE`].
     pub timestamp: Timestamp,
-    /// The leader epoch of its record; [`LeaderEpoch::NONE`] where the broker does not say.
+    /// The record's leader epoch, or [`LeaderEpoch::NONE`] if the broker does not report it.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl Admin {
-    /// Offsets of partitions.
+    /// Looks up one offset in each partition.
     ///
     /// # Errors
-    /// Of a partition, when there is none, or its leader does not answer.
+    /// A partition fails if it does not exist or its leader does not respond.
     pub async fn list_offsets(
         &self,
         partitions: BTreeMap<TopicPartition, OffsetSpec>,
         isolation: IsolationLevel,
     ) -> Result<Each<TopicPartition, ListedOffset>, ClientError> {
         self.call(async move |call| {
-            let build = move |asked, timeout_ms| to_list(asked, isolation, timeout_ms);
+            let build = move |requested, timeout_ms| to_list(requested, isolation, timeout_ms);
             Ok(call
                 .ask_leaders(partitions, Intent::Ask, build, listed)
                 .await)
@@ -94,11 +94,12 @@ impl Admin {
         .await
     }
 
-    /// Deletes the records before an offset, or with [`Offset::NONE`] all that are committed. Gives the
-    /// first offset that is left.
+    /// Deletes the records before the given offset in each partition and returns the new log start
+    /// offsets. [`Offset::NONE`] deletes everything up to the high watermark.
     ///
     /// # Errors
-    /// Of a partition, when there is none, it has no such offset, or its records may not be deleted.
+    /// A partition fails if it does not exist, the offset is out of range, or deletion is not
+    /// permitted.
     pub async fn delete_records(
         &self,
         before: BTreeMap<TopicPartition, Offset>,
@@ -113,7 +114,7 @@ impl Admin {
 }
 
 fn to_list(
-    asked: ByTopic<OffsetSpec>,
+    requested: ByTopic<OffsetSpec>,
     isolation: IsolationLevel,
     timeout_ms: i32,
 ) -> ListOffsetsRequest {
@@ -124,7 +125,7 @@ fn to_list(
             timestamp: spec.number(),
         })
     };
-    let topics = asked.into_iter().map(|(name, partitions)| {
+    let topics = requested.into_iter().map(|(name, partitions)| {
         message!(ListOffsetsTopic {
             name: (&*name).into(),
             partitions: partitions.into_iter().map(partition).collect(),
@@ -138,30 +139,35 @@ fn to_list(
     })
 }
 
-fn listed(answer: ListOffsetsResponse) -> Vec<(TopicPartition, Result<ListedOffset, ClientError>)> {
-    let partitions = answer.topics.into_iter().flat_map(|topic| {
-        topic.partitions.into_iter().map(move |found| {
-            let offset = ListedOffset {
-                offset: (found.offset >= 0).then_some(Offset(found.offset)),
-                timestamp: Timestamp(found.timestamp),
-                leader_epoch: LeaderEpoch(found.leader_epoch),
-            };
-            let at = TopicPartition::new(&*topic.name, found.partition_index);
-            let told = ClientError::of_answer(found.error_code, None);
-            (at, told.map(|()| offset))
+fn listed(
+    response: ListOffsetsResponse,
+) -> Vec<(TopicPartition, Result<ListedOffset, ClientError>)> {
+    response
+        .topics
+        .into_iter()
+        .flat_map(|topic| {
+            topic.partitions.into_iter().map(move |found| {
+                let offset = ListedOffset {
+                    offset: (found.offset >= 0).then_some(Offset(found.offset)),
+                    timestamp: Timestamp(found.timestamp),
+                    leader_epoch: LeaderEpoch(found.leader_epoch),
+                };
+                let at = TopicPartition::new(&*topic.name, found.partition_index);
+                let outcome = ClientError::of_answer(found.error_code, None);
+                (at, outcome.map(|()| offset))
+            })
         })
-    });
-    partitions.collect()
+        .collect()
 }
 
-fn to_delete(asked: ByTopic<Offset>, timeout_ms: i32) -> DeleteRecordsRequest {
+fn to_delete(requested: ByTopic<Offset>, timeout_ms: i32) -> DeleteRecordsRequest {
     let partition = |(index, offset): (i32, Offset)| {
         message!(DeleteRecordsPartition {
             partition_index: index,
             offset: offset.0,
         })
     };
-    let topics = asked.into_iter().map(|(name, partitions)| {
+    let topics = requested.into_iter().map(|(name, partitions)| {
         message!(DeleteRecordsTopic {
             name: (&*name).into(),
             partitions: partitions.into_iter().map(partition).collect(),
@@ -173,13 +179,16 @@ fn to_delete(asked: ByTopic<Offset>, timeout_ms: i32) -> DeleteRecordsRequest {
     })
 }
 
-fn deleted(answer: DeleteRecordsResponse) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
-    let partitions = answer.topics.into_iter().flat_map(|topic| {
-        topic.partitions.into_iter().map(move |found| {
-            let at = TopicPartition::new(&*topic.name, found.partition_index);
-            let told = ClientError::of_change(found.error_code, None);
-            (at, told.map(|()| Offset(found.low_watermark)))
+fn deleted(response: DeleteRecordsResponse) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
+    response
+        .topics
+        .into_iter()
+        .flat_map(|topic| {
+            topic.partitions.into_iter().map(move |found| {
+                let at = TopicPartition::new(&*topic.name, found.partition_index);
+                let outcome = ClientError::of_change(found.error_code, None);
+                (at, outcome.map(|()| Offset(found.low_watermark)))
+            })
         })
-    });
-    partitions.collect()
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! Topics: listed, described, made, changed, deleted.
+//! Admin operations on topics: list, describe, create, delete and add partitions.
 
 use std::collections::BTreeMap;
 
@@ -24,41 +24,42 @@ use milena_wire::protocol::messages::{
     DescribeTopicPartitionsRequest, model_uuid,
 };
 
-/// From this version on DeleteTopics can name ids as well.
+/// The first DeleteTopics version that can identify topics by id, and so has a different layout.
 const DELETE_BY_ID_FROM: i16 = 6;
-/// Partitions in one answer.
-const PARTITIONS_AT_ONCE: i32 = 2000;
+/// The maximum number of partitions in one DescribeTopicPartitions response.
+const PARTITIONS_PER_PAGE: i32 = 2000;
 
-/// A topic in a list.
+/// A topic as returned by [`Admin::list_topics`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicListing {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its identity; zero where the broker knows none.
+    /// The topic id, or zero if the broker does not support topic ids.
     pub id: TopicId,
-    /// Whether Kafka uses it itself.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
 }
 
-/// A topic to be made. What is not said is the cluster's default.
+/// A topic to create. Unset properties take the cluster's defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: Option<i32>,
-    /// How many replicas each has.
+    /// The number of replicas of each partition.
     pub replication_factor: Option<i16>,
-    /// The replicas of each partition, instead of both numbers; the preferred leader first.
+    /// The replicas of each partition, preferred leader first. An alternative to `partitions` and
+    /// `replication_factor`.
     pub assignments: Vec<Vec<BrokerId>>,
-    /// Its own configuration.
+    /// Topic-level configuration overrides.
     pub configs: BTreeMap<String, String>,
 }
 
 impl NewTopic {
-    /// A topic with every default.
+    /// Describes a topic that uses the cluster's defaults.
     pub fn new(name: impl Into<String>) -> NewTopic {
         NewTopic {
             name: name.into(),
@@ -66,21 +67,21 @@ impl NewTopic {
         }
     }
 
-    /// With this many partitions.
+    /// Sets the number of partitions.
     #[must_use]
     pub fn partitions(mut self, partitions: i32) -> NewTopic {
         self.partitions = Some(partitions);
         self
     }
 
-    /// With this many replicas of each partition.
+    /// Sets the number of replicas of each partition.
     #[must_use]
     pub fn replication_factor(mut self, replicas: i16) -> NewTopic {
         self.replication_factor = Some(replicas);
         self
     }
 
-    /// With a value of its own for a configuration key.
+    /// Adds a topic-level configuration override.
     #[must_use]
     pub fn config(mut self, key: impl Into<String>, value: impl Into<String>) -> NewTopic {
         self.configs.insert(key.into(), value.into());
@@ -88,24 +89,24 @@ impl NewTopic {
     }
 }
 
-/// What a new topic is like.
+/// The properties of a newly created topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CreatedTopic {
-    /// Its identity; zero where the broker does not say.
+    /// The topic id, or zero if the broker does not report it.
     pub id: TopicId,
-    /// How many partitions it has; -1 where the broker does not say.
+    /// The number of partitions, or -1 if the broker does not report it.
     pub partitions: i32,
-    /// How many replicas each has; -1 where the broker does not say.
+    /// The replication factor, or -1 if the broker does not report it.
     pub replication_factor: i16,
 }
 
-/// How many partitions a topic is to have.
+/// A request to increase a topic's partition count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewPartitions {
-    /// All, with those there are.
+    /// The new partition count, including the existing partitions.
     pub total: i32,
-    /// The replicas of each new one, if the cluster is not to choose.
+    /// The replicas of each new partition, or `None` to let the controller choose.
     pub assignments: Option<Vec<Vec<BrokerId>>>,
 }
 
@@ -113,43 +114,44 @@ pub struct NewPartitions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicDescription {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its identity; zero where the broker knows none.
+    /// The topic id, or zero if the broker does not support topic ids.
     pub id: TopicId,
-    /// Whether Kafka uses it itself.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// Its partitions, in order.
+    /// The partitions, sorted by index.
     pub partitions: Vec<TopicPartitionInfo>,
 }
 
-/// A partition, and who has it.
+/// The leader and replicas of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicPartitionInfo {
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// Who leads it; `None` while nobody does.
+    /// The leader, or `None` if the partition is offline.
     pub leader: Option<BrokerId>,
-    /// Since which epoch.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// All replicas, the preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// Those in sync.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// Those that may lead although they are not in sync (KIP-966); `None` where the broker does not say.
+    /// The eligible leader replicas, which are outside the ISR but safe to elect (KIP-966). `None`
+    /// if the broker does not report them.
     pub elr: Option<Vec<BrokerId>>,
-    /// Those that could before the last one failed; `None` where the broker does not say.
+    /// The last known eligible leader replicas, or `None` if the broker does not report them.
     pub last_known_elr: Option<Vec<BrokerId>>,
 }
 
 impl Admin {
-    /// All topics, in order of their names.
+    /// Lists all topics, sorted by name.
     ///
     /// # Errors
-    /// When no broker answers, or it refuses.
+    /// Fails if no broker responds or the request is rejected.
     pub async fn list_topics(&self) -> Result<Vec<TopicListing>, ClientError> {
-        let listed = self.call(async |call| {
+        self.call(async |call| {
             call.cluster().learn(Topics::All, call.deadline()).await?;
             let view = call.cluster().view();
             let topics = view.topics.iter().map(|(name, topic)| TopicListing {
@@ -158,20 +160,20 @@ impl Admin {
                 is_internal: topic.is_internal,
             });
             Ok(topics.collect())
-        });
-        listed.await
+        })
+        .await
     }
 
-    /// Topics by name, with their partitions.
+    /// Describes topics and their partitions.
     ///
     /// # Errors
-    /// When no broker answers; of a topic, when there is none.
+    /// The call fails if no broker responds. A topic fails if it does not exist.
     pub async fn describe_topics(
         &self,
         names: Vec<String>,
     ) -> Result<Each<String, TopicDescription>, ClientError> {
         self.call(async |call| match describe(&call, &names).await {
-            // A broker before Kafka 3.8.
+            // Brokers before Kafka 3.8 do not support DescribeTopicPartitions.
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {
                 describe_by_metadata(&call, names).await
             }
@@ -180,10 +182,10 @@ impl Admin {
         .await
     }
 
-    /// Makes topics, or only tells whether it would.
+    /// Creates topics. With `validate_only` the request is checked but nothing is created.
     ///
     /// # Errors
-    /// When no broker is reached; of a topic, when it is there already or cannot be.
+    /// The call fails if no broker is reachable. A topic fails if it already exists or is invalid.
     pub async fn create_topics(
         &self,
         topics: Vec<NewTopic>,
@@ -198,59 +200,67 @@ impl Admin {
                     validate_only: validate_only,
                 })
             };
-            let first = |answer: &milena_wire::protocol::messages::CreateTopicsResponse| {
-                answer.topics.first().map(|topic| topic.error_code)
+            let first = |response: &milena_wire::protocol::messages::CreateTopicsResponse| {
+                response.topics.first().map(|topic| topic.error_code)
             };
-            let answer = call.change(build, first).await?;
-            let results = answer.topics.into_iter().map(|topic| {
+            let response = call.change(build, first).await?;
+            let results = response.topics.into_iter().map(|topic| {
                 let created = CreatedTopic {
                     id: model_uuid(topic.topic_id),
                     partitions: topic.num_partitions,
                     replication_factor: topic.replication_factor,
                 };
-                let told = ClientError::of_change(topic.error_code, topic.error_message.as_deref());
-                (topic.name.to_string(), told.map(|()| created))
+                let outcome =
+                    ClientError::of_change(topic.error_code, topic.error_message.as_deref());
+                (topic.name.to_string(), outcome.map(|()| created))
             });
             Ok(results.collect())
         })
         .await
     }
 
-    /// Deletes topics with everything in them.
+    /// Deletes topics and all their records.
     ///
     /// # Errors
-    /// When no broker is reached; of a topic, when there is none or it may not be deleted.
+    /// The call fails if no broker is reachable. A topic fails if it does not exist or deletion is
+    /// not permitted.
     pub async fn delete_topics(&self, names: Vec<String>) -> Result<Each<String, ()>, ClientError> {
         self.call(async move |call| {
             let timeout_ms = call.timeout_ms();
-            let build = move |version| match version >= DELETE_BY_ID_FROM {
-                true => message!(DeleteTopicsRequest {
-                    topics: names.iter().map(|name| by_name(name)).collect(),
-                    timeout_ms: timeout_ms,
-                }),
-                false => message!(DeleteTopicsRequest {
-                    topic_names: names.iter().map(|name| name.as_str().into()).collect(),
-                    timeout_ms: timeout_ms,
-                }),
+            let build = move |version| {
+                if version >= DELETE_BY_ID_FROM {
+                    message!(DeleteTopicsRequest {
+                        topics: names.iter().map(|name| by_name(name)).collect(),
+                        timeout_ms: timeout_ms,
+                    })
+                } else {
+                    message!(DeleteTopicsRequest {
+                        topic_names: names.iter().map(|name| name.as_str().into()).collect(),
+                        timeout_ms: timeout_ms,
+                    })
+                }
             };
-            let first = |answer: &milena_wire::protocol::messages::DeleteTopicsResponse| {
-                answer.responses.first().map(|topic| topic.error_code)
+            let first = |response: &milena_wire::protocol::messages::DeleteTopicsResponse| {
+                response.responses.first().map(|topic| topic.error_code)
             };
-            let answer = call.change(build, first).await?;
-            let results = answer.responses.into_iter().map(|topic| {
+            let response = call.change(build, first).await?;
+            let results = response.responses.into_iter().map(|topic| {
                 let name = topic.name.as_deref().unwrap_or_default().to_owned();
-                let told = ClientError::of_change(topic.error_code, topic.error_message.as_deref());
-                (name, told)
+                let outcome =
+                    ClientError::of_change(topic.error_code, topic.error_message.as_deref());
+                (name, outcome)
             });
             Ok(results.collect())
         })
         .await
     }
 
-    /// Gives topics more partitions. Records with a key then go elsewhere than before.
+    /// Increases the partition count of topics. This changes the partition that a record key maps
+    /// to. With `validate_only` the request is checked but not applied.
     ///
     /// # Errors
-    /// When no broker is reached; of a topic, when it would not have more.
+    /// The call fails if no broker is reachable. A topic fails if the new count is not greater than
+    /// the current one.
     pub async fn create_partitions(
         &self,
         topics: BTreeMap<String, NewPartitions>,
@@ -260,18 +270,19 @@ impl Admin {
             let timeout_ms = call.timeout_ms();
             let build = move |_| {
                 message!(CreatePartitionsRequest {
-                    topics: topics.into_iter().map(enlarged).collect(),
+                    topics: topics.into_iter().map(to_create_partitions).collect(),
                     timeout_ms: timeout_ms,
                     validate_only: validate_only,
                 })
             };
-            let first = |answer: &milena_wire::protocol::messages::CreatePartitionsResponse| {
-                answer.results.first().map(|topic| topic.error_code)
+            let first = |response: &milena_wire::protocol::messages::CreatePartitionsResponse| {
+                response.results.first().map(|topic| topic.error_code)
             };
-            let answer = call.change(build, first).await?;
-            let results = answer.results.into_iter().map(|topic| {
-                let told = ClientError::of_change(topic.error_code, topic.error_message.as_deref());
-                (topic.name.to_string(), told)
+            let response = call.change(build, first).await?;
+            let results = response.results.into_iter().map(|topic| {
+                let outcome =
+                    ClientError::of_change(topic.error_code, topic.error_message.as_deref());
+                (topic.name.to_string(), outcome)
             });
             Ok(results.collect())
         })
@@ -311,7 +322,7 @@ fn creatable(topic: NewTopic) -> CreatableTopic {
     })
 }
 
-fn enlarged((name, new): (String, NewPartitions)) -> CreatePartitionsTopic {
+fn to_create_partitions((name, new): (String, NewPartitions)) -> CreatePartitionsTopic {
     let assignment = |brokers| {
         message!(CreatePartitionsAssignment {
             broker_ids: ids(brokers)
@@ -325,45 +336,50 @@ fn enlarged((name, new): (String, NewPartitions)) -> CreatePartitionsTopic {
     })
 }
 
-/// Asks until no partitions are left.
+/// Pages through DescribeTopicPartitions until the response has no cursor.
 async fn describe(
     call: &Call,
     names: &[String],
 ) -> Result<Each<String, TopicDescription>, ClientError> {
-    let mut told = Each::new();
+    let mut outcome = Each::new();
     let mut cursor: Option<Cursor> = None;
-    // Kafka goes on behind the cursor in the order of names.
+    // The cursor advances through the topics in name order.
     let mut names = names.to_vec();
     names.sort();
     loop {
-        let (asked, from) = (names.clone(), cursor.take());
+        let requested = names.clone();
+        let from = cursor.take();
         let build = move |_| {
             let topic = |name: String| message!(TopicRequest { name: name.into() });
             message!(DescribeTopicPartitionsRequest {
-                topics: asked.into_iter().map(topic).collect(),
-                response_partition_limit: PARTITIONS_AT_ONCE,
+                topics: requested.into_iter().map(topic).collect(),
+                response_partition_limit: PARTITIONS_PER_PAGE,
                 cursor: from,
             })
         };
-        let answer = call.ask(build).await?;
-        for topic in answer.topics {
-            note(&mut told, topic);
+        let response = call.ask(build).await?;
+        for topic in response.topics {
+            merge_page(&mut outcome, topic);
         }
-        let Some(next) = answer.next_cursor else {
-            return Ok(told);
+        let Some(next) = response.next_cursor else {
+            return Ok(outcome);
         };
         names.retain(|name| name.as_str() >= &*next.topic_name);
         let mut from = Cursor::default();
-        (from.topic_name, from.partition_index) = (next.topic_name, next.partition_index);
+        from.topic_name = next.topic_name;
+        from.partition_index = next.partition_index;
         cursor = Some(from);
     }
 }
 
-/// Adds what an answer says of a topic to what earlier ones said.
-fn note(told: &mut Each<String, TopicDescription>, topic: DescribeTopicPartitionsResponseTopic) {
+/// Merges one page of a topic's partitions into the results of earlier pages.
+fn merge_page(
+    outcome: &mut Each<String, TopicDescription>,
+    topic: DescribeTopicPartitionsResponseTopic,
+) {
     let name = topic.name.as_deref().unwrap_or_default().to_owned();
     if let Err(error) = ClientError::of_answer(topic.error_code, None) {
-        told.insert(name, Err(error));
+        outcome.insert(name, Err(error));
         return;
     }
     let new = || TopicDescription {
@@ -372,7 +388,7 @@ fn note(told: &mut Each<String, TopicDescription>, topic: DescribeTopicPartition
         is_internal: topic.is_internal,
         partitions: Vec::new(),
     };
-    let described = told.entry(name.clone()).or_insert_with(|| Ok(new()));
+    let described = outcome.entry(name.clone()).or_insert_with(|| Ok(new()));
     if let Ok(described) = described {
         let partitions = topic.partitions.into_iter().map(partition);
         described.partitions.extend(partitions);
@@ -397,37 +413,39 @@ async fn describe_by_metadata(
     call: &Call,
     names: Vec<String>,
 ) -> Result<Each<String, TopicDescription>, ClientError> {
-    let asked = Topics::Named {
+    let requested = Topics::Named {
         names: names.clone(),
         create: false,
     };
-    call.cluster().learn(asked, call.deadline()).await?;
+    call.cluster().learn(requested, call.deadline()).await?;
     let view = call.cluster().view();
     let describe = |name: String| {
-        let told = match view.topics.get(&name) {
+        let outcome = match view.topics.get(&name) {
             Some(topic) => ClientError::of_answer(topic.error.code(), None)
-                .map(|()| of_view(name.clone(), topic)),
+                .map(|()| from_view(name.clone(), topic)),
             None => Err(ClientError::Refused {
                 code: ErrorCode::UnknownTopicOrPartition,
                 message: None,
             }),
         };
-        (name, told)
+        (name, outcome)
     };
     Ok(names.into_iter().map(describe).collect())
 }
 
-fn of_view(name: String, topic: &TopicView) -> TopicDescription {
-    let partitions = topic.partitions.iter();
-    let partitions = partitions.map(|(number, found)| TopicPartitionInfo {
-        partition: *number,
-        leader: found.leader,
-        leader_epoch: found.leader_epoch,
-        replicas: found.replicas.clone(),
-        isr: found.isr.clone(),
-        elr: None,
-        last_known_elr: None,
-    });
+fn from_view(name: String, topic: &TopicView) -> TopicDescription {
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|(number, found)| TopicPartitionInfo {
+            partition: *number,
+            leader: found.leader,
+            leader_epoch: found.leader_epoch,
+            replicas: found.replicas.clone(),
+            isr: found.isr.clone(),
+            elr: None,
+            last_known_elr: None,
+        });
     TopicDescription {
         name,
         id: topic.id,

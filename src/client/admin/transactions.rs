@@ -1,4 +1,4 @@
-//! Transactions and their producers: looking for those that hang, and ending them.
+//! Admin operations on transactions and producers, used to find and abort hanging transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,91 +19,94 @@ use milena_wire::protocol::messages::{
     WriteTxnMarkersResponse,
 };
 
-/// From this version on ListTransactions knows durations, and from that on patterns.
+/// The first ListTransactions version with a duration filter.
 const DURATIONS_FROM: i16 = 1;
+/// The first ListTransactions version with a transactional id pattern.
 const PATTERNS_FROM: i16 = 2;
 
-/// Which transactions are listed; all of them if nothing is said.
+/// A filter for [`Admin::list_transactions`]. The default matches every transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransactionFilter {
-    /// Those in one of these states, such as `Ongoing`.
+    /// Matches transactions in one of these states, such as `Ongoing`.
     pub states: Vec<String>,
-    /// Those of these producers.
+    /// Matches transactions of these producer ids.
     pub producer_ids: Vec<i64>,
-    /// Those that have been open for longer, in milliseconds.
+    /// Matches transactions that have been open for longer than this many milliseconds.
     pub duration_ms: Option<i64>,
-    /// Those whose transactional id fits this pattern.
+    /// Matches transactional ids against this regular expression.
     pub transactional_id_pattern: Option<String>,
 }
 
-/// A transactional id in a list.
+/// A transaction as returned by [`Admin::list_transactions`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct TransactionListing {
     /// The transactional id.
     pub transactional_id: String,
-    /// The producer that has it.
+    /// The producer id currently assigned to the transactional id.
     pub producer_id: i64,
-    /// The state of its transaction, as Kafka names it.
+    /// Kafka's name for the transaction state.
     pub state: String,
 }
 
-/// A transactional id and its transaction.
+/// The coordinator's state for one transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionDescription {
-    /// The broker that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: BrokerId,
-    /// The state of its transaction, as Kafka names it.
+    /// Kafka's name for the transaction state.
     pub state: String,
-    /// The producer that has the id.
+    /// The producer id currently assigned to the transactional id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The current producer epoch.
     pub producer_epoch: i16,
-    /// How long a transaction may be open, in milliseconds.
+    /// The transaction timeout in milliseconds.
     pub timeout_ms: i32,
-    /// Since when one is open, in milliseconds since 1970.
+    /// The start time of the open transaction, if any, in milliseconds since the Unix epoch.
     pub start_time_ms: Option<i64>,
-    /// The partitions that take part.
+    /// The partitions in the transaction.
     pub partitions: BTreeSet<TopicPartition>,
 }
 
-/// What a partition knows of a producer.
+/// The state that a partition keeps for one producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerState {
-    /// The producer's id.
+    /// The producer id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i32,
-    /// The sequence number of its last record.
+    /// The sequence number of the producer's last record.
     pub last_sequence: i32,
-    /// The timestamp of its last batch, in milliseconds since 1970.
+    /// The timestamp of the producer's last batch, in milliseconds since the Unix epoch.
     pub last_timestamp: i64,
-    /// The epoch of the coordinator that ended its last transaction; `None` if there was none.
+    /// The epoch of the coordinator that wrote the last transaction marker, or `None` if there is
+    /// no marker.
     pub coordinator_epoch: Option<i32>,
-    /// Where its open transaction begins.
+    /// The first offset of the producer's open transaction, if any.
     pub transaction_start_offset: Option<Offset>,
 }
 
-/// An open transaction in one partition.
+/// Identifies an open transaction in one partition, for [`Admin::abort_transaction`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AbortTransactionSpec {
-    /// The partition.
+    /// The partition with the open transaction.
     pub partition: TopicPartition,
-    /// The producer's id.
+    /// The producer id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
-    /// The epoch of the coordinator in whose place the marker is written.
+    /// The coordinator epoch to write into the abort marker.
     pub coordinator_epoch: i32,
 }
 
 impl Admin {
-    /// The transactional ids that each broker coordinates.
+    /// Lists transactions, keyed by their coordinator.
     ///
     /// # Errors
-    /// When no broker answers; of a broker, when that one does not, or does not know a filter.
+    /// The call fails if no broker responds. A broker's entry fails if that broker does not respond
+    /// or does not recognize a state in the filter.
     pub async fn list_transactions(
         &self,
         filter: TransactionFilter,
@@ -118,10 +121,10 @@ impl Admin {
         .await
     }
 
-    /// Transactional ids with their transactions.
+    /// Describes the current transaction of each transactional id.
     ///
     /// # Errors
-    /// When no broker answers; of a transactional id, when there is none.
+    /// A transactional id fails if it does not exist or its coordinator does not respond.
     pub async fn describe_transactions(
         &self,
         transactional_ids: Vec<String>,
@@ -130,54 +133,60 @@ impl Admin {
             .await
     }
 
-    /// The producers that partitions know, as their leaders have it, or this broker.
+    /// Returns the active producers of each partition, from `broker` or, if `None`, from the
+    /// partition leaders.
     ///
     /// # Errors
-    /// Of a partition, when there is none, or nobody who has it answers.
+    /// A partition fails if it does not exist or its broker does not respond.
     pub async fn describe_producers(
         &self,
         partitions: BTreeSet<TopicPartition>,
         broker: Option<BrokerId>,
     ) -> Result<Each<TopicPartition, Vec<ProducerState>>, ClientError> {
         self.call(async move |call: Call| {
-            let asked = partitions.into_iter().map(|at| (at, ()));
+            let requested = partitions.into_iter().map(|at| (at, ()));
             let Some(broker) = broker else {
-                let build = |asked, _| producers_of(asked);
-                let asked = asked.collect();
-                return Ok(call.ask_leaders(asked, Intent::Ask, build, producers).await);
+                let build = |requested, _| producers_request(requested);
+                let requested = requested.collect();
+                return Ok(call
+                    .ask_leaders(requested, Intent::Ask, build, producers)
+                    .await);
             };
-            let asked = by_topic(asked);
-            let build = move |_| producers_of(asked);
-            let answer = call.ask_broker(broker, Intent::Ask, build).await?;
-            Ok(producers(answer).into_iter().collect())
+            let requested = by_topic(requested);
+            let build = move |_| producers_request(requested);
+            let response = call.ask_broker(broker, Intent::Ask, build).await?;
+            Ok(producers(response).into_iter().collect())
         })
         .await
     }
 
-    /// Aborts a transaction in one partition, which its coordinator has forgotten.
+    /// Aborts a hanging transaction, which its coordinator no longer tracks, by writing an abort
+    /// marker to one partition.
     ///
     /// # Errors
-    /// When the partition's leader is not reached, or refuses.
+    /// Fails if the partition leader is unreachable or rejects the marker.
     pub async fn abort_transaction(&self, spec: AbortTransactionSpec) -> Result<(), ClientError> {
         self.call(async move |call: Call| {
-            let (id, epoch, coordinator) = (
+            let producer = (
                 spec.producer_id,
                 spec.producer_epoch,
                 spec.coordinator_epoch,
             );
-            let build = move |asked, _| marker(asked, (id, epoch, coordinator));
-            let asked = BTreeMap::from([(spec.partition, ())]);
-            let told = call.ask_leaders(asked, Intent::Change, build, marked).await;
-            told.into_values().collect()
+            let build = move |requested, _| marker(requested, producer);
+            let requested = BTreeMap::from([(spec.partition, ())]);
+            let outcome = call
+                .ask_leaders(requested, Intent::Change, build, marker_results)
+                .await;
+            outcome.into_values().collect()
         })
         .await
     }
 
-    /// Ends the producers that have these transactional ids, and aborts what they have open. Gives the
-    /// producer id and the epoch that each id has now.
+    /// Fences the producers with these transactional ids and aborts their open transactions.
+    /// Returns the new producer id and epoch of each transactional id.
     ///
     /// # Errors
-    /// When no broker answers; of a transactional id, when its coordinator refuses.
+    /// A transactional id fails if its coordinator is unreachable or rejects the request.
     pub async fn fence_producers(
         &self,
         transactional_ids: Vec<String>,
@@ -186,17 +195,18 @@ impl Admin {
             .await
     }
 
-    /// Aborts the open transaction of a transactional id, and ends its producer.
+    /// Aborts the open transaction of a transactional id and fences its producer.
     ///
     /// # Errors
-    /// When the coordinator is not reached, or refuses.
+    /// Fails if the coordinator is unreachable or rejects the request.
     pub async fn force_terminate_transaction(
         &self,
         transactional_id: &str,
     ) -> Result<(), ClientError> {
-        let fenced = self.fence_producers(vec![transactional_id.to_owned()]);
-        let mut results = fenced.await?.into_values();
-        results.try_for_each(|result| result.map(|_| ()))
+        self.fence_producers(vec![transactional_id.to_owned()])
+            .await?
+            .into_values()
+            .try_for_each(|result| result.map(|_| ()))
     }
 }
 
@@ -219,18 +229,21 @@ async fn list(
         }
         request
     };
-    let answer = call.ask_broker(broker, Intent::Ask, build).await?;
-    ClientError::of_answer(answer.error_code, None)?;
-    if let Some(state) = answer.unknown_state_filters.first() {
-        let sentence = format!("no transaction is ever in the state `{state}`");
-        return Err(ClientError::Invalid(sentence));
+    let response = call.ask_broker(broker, Intent::Ask, build).await?;
+    ClientError::of_answer(response.error_code, None)?;
+    if let Some(state) = response.unknown_state_filters.first() {
+        return Err(ClientError::Invalid(format!(
+            "unknown transaction state `{state}`"
+        )));
     }
-    let found = answer.transaction_states.into_iter();
-    let found = found.map(|one| TransactionListing {
-        transactional_id: one.transactional_id.to_string(),
-        producer_id: one.producer_id,
-        state: one.transaction_state.to_string(),
-    });
+    let found = response
+        .transaction_states
+        .into_iter()
+        .map(|item| TransactionListing {
+            transactional_id: item.transactional_id.to_string(),
+            producer_id: item.producer_id,
+            state: item.transaction_state.to_string(),
+        });
     Ok(found.collect())
 }
 
@@ -245,11 +258,15 @@ async fn describe(
         })
     };
     let key = (Coordinated::Transaction, &*transactional_id);
-    let answer = call.ask_coordinator(key, Intent::Ask, build, |answer| {
-        answer.transaction_states.first().map(|one| one.error_code)
-    });
-    let (coordinator, answer) = answer.await?;
-    let found = answer.transaction_states.into_iter().next();
+    let (coordinator, response) = call
+        .ask_coordinator(key, Intent::Ask, build, |response| {
+            response
+                .transaction_states
+                .first()
+                .map(|item| item.error_code)
+        })
+        .await?;
+    let found = response.transaction_states.into_iter().next();
     let found = found.unwrap_or_default();
     ClientError::of_answer(found.error_code, None)?;
     let partitions = found.topics.into_iter().flat_map(|topic| {
@@ -269,8 +286,8 @@ async fn describe(
     })
 }
 
-fn producers_of(asked: ByTopic<()>) -> DescribeProducersRequest {
-    let topics = asked.into_iter().map(|(name, partitions)| {
+fn producers_request(requested: ByTopic<()>) -> DescribeProducersRequest {
+    let topics = requested.into_iter().map(|(name, partitions)| {
         let numbers = partitions.into_iter().map(|(number, ())| number);
         message!(TopicRequest {
             name: (&*name).into(),
@@ -282,34 +299,41 @@ fn producers_of(asked: ByTopic<()>) -> DescribeProducersRequest {
     })
 }
 
-type Told<T> = Vec<(TopicPartition, Result<T, ClientError>)>;
+type PartitionResults<T> = Vec<(TopicPartition, Result<T, ClientError>)>;
 
-fn producers(answer: DescribeProducersResponse) -> Told<Vec<ProducerState>> {
-    let partitions = answer.topics.into_iter().flat_map(|topic| {
-        topic.partitions.into_iter().map(move |found| {
-            let at = TopicPartition::new(&*topic.name, found.partition_index);
-            let told = ClientError::of_answer(found.error_code, found.error_message.as_deref());
-            let active = found.active_producers.into_iter();
-            let active = active.map(|one| ProducerState {
-                producer_id: one.producer_id,
-                producer_epoch: one.producer_epoch,
-                last_sequence: one.last_sequence,
-                last_timestamp: one.last_timestamp,
-                coordinator_epoch: (one.coordinator_epoch >= 0).then_some(one.coordinator_epoch),
-                transaction_start_offset: (one.current_txn_start_offset >= 0)
-                    .then_some(Offset(one.current_txn_start_offset)),
-            });
-            (at, told.map(|()| active.collect()))
+fn producers(response: DescribeProducersResponse) -> PartitionResults<Vec<ProducerState>> {
+    response
+        .topics
+        .into_iter()
+        .flat_map(|topic| {
+            topic.partitions.into_iter().map(move |found| {
+                let at = TopicPartition::new(&*topic.name, found.partition_index);
+                let outcome =
+                    ClientError::of_answer(found.error_code, found.error_message.as_deref());
+                let active = found
+                    .active_producers
+                    .into_iter()
+                    .map(|item| ProducerState {
+                        producer_id: item.producer_id,
+                        producer_epoch: item.producer_epoch,
+                        last_sequence: item.last_sequence,
+                        last_timestamp: item.last_timestamp,
+                        coordinator_epoch: (item.coordinator_epoch >= 0)
+                            .then_some(item.coordinator_epoch),
+                        transaction_start_offset: (item.current_txn_start_offset >= 0)
+                            .then_some(Offset(item.current_txn_start_offset)),
+                    });
+                (at, outcome.map(|()| active.collect()))
+            })
         })
-    });
-    partitions.collect()
+        .collect()
 }
 
 fn marker(
-    asked: ByTopic<()>,
+    requested: ByTopic<()>,
     (producer_id, producer_epoch, coordinator_epoch): (i64, i16, i32),
 ) -> WriteTxnMarkersRequest {
-    let topics = asked.into_iter().map(|(name, partitions)| {
+    let topics = requested.into_iter().map(|(name, partitions)| {
         let numbers = partitions.into_iter().map(|(number, ())| number);
         message!(WritableTxnMarkerTopic {
             name: (&*name).into(),
@@ -328,19 +352,23 @@ fn marker(
     })
 }
 
-fn marked(answer: WriteTxnMarkersResponse) -> Told<()> {
-    let topics = answer.markers.into_iter().flat_map(|marker| marker.topics);
-    let partitions = topics.flat_map(|topic| {
-        topic.partitions.into_iter().map(move |found| {
-            let at = TopicPartition::new(&*topic.name, found.partition_index);
-            (at, ClientError::of_change(found.error_code, None))
+fn marker_results(response: WriteTxnMarkersResponse) -> PartitionResults<()> {
+    response
+        .markers
+        .into_iter()
+        .flat_map(|marker| marker.topics)
+        .flat_map(|topic| {
+            topic.partitions.into_iter().map(move |found| {
+                let at = TopicPartition::new(&*topic.name, found.partition_index);
+                (at, ClientError::of_change(found.error_code, None))
+            })
         })
-    });
-    partitions.collect()
+        .collect()
 }
 
 async fn fence(call: Call, transactional_id: String) -> Result<(i64, i16), ClientError> {
-    let (name, timeout_ms) = (transactional_id.clone(), call.timeout_ms());
+    let name = transactional_id.clone();
+    let timeout_ms = call.timeout_ms();
     let build = move |_| {
         message!(InitProducerIdRequest {
             transactional_id: Some(name.into()),
@@ -350,9 +378,10 @@ async fn fence(call: Call, transactional_id: String) -> Result<(i64, i16), Clien
         })
     };
     let key = (Coordinated::Transaction, &*transactional_id);
-    let error = |answer: &InitProducerIdResponse| Some(answer.error_code);
-    let answer = call.ask_coordinator(key, Intent::Change, build, error);
-    let (_, answer) = answer.await?;
-    ClientError::of_change(answer.error_code, None)?;
-    Ok((answer.producer_id, answer.producer_epoch))
+    let error = |response: &InitProducerIdResponse| Some(response.error_code);
+    let (_, response) = call
+        .ask_coordinator(key, Intent::Change, build, error)
+        .await?;
+    ClientError::of_change(response.error_code, None)?;
+    Ok((response.producer_id, response.producer_epoch))
 }

@@ -1,4 +1,4 @@
-//! Users who log in by SCRAM (KIP-554).
+//! Admin operations on SCRAM credentials (KIP-554).
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -18,40 +18,40 @@ use milena_wire::protocol::messages::{
     DescribeUserScramCredentialsRequest,
 };
 
-/// By which mechanism a user can log in.
+/// A SCRAM credential of a user, without the secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScramCredentialInfo {
-    /// Its name, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    /// The mechanism name: `SCRAM-SHA-256` or `SCRAM-SHA-512`.
     pub mechanism: &'static str,
-    /// How often his password was hashed.
+    /// The iteration count used to hash the password.
     pub iterations: i32,
 }
 
-/// A password that is set, or taken from a user.
+/// A change to a user's SCRAM credential.
 #[derive(Clone, PartialEq, Eq)]
 pub enum UserScramCredentialAlteration {
-    /// He logs in with this one from now on.
+    /// Creates or replaces the user's credential for a mechanism.
     Upsertion {
-        /// The user.
+        /// The user name.
         user: String,
-        /// The mechanism's name.
+        /// `SCRAM-SHA-256` or `SCRAM-SHA-512`.
         mechanism: String,
-        /// The password. It is salted and hashed here, and never sent.
+        /// The password. The client salts and hashes it, and never sends it.
         password: String,
-        /// How often it is hashed: 4096 to 16384.
+        /// The iteration count, from 4096 to 16384.
         iterations: u32,
     },
-    /// He logs in by this mechanism no more.
+    /// Deletes the user's credential for a mechanism.
     Deletion {
-        /// The user.
+        /// The user name.
         user: String,
-        /// The mechanism's name.
+        /// `SCRAM-SHA-256` or `SCRAM-SHA-512`.
         mechanism: String,
     },
 }
 
-/// Without the password.
+/// Omits the password.
 impl std::fmt::Debug for UserScramCredentialAlteration {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -66,10 +66,13 @@ impl std::fmt::Debug for UserScramCredentialAlteration {
 }
 
 fn mechanism(name: &str) -> Result<ScramMechanism, ClientError> {
-    let mut all = ScramMechanism::ALL.into_iter();
-    let found = all.find(|mechanism| mechanism.name().eq_ignore_ascii_case(name));
+    let found = ScramMechanism::ALL
+        .into_iter()
+        .find(|mechanism| mechanism.name().eq_ignore_ascii_case(name));
     found.ok_or_else(|| {
-        ClientError::Invalid(format!("{name} is neither SCRAM-SHA-256 nor SCRAM-SHA-512"))
+        ClientError::Invalid(format!(
+            "unknown SCRAM mechanism {name}: expected SCRAM-SHA-256 or SCRAM-SHA-512"
+        ))
     })
 }
 
@@ -83,8 +86,9 @@ fn upsertion(
     let times = NonZeroU32::new(iterations);
     let wire = i32::try_from(iterations).ok();
     let (Some(times), Some(wire)) = (times, wire) else {
-        let sentence = format!("a password is not hashed {iterations} times");
-        return Err(ClientError::Invalid(sentence));
+        return Err(ClientError::Invalid(format!(
+            "invalid SCRAM iteration count {iterations}: expected 4096 to 16384"
+        )));
     };
     let salt = new_salt(random);
     let salted = mechanism.salted_password(password, &salt, times);
@@ -98,10 +102,10 @@ fn upsertion(
 }
 
 impl Admin {
-    /// By which mechanisms these users log in, or all that there are.
+    /// Returns the SCRAM credentials of `users`, or of all users if the list is empty.
     ///
     /// # Errors
-    /// When no broker answers; of a user, when he has no credentials.
+    /// The call fails if no broker responds. A user fails if it has no credentials.
     pub async fn describe_user_scram_credentials(
         &self,
         users: Vec<String>,
@@ -110,30 +114,32 @@ impl Admin {
             let name = |name: String| message!(UserName { name: name.into() });
             let users: Vec<UserName> = users.into_iter().map(name).collect();
             let request = message!(DescribeUserScramCredentialsRequest { users: Some(users) });
-            let answer = call.ask(move |_| request).await?;
-            ClientError::of_answer(answer.error_code, answer.error_message.as_deref())?;
-            let results = answer.results.into_iter().map(|result| {
-                let told =
+            let response = call.ask(move |_| request).await?;
+            ClientError::of_answer(response.error_code, response.error_message.as_deref())?;
+            let results = response.results.into_iter().map(|result| {
+                let outcome =
                     ClientError::of_answer(result.error_code, result.error_message.as_deref());
                 let infos = result.credential_infos.into_iter().filter_map(|info| {
-                    let mut all = ScramMechanism::ALL.into_iter();
-                    let found = all.find(|one| *one as i8 == info.mechanism)?;
+                    let found = ScramMechanism::ALL
+                        .into_iter()
+                        .find(|item| *item as i8 == info.mechanism)?;
                     Some(ScramCredentialInfo {
                         mechanism: found.name(),
                         iterations: info.iterations,
                     })
                 });
-                (result.user.to_string(), told.map(|()| infos.collect()))
+                (result.user.to_string(), outcome.map(|()| infos.collect()))
             });
             Ok(results.collect())
         })
         .await
     }
 
-    /// Sets and deletes passwords.
+    /// Creates, replaces and deletes SCRAM credentials.
     ///
     /// # Errors
-    /// When no broker is reached, or a mechanism is not known; of a user, when he is refused.
+    /// The call fails if no broker is reachable or a mechanism is unknown. A user fails if the
+    /// broker rejects the change.
     pub async fn alter_user_scram_credentials(
         &self,
         alterations: Vec<UserScramCredentialAlteration>,
@@ -150,8 +156,8 @@ impl Admin {
                     } => {
                         let random = call.cluster().random();
                         let mechanism = mechanism(&name)?;
-                        let one = upsertion(user, mechanism, &password, iterations, random)?;
-                        request.upsertions.push(one);
+                        let item = upsertion(user, mechanism, &password, iterations, random)?;
+                        request.upsertions.push(item);
                     }
                     UserScramCredentialAlteration::Deletion {
                         user,
@@ -162,14 +168,14 @@ impl Admin {
                     })),
                 }
             }
-            let error = |answer: &AlterUserScramCredentialsResponse| {
-                answer.results.first().map(|result| result.error_code)
+            let error = |response: &AlterUserScramCredentialsResponse| {
+                response.results.first().map(|result| result.error_code)
             };
-            let answer = call.change(move |_| request, error).await?;
-            let results = answer.results.into_iter().map(|result| {
-                let told =
+            let response = call.change(move |_| request, error).await?;
+            let results = response.results.into_iter().map(|result| {
+                let outcome =
                     ClientError::of_change(result.error_code, result.error_message.as_deref());
-                (result.user.to_string(), told)
+                (result.user.to_string(), outcome)
             });
             Ok(results.collect::<BTreeMap<_, _>>())
         })

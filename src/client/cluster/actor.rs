@@ -1,7 +1,7 @@
-//! The actor that has a client's connections, and the end of it that its owner holds on other threads.
+//! Runs operations against a [`Cluster`] on the client thread, on behalf of callers on any thread.
 //!
-//! Used by clients that ask and wait, such as the admin client. Invariant: what was begun goes on
-//! until its deadline, also when nobody waits for it any more; the connections end with the owner.
+//! Used by the admin client. A started operation runs until it completes or times out, even if the
+//! caller stops waiting. The connections close when the last handle is dropped.
 
 use std::future::Future;
 
@@ -13,10 +13,10 @@ use crate::settings::CommonSettings;
 use crate::{ClientError, Place};
 use milena_net::LocalBoxFuture;
 
-/// See the module.
+/// Owns the [`Cluster`] and runs each [`Task`] as a future.
 struct ClusterActor(Cluster);
 
-/// Something to be done with the connections.
+/// An operation to run with the connections.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Task(Box<dyn FnOnce(Cluster) -> LocalBoxFuture<'static, ()> + Send>);
@@ -33,25 +33,26 @@ impl Handler<Task> for ClusterActor {
     }
 }
 
-/// The owner's end; may be used on any thread. Clones are the same.
+/// A thread-safe handle to the actor. Clones refer to the same actor.
 #[derive(Clone)]
 pub(crate) struct ClusterHandle {
     actor: Addr<ClusterActor>,
-    /// Keeps the thread.
+    /// Keeps the client thread alive.
     place: Place,
 }
 
 impl ClusterHandle {
-    /// Starts the actor on the client's thread. Nothing is connected yet.
+    /// Starts the actor on the client thread. Connections are opened lazily.
     pub(crate) fn start(place: Place, settings: CommonSettings) -> ClusterHandle {
-        let there = place.clone();
-        let begin =
-            move |_: &mut Context<ClusterActor>| ClusterActor(Cluster::new(there, settings));
+        let actor_context = place.clone();
+        let begin = move |_: &mut Context<ClusterActor>| {
+            ClusterActor(Cluster::new(actor_context, settings))
+        };
         let actor = ClusterActor::start_in_arbiter(place.thread.arbiter(), begin);
         ClusterHandle { actor, place }
     }
 
-    /// Does something with the connections, on their thread, and gives what it gives.
+    /// Runs an operation on the client thread and returns its result.
     pub(crate) async fn run<T, F>(
         &self,
         begin: impl FnOnce(Cluster) -> F + Send + 'static,
@@ -60,15 +61,15 @@ impl ClusterHandle {
         T: Send + 'static,
         F: Future<Output = Result<T, ClientError>> + 'static,
     {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let task = Task(Box::new(move |cluster| {
             Box::pin(async move {
-                // Who does not wait any more wanted it done all the same.
-                let _ = tell.send(begin(cluster).await);
+                // The operation completes even if the caller has stopped waiting.
+                let _ = sender.send(begin(cluster).await);
             })
         }));
         self.actor.do_send(task);
-        told.await.map_err(|_| ClientError::Closed)?
+        receiver.await.map_err(|_| ClientError::Closed)?
     }
 }
 

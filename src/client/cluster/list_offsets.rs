@@ -1,7 +1,7 @@
-//! Which offsets partitions have at a time, at their beginning and at their end.
+//! Looks up the earliest offset, the latest offset or the offset for a timestamp with ListOffsets.
 //!
-//! Asked by consumers that look for a position and by the admin client. Invariant: each partition is asked
-//! of its leader, again when that has changed, until the deadline.
+//! Used by the consumer to reset positions and for its offset queries. Each partition is requested
+//! from its leader, and retried after a leader change until the deadline.
 
 use std::collections::BTreeMap;
 
@@ -17,19 +17,19 @@ use milena_wire::protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
 
-/// Which offset of a partition is meant.
+/// Selects the offset to look up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OffsetSpec {
-    /// The first there is.
+    /// The log start offset.
     Earliest,
-    /// The one behind the last that can be read.
+    /// The offset after the last readable record.
     Latest,
-    /// That of the first record with this timestamp or a later one.
+    /// The first offset whose timestamp is at or after the given one.
     At(Timestamp),
 }
 
 impl OffsetSpec {
-    /// Kafka's number for it.
+    /// Returns the value of the request's timestamp field.
     pub(crate) fn timestamp(self) -> i64 {
         match self {
             OffsetSpec::Earliest => -2,
@@ -39,67 +39,70 @@ impl OffsetSpec {
     }
 }
 
-/// What a leader found.
+/// The result of a successful lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FoundOffset {
-    /// The offset.
     pub(crate) offset: Offset,
-    /// The timestamp of its record; [`Timestamp::NONE`] at the beginning and at the end.
+    /// The record's timestamp, or [`Timestamp::NONE`] for the earliest and latest offsets.
     pub(crate) timestamp: Timestamp,
-    /// The leader epoch of its record; [`LeaderEpoch::NONE`] if it is not known.
+    /// The record's leader epoch, or [`LeaderEpoch::NONE`] if unknown.
     pub(crate) leader_epoch: LeaderEpoch,
 }
 
-/// What was found, by partition; `None` where no record is as late as was asked.
+/// Lookup results by partition. `None` means that no record is at or after the timestamp.
 pub(crate) type FoundOffsets = BTreeMap<TopicPartition, Option<FoundOffset>>;
 
-/// What is asked of one leader: partitions with the leader epoch that is known, and what is looked for.
-type Asked = Vec<(TopicPartition, LeaderEpoch, OffsetSpec)>;
-/// What it said of each.
-type Answered = Vec<(TopicPartition, Result<Option<FoundOffset>, ClientError>)>;
+/// The lookups for one leader, each with the partition's current leader epoch.
+type Lookups = Vec<(TopicPartition, LeaderEpoch, OffsetSpec)>;
+/// One leader's result for each partition.
+type LookupResults = Vec<(TopicPartition, Result<Option<FoundOffset>, ClientError>)>;
 
-/// The offsets of these partitions; `None` where no record is as late as was asked. With `committed_only`
-/// the end is that of the decided transactions.
+/// Looks up an offset in each partition. With `committed_only`, the latest offset is the last
+/// stable offset.
 ///
 /// # Errors
-/// When a partition is refused, or its leader does not answer by the deadline.
+/// Fails if a partition returns a non-retriable error or its leader does not respond before the
+/// deadline.
 pub(crate) async fn list_offsets(
     cluster: &Cluster,
-    asked: Vec<(TopicPartition, OffsetSpec)>,
+    lookups: Vec<(TopicPartition, OffsetSpec)>,
     committed_only: bool,
     deadline: Instant,
 ) -> Result<FoundOffsets, ClientError> {
     let mut found = BTreeMap::new();
-    let mut missing: BTreeMap<_, _> = asked.into_iter().collect();
+    let mut missing: BTreeMap<_, _> = lookups.into_iter().collect();
     let mut retry = cluster.retry(deadline);
     while !missing.is_empty() {
-        learn_leaders(cluster, missing.keys(), deadline).await?;
-        let mut leaders: BTreeMap<BrokerId, Asked> = BTreeMap::new();
+        refresh_leaders(cluster, missing.keys(), deadline).await?;
+        let mut leaders: BTreeMap<BrokerId, Lookups> = BTreeMap::new();
         for (partition, spec) in &missing {
-            let leader = cluster.leader(&partition.topic, partition.partition, deadline);
-            let (leader, epoch) = leader.await?;
-            let asked = leaders.entry(leader).or_default();
-            asked.push((partition.clone(), epoch, *spec));
+            let (leader, epoch) = cluster
+                .leader(&partition.topic, partition.partition, deadline)
+                .await?;
+            let lookups = leaders.entry(leader).or_default();
+            lookups.push((partition.clone(), epoch, *spec));
         }
         let timeout = retry.rest().min(cluster.settings().request_timeout);
-        let answers = leaders.into_iter().map(|(leader, asked)| {
-            let cluster = cluster.clone();
-            spawn_local(async move {
-                let request = request(&asked, committed_only);
-                let answer = cluster.ask(leader, timeout, |_| request).await;
-                answers(asked, answer.map_err(ClientError::from))
+        let results: Vec<_> = leaders
+            .into_iter()
+            .map(|(leader, lookups)| {
+                let cluster = cluster.clone();
+                spawn_local(async move {
+                    let request = request(&lookups, committed_only);
+                    let response = cluster.ask(leader, timeout, |_| request).await;
+                    results(lookups, response.map_err(ClientError::from))
+                })
             })
-        });
-        let answers: Vec<_> = answers.collect();
+            .collect();
         let mut last_error = None;
-        for answer in answers {
-            for (partition, offset) in answer.await.map_err(|_| ClientError::Closed)? {
+        for response in results {
+            for (partition, offset) in response.await.map_err(|_| ClientError::Closed)? {
                 match offset {
                     Ok(offset) => {
                         missing.remove(&partition);
                         found.insert(partition, offset);
                     }
-                    // A question may be asked twice, whatever became of the first.
+                    // ListOffsets is read-only, so an unknown outcome can be retried too.
                     Err(error) if error.is_retriable() || is_undecided(&error) => {
                         let TopicPartition { topic, partition } = &partition;
                         cluster.change_view(|view| view.forget_leader(topic, *partition));
@@ -118,24 +121,32 @@ pub(crate) async fn list_offsets(
     Ok(found)
 }
 
-/// Asks once about all topics of which a leader is not known.
-async fn learn_leaders(
+/// Refreshes, in one request, the metadata of all topics that have a partition with an unknown
+/// leader.
+async fn refresh_leaders(
     cluster: &Cluster,
     partitions: impl Iterator<Item = &TopicPartition>,
     deadline: Instant,
 ) -> Result<(), ClientError> {
     let mut names: Vec<String> = {
         let view = cluster.view();
-        let unknown = partitions.filter(|one| view.leader(&one.topic, one.partition).is_none());
-        unknown.map(|one| one.topic.to_string()).collect()
+        partitions
+            .filter(|key| view.leader(&key.topic, key.partition).is_none())
+            .map(|key| key.topic.to_string())
+            .collect()
     };
     names.dedup();
     if names.is_empty() {
         return Ok(());
     }
-    let create = false;
     cluster
-        .learn(Topics::Named { names, create }, deadline)
+        .learn(
+            Topics::Named {
+                names,
+                create: false,
+            },
+            deadline,
+        )
         .await
 }
 
@@ -143,22 +154,23 @@ fn is_undecided(error: &ClientError) -> bool {
     matches!(error, ClientError::Undecided(_))
 }
 
-fn request(asked: &Asked, committed_only: bool) -> ListOffsetsRequest {
-    let topics = asked.chunk_by(|(a, ..), (b, ..)| a.topic == b.topic);
-    let topics = topics.filter_map(|partitions| {
-        let (TopicPartition { topic, .. }, ..) = partitions.first()?;
-        let partitions = partitions.iter().map(|(partition, epoch, spec)| {
-            message!(ListOffsetsPartition {
-                partition_index: partition.partition,
-                current_leader_epoch: epoch.0,
-                timestamp: spec.timestamp(),
-            })
+fn request(lookups: &Lookups, committed_only: bool) -> ListOffsetsRequest {
+    let topics = lookups
+        .chunk_by(|(a, ..), (b, ..)| a.topic == b.topic)
+        .filter_map(|partitions| {
+            let (TopicPartition { topic, .. }, ..) = partitions.first()?;
+            let partitions = partitions.iter().map(|(partition, epoch, spec)| {
+                message!(ListOffsetsPartition {
+                    partition_index: partition.partition,
+                    current_leader_epoch: epoch.0,
+                    timestamp: spec.timestamp(),
+                })
+            });
+            Some(message!(ListOffsetsTopic {
+                name: (&**topic).into(),
+                partitions: partitions.collect(),
+            }))
         });
-        Some(message!(ListOffsetsTopic {
-            name: (&**topic).into(),
-            partitions: partitions.collect(),
-        }))
-    });
     message!(ListOffsetsRequest {
         replica_id: BrokerId::NONE.0,
         isolation_level: i8::from(committed_only),
@@ -166,31 +178,34 @@ fn request(asked: &Asked, committed_only: bool) -> ListOffsetsRequest {
     })
 }
 
-fn answers(
-    asked: Asked,
-    answer: Result<<ListOffsetsRequest as super::RequestResponsePair>::Response, ClientError>,
-) -> Answered {
-    let answer = match answer {
-        Ok(answer) => answer,
+fn results(
+    lookups: Lookups,
+    response: Result<<ListOffsetsRequest as super::RequestResponsePair>::Response, ClientError>,
+) -> LookupResults {
+    let response = match response {
+        Ok(response) => response,
         Err(error) => {
-            let partitions = asked.into_iter().map(|(partition, ..)| partition);
+            let partitions = lookups.into_iter().map(|(partition, ..)| partition);
             return partitions
                 .map(|partition| (partition, Err(error.clone())))
                 .collect();
         }
     };
-    let topics = answer.topics.iter();
-    let said: BTreeMap<_, _> = topics
+    let by_partition: BTreeMap<_, _> = response
+        .topics
+        .iter()
         .flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(|found| ((&*topic.name, found.partition_index), found))
+            topic
+                .partitions
+                .iter()
+                .map(|found| ((&*topic.name, found.partition_index), found))
         })
         .collect();
     let offset = |partition: &TopicPartition| {
-        let found = said.get(&(&*partition.topic, partition.partition));
+        let found = by_partition.get(&(&*partition.topic, partition.partition));
         let found = found.ok_or_else(|| ClientError::Refused {
             code: ErrorCode::UnknownServerError,
-            message: Some(format!("the broker says nothing of {partition}")),
+            message: Some(format!("the ListOffsets response omits {partition}")),
         })?;
         ClientError::of_answer(found.error_code, None)?;
         Ok((found.offset >= 0).then_some(FoundOffset {
@@ -199,8 +214,9 @@ fn answers(
             leader_epoch: LeaderEpoch(found.leader_epoch),
         }))
     };
-    let partitions = asked.into_iter().map(|(partition, ..)| partition);
-    partitions
+    lookups
+        .into_iter()
+        .map(|(partition, ..)| partition)
         .map(|partition| {
             let offset = offset(&partition);
             (partition, offset)

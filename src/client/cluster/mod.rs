@@ -1,8 +1,8 @@
-//! A client's way to the brokers of a cluster: a connection to each, and who is to be asked.
+//! Broker connections, the metadata cache, and leader and coordinator discovery.
 //!
-//! Each producer, consumer and admin client has one, on its thread. Questions go to any broker until one answers;
-//! what changes something is sent once, and its caller decides what an unknown outcome means. Invariant:
-//! every wait ends by the caller's deadline.
+//! Each producer, consumer and admin client has its own [`Cluster`] on the client thread. Read-only
+//! requests are tried on one broker after another until one responds. Other requests are sent once,
+//! and the caller decides how to handle an unknown outcome. No wait outlasts the caller's deadline.
 
 mod actor;
 mod list_offsets;
@@ -33,10 +33,10 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{decode_answer, encode_body, supported_versions};
 
-/// From this version on FindCoordinator asks for several at once.
+/// The first FindCoordinator version that takes a list of keys.
 const COORDINATOR_KEYS_FROM: i16 = 4;
 
-/// See the module. Clones are the same.
+/// A client's connections and cached metadata. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Cluster(Rc<Shared>);
 
@@ -46,27 +46,28 @@ struct Shared {
     /// The SASL layer of `place.network`, if there is one.
     login: Option<Arc<LoggingIn>>,
     view: RefCell<ClusterView>,
-    /// How often the view was learnt, so that nobody asks for what just came.
-    learnt: Cell<u64>,
-    asking: tokio::sync::Mutex<()>,
+    /// Counts metadata refreshes, so that a caller that waited for one can skip its own.
+    refreshes: Cell<u64>,
+    /// Held during a metadata refresh, so that only one is in flight.
+    refresh_lock: tokio::sync::Mutex<()>,
     connectors: RefCell<BTreeMap<(Purpose, String, u16), Connector>>,
-    /// Whose turn it is to be asked what anybody knows.
-    turn: Cell<usize>,
+    /// Rotates the broker that is tried first for requests that any broker can serve.
+    rotation: Cell<usize>,
 }
 
-/// What a connection is for. A broker answers one request after the other, so whatever may wait there for
-/// long has a connection of its own.
+/// Selects one of several connections to a broker. A broker responds in order on each connection,
+/// so requests that can block for a long time get their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// Everything that is answered at once.
+    /// Requests that the broker responds to promptly.
     Questions,
-    /// Fetches, which wait for records.
+    /// Fetch requests, which wait for records.
     Fetch,
-    /// Joining a group, which waits for its other members.
+    /// Group membership requests, which can wait for other members.
     Group,
 }
 
-/// What a coordinator coordinates.
+/// The key type of a FindCoordinator request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Coordinated {
     /// A consumer group.
@@ -75,22 +76,19 @@ pub(crate) enum Coordinated {
     Transaction = 1,
 }
 
-/// Which topics are asked about.
+/// The topics to include in a Metadata request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Topics {
-    /// All there are.
     All,
-    /// These; they are made if `create` says so and the brokers do that.
     Named {
-        /// Their names.
         names: Vec<String>,
-        /// Whether one that is missing may be made.
+        /// Whether the broker may auto-create missing topics.
         create: bool,
     },
 }
 
 impl Cluster {
-    /// Nothing is connected yet. Lives on this thread.
+    /// Creates the state for use on the current thread. Connections are opened lazily.
     pub(crate) fn new(mut place: Place, settings: CommonSettings) -> Cluster {
         let login = settings.login.clone().map(|login| {
             let random = Arc::clone(&place.random);
@@ -105,44 +103,42 @@ impl Cluster {
             settings,
             login,
             view: RefCell::default(),
-            learnt: Cell::new(0),
-            asking: tokio::sync::Mutex::default(),
+            refreshes: Cell::new(0),
+            refresh_lock: tokio::sync::Mutex::default(),
             connectors: RefCell::default(),
-            turn: Cell::new(0),
+            rotation: Cell::new(0),
         }))
     }
 
-    /// What every client is told.
     pub(crate) fn settings(&self) -> &CommonSettings {
         &self.0.settings
     }
 
-    /// Random bytes.
     pub(crate) fn random(&self) -> [u8; 16] {
         (self.0.place.random)()
     }
 
-    /// What is known now.
+    /// Returns the cached metadata.
     pub(crate) fn view(&self) -> Ref<'_, ClusterView> {
         self.0.view.borrow()
     }
 
-    /// Notes something that an answer said.
+    /// Updates the cached metadata, for example with a leader hint from a response.
     pub(crate) fn change_view<T>(&self, change: impl FnOnce(&mut ClusterView) -> T) -> T {
         change(&mut self.0.view.borrow_mut())
     }
 
-    /// The pauses between attempts.
+    /// Returns an exponential backoff that ends at `deadline`.
     pub(crate) fn retry(&self, deadline: Instant) -> Retry {
         let settings = &self.0.settings;
         Retry {
             deadline,
-            pause: settings.retry_backoff,
-            pause_max: settings.retry_backoff_max,
+            backoff: settings.retry_backoff,
+            backoff_max: settings.retry_backoff_max,
         }
     }
 
-    /// Sends a request to a broker once. `build` makes it for the version that both know.
+    /// Sends a request to a broker once. `build` creates the request for the negotiated version.
     pub(crate) async fn ask<R>(
         &self,
         broker: BrokerId,
@@ -155,12 +151,12 @@ impl Cluster {
         ask(&self.connector(broker)?, timeout, build).await
     }
 
-    /// The connection to a broker.
+    /// Returns the default connection to a broker.
     pub(crate) fn connector(&self, broker: BrokerId) -> Result<Connector, CallError> {
         self.connector_for(broker, Purpose::Questions)
     }
 
-    /// The connection to a broker for this purpose.
+    /// Returns the connection to a broker for `purpose`.
     pub(crate) fn connector_for(
         &self,
         broker: BrokerId,
@@ -173,7 +169,7 @@ impl Cluster {
         Ok(self.connector_to(purpose, &node.host, node.port))
     }
 
-    /// The connection to an address.
+    /// Returns the connection to an address, creating it on first use.
     pub(crate) fn connector_to(&self, purpose: Purpose, host: &str, port: u16) -> Connector {
         let Shared {
             place, settings, ..
@@ -192,13 +188,15 @@ impl Cluster {
         let mut connectors = self.0.connectors.borrow_mut();
         let connector = connectors.entry((purpose, host.to_owned(), port));
         let start = || {
-            let (network, random) = (Arc::clone(&place.network), Arc::clone(&place.random));
+            let network = Arc::clone(&place.network);
+            let random = Arc::clone(&place.random);
             Connector::start(network, host, port, options, random)
         };
         connector.or_insert_with(start).clone()
     }
 
-    /// Asks any broker, one after the other until one answers. For questions, which change nothing.
+    /// Sends a read-only request to one broker after another until one responds or the deadline
+    /// passes.
     pub(crate) async fn ask_any<R>(
         &self,
         deadline: Instant,
@@ -215,12 +213,12 @@ impl Cluster {
                 let connector = self.connector_to(Purpose::Questions, &host, port);
                 let versions = versions_of::<R>();
                 match exchange(&connector, versions, timeout, build.clone()).await {
-                    Ok(answer) => {
-                        let answer = decode_answer(answer.body, answer.version);
-                        return answer.map_err(|error| ClientError::Undecided(error.to_string()));
+                    Ok(response) => {
+                        let response = decode_answer(response.body, response.version);
+                        return response.map_err(|error| ClientError::Undecided(error.to_string()));
                     }
                     Err(CallError::NotSent(why) | CallError::OutcomeUnknown(why)) => {
-                        self.0.turn.set(self.0.turn.get().wrapping_add(1));
+                        self.0.rotation.set(self.0.rotation.get().wrapping_add(1));
                         failures.push(failure(&host, port, why));
                     }
                     Err(error) => return Err(error.into()),
@@ -232,7 +230,7 @@ impl Cluster {
             self.check_authentication()?;
             if !retry.wait().await {
                 let tried = failures.join("; ");
-                let reason = format!("no broker answered in time ({tried})");
+                let reason = format!("timed out waiting for a response from any broker ({tried})");
                 return Err(ClientError::Unreachable(reason));
             }
         }
@@ -243,8 +241,11 @@ impl Cluster {
         let Some(login) = &self.0.login else {
             return Ok(());
         };
-        let mut candidates = self.candidates().into_iter();
-        match candidates.find_map(|(host, port)| login.rejection(&host, port)) {
+        match self
+            .candidates()
+            .into_iter()
+            .find_map(|(host, port)| login.rejection(&host, port))
+        {
             None => Ok(()),
             message => Err(ClientError::Refused {
                 code: ErrorCode::SaslAuthenticationFailed,
@@ -253,54 +254,61 @@ impl Cluster {
         }
     }
 
-    /// Whom to ask, in this order: the brokers that are known, then those the client began with
-    /// (KIP-899).
+    /// Returns the addresses to try: the known brokers, then the bootstrap servers (KIP-899).
     pub(crate) fn candidates(&self) -> Vec<(String, u16)> {
         let view = self.view();
-        let known = view.brokers.values();
-        let mut all: Vec<_> = known.map(|node| (node.host.clone(), node.port)).collect();
+        let mut all: Vec<_> = view
+            .brokers
+            .values()
+            .map(|node| (node.host.clone(), node.port))
+            .collect();
         for server in &self.0.settings.bootstrap {
             if !all.contains(server) {
                 all.push(server.clone());
             }
         }
-        // Whoever did not answer last time is not waited for again first.
-        let turn = self.0.turn.get() % all.len().max(1);
-        all.rotate_left(turn);
+        // Rotate past the brokers that failed, so that the next request does not wait for them
+        // first.
+        let rotation = self.0.rotation.get() % all.len().max(1);
+        all.rotate_left(rotation);
         all
     }
 
-    /// Learns the brokers and these topics anew. An error of a single topic is in the view.
+    /// Refreshes the metadata of the brokers and of `topics`. Per-topic errors are stored in the
+    /// view.
     pub(crate) async fn learn(&self, topics: Topics, deadline: Instant) -> Result<(), ClientError> {
-        let learnt = self.0.learnt.get();
-        let asking = timeout_at(deadline, self.0.asking.lock()).await;
-        let busy = |_| ClientError::Unreachable("no broker has answered in time".to_owned());
-        let _asking = asking.map_err(busy)?;
-        if self.0.learnt.get() != learnt && self.knows(&topics) {
+        let refreshes = self.0.refreshes.get();
+        let refresh_lock = timeout_at(deadline, self.0.refresh_lock.lock()).await;
+        let timed_out =
+            |_| ClientError::Unreachable("timed out waiting for cluster metadata".to_owned());
+        let _refreshing = refresh_lock.map_err(timed_out)?;
+        if self.0.refreshes.get() != refreshes && self.has_leaders(&topics) {
             return Ok(());
         }
-        let about_all = topics == Topics::All;
-        let answer = self.ask_any(deadline, |_| metadata_request(topics)).await?;
-        ClientError::of_answer(answer.error_code, None)?;
-        self.0.view.borrow_mut().learn(answer, about_all);
-        self.0.learnt.set(self.0.learnt.get() + 1);
-        self.forget_connections();
+        let is_complete = topics == Topics::All;
+        let response = self.ask_any(deadline, |_| metadata_request(topics)).await?;
+        ClientError::of_answer(response.error_code, None)?;
+        self.0.view.borrow_mut().learn(response, is_complete);
+        self.0.refreshes.set(self.0.refreshes.get() + 1);
+        self.close_stale_connections();
         Ok(())
     }
 
-    /// Ends the connections to addresses that no broker has any more.
-    fn forget_connections(&self) {
-        let (view, bootstrap) = (self.view(), &self.0.settings.bootstrap);
+    /// Closes the connections to addresses that belong to neither a broker nor a bootstrap server.
+    fn close_stale_connections(&self) {
+        let view = self.view();
+        let bootstrap = &self.0.settings.bootstrap;
         let mut connectors = self.0.connectors.borrow_mut();
         connectors.retain(|(_, host, port), _| {
-            let mut known = view.brokers.values();
-            known.any(|node| node.host == *host && node.port == *port)
+            view.brokers
+                .values()
+                .any(|node| node.host == *host && node.port == *port)
                 || bootstrap.iter().any(|(h, p)| h == host && p == port)
         });
     }
 
-    /// Whether there is nothing to be asked about topics that somebody else has just asked about.
-    fn knows(&self, topics: &Topics) -> bool {
+    /// Returns whether the cache has a leader for every partition of `topics`.
+    fn has_leaders(&self, topics: &Topics) -> bool {
         let view = self.view();
         match topics {
             Topics::All => false,
@@ -311,7 +319,8 @@ impl Cluster {
         }
     }
 
-    /// Who leads a partition; waits until somebody does.
+    /// Returns the leader of a partition, refreshing the metadata until there is one or the
+    /// deadline passes.
     pub(crate) async fn leader(
         &self,
         topic: &str,
@@ -342,7 +351,7 @@ impl Cluster {
         }
     }
 
-    /// Why a partition has no leader, as far as is known.
+    /// Returns the error code that explains why the cache has no leader for a partition.
     pub(crate) fn why_no_leader(&self, topic: &str, partition: i32) -> ErrorCode {
         let view = self.view();
         let Some(topic) = view.topics.get(topic) else {
@@ -357,7 +366,8 @@ impl Cluster {
         }
     }
 
-    /// The broker that coordinates a group or a transactional id; waits until there is one.
+    /// Finds the coordinator of a group or transactional id, retrying until there is one or the
+    /// deadline passes.
     pub(crate) async fn coordinator(
         &self,
         coordinated: Coordinated,
@@ -366,15 +376,25 @@ impl Cluster {
     ) -> Result<BrokerId, ClientError> {
         let mut retry = self.retry(deadline);
         loop {
-            let asked = key.to_owned();
-            let build = move |version| coordinator_request(coordinated, &asked, version);
-            let answer = self.ask_any(deadline, build).await?;
-            let (mut code, mut message) = (answer.error_code, answer.error_message);
-            let (mut id, mut host, mut port) = (answer.node_id, answer.host, answer.port);
-            if let Some(found) = answer.coordinators.into_iter().next() {
-                (code, message) = (found.error_code, found.error_message);
-                (id, host, port) = (found.node_id, found.host, found.port);
-            }
+            let owned_key = key.to_owned();
+            let build = move |version| coordinator_request(coordinated, &owned_key, version);
+            let response = self.ask_any(deadline, build).await?;
+            let (code, message, id, host, port) = match response.coordinators.into_iter().next() {
+                Some(found) => (
+                    found.error_code,
+                    found.error_message,
+                    found.node_id,
+                    found.host,
+                    found.port,
+                ),
+                None => (
+                    response.error_code,
+                    response.error_message,
+                    response.node_id,
+                    response.host,
+                    response.port,
+                ),
+            };
             match ClientError::of_answer(code, message.as_deref()) {
                 Ok(()) => {
                     let id = BrokerId(id);
@@ -394,41 +414,43 @@ impl Cluster {
     }
 }
 
-/// Pauses between attempts, each twice as long as the last, until a deadline.
+/// An exponential backoff with a deadline.
 #[derive(Debug)]
 pub(crate) struct Retry {
     deadline: Instant,
-    pause: Duration,
-    pause_max: Duration,
+    backoff: Duration,
+    backoff_max: Duration,
 }
 
 impl Retry {
-    /// How much time is left.
+    /// Returns the time left until the deadline.
     pub(crate) fn rest(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Waits until the next attempt; false, at once, if the deadline comes first.
+    /// Sleeps until the next attempt. Returns `false` immediately if that would be after the
+    /// deadline.
     pub(crate) async fn wait(&mut self) -> bool {
-        if self.rest() <= self.pause {
+        if self.rest() <= self.backoff {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(self.pause_max);
+        sleep(self.backoff).await;
+        self.backoff = (self.backoff * 2).min(self.backoff_max);
         true
     }
 }
 
-/// Why a broker did not answer, with its address.
+/// Prefixes an error message with the broker's address unless it already contains it.
 pub(crate) fn failure(host: &str, port: u16, why: String) -> String {
     let address = format!("{host}:{port}");
-    match why.contains(&address) {
-        true => why,
-        false => format!("{address}: {why}"),
+    if why.contains(&address) {
+        why
+    } else {
+        format!("{address}: {why}")
     }
 }
 
-/// Sends a request once. `build` makes it for the version that both ends know.
+/// Sends a request once. `build` creates the request for the negotiated version.
 pub(crate) async fn ask<R>(
     connector: &Connector,
     timeout: Duration,
@@ -444,7 +466,7 @@ fn versions_of<R: Request>() -> (i16, i16) {
     supported_versions(R::API_KEY.value()).unwrap_or_default()
 }
 
-/// The same, with a lowest and a highest version.
+/// Like [`ask`], but restricted to an inclusive range of versions.
 pub(crate) async fn ask_within<R>(
     connector: &Connector,
     versions: (i16, i16),
@@ -454,8 +476,8 @@ pub(crate) async fn ask_within<R>(
 where
     R: RequestResponsePair,
 {
-    let answer = exchange(connector, versions, timeout, build).await?;
-    decode_answer(answer.body, answer.version)
+    let response = exchange(connector, versions, timeout, build).await?;
+    decode_answer(response.body, response.version)
         .map_err(|error| CallError::OutcomeUnknown(error.to_string()))
 }
 
@@ -496,14 +518,15 @@ fn coordinator_request(
     version: i16,
 ) -> FindCoordinatorRequest {
     let key_type = coordinated as i8;
-    match version >= COORDINATOR_KEYS_FROM {
-        true => message!(FindCoordinatorRequest {
+    if version >= COORDINATOR_KEYS_FROM {
+        message!(FindCoordinatorRequest {
             key_type: key_type,
             coordinator_keys: vec![key.into()],
-        }),
-        false => message!(FindCoordinatorRequest {
+        })
+    } else {
+        message!(FindCoordinatorRequest {
             key_type: key_type,
             key: key.into()
-        }),
+        })
     }
 }

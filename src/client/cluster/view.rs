@@ -1,7 +1,7 @@
-//! What a client knows of a cluster: brokers, topics, who leads what.
+//! The client's metadata cache: brokers, topics and partition leaders.
 //!
-//! Learns from answers to Metadata and from brokers that name another leader (KIP-951). Decides
-//! nothing else. Invariant: the leader of an epoch is never replaced by that of an earlier one (KIP-320).
+//! Updated from Metadata responses and from the leader hints in other responses (KIP-951). A leader
+//! is never replaced by one with a lower leader epoch (KIP-320).
 
 use std::collections::BTreeMap;
 
@@ -11,66 +11,61 @@ use milena_wire::protocol::messages::metadata_response::{
 };
 use milena_wire::protocol::messages::{MetadataResponse, model_uuid};
 
-/// See the module.
+/// The cluster metadata that one client has cached.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct ClusterView {
-    /// `None` for a cluster that does not say.
+    /// `None` if the cluster does not report an id.
     pub(crate) cluster_id: Option<String>,
-    /// A broker that takes administrative requests.
+    /// A broker that accepts admin requests.
     pub(crate) controller: Option<BrokerId>,
     /// The live brokers.
     pub(crate) brokers: BTreeMap<BrokerId, Node>,
-    /// The topics that were asked for, by name.
+    /// The topics that the client has requested, by name.
     pub(crate) topics: BTreeMap<String, TopicView>,
 }
 
-/// A broker.
+/// The advertised address and rack of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
-    /// Where it listens.
     pub(crate) host: String,
-    /// Its port.
     pub(crate) port: u16,
-    /// Its rack, if it has one.
     pub(crate) rack: Option<String>,
 }
 
-/// A topic, or why it is none.
+/// The cached metadata of a topic.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct TopicView {
-    /// What the broker said of it.
+    /// The topic-level error of the last Metadata response.
     pub(crate) error: ErrorCode,
-    /// Zero where the broker knows no ids.
+    /// Zero if the broker does not support topic ids.
     pub(crate) id: TopicId,
-    /// Whether Kafka uses it itself.
     pub(crate) is_internal: bool,
-    /// The partitions by number.
+    /// The partitions by index.
     pub(crate) partitions: BTreeMap<i32, PartitionView>,
 }
 
-/// A partition.
+/// The cached metadata of a partition.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct PartitionView {
-    /// Why it has no leader, if it has none.
+    /// The reason why the partition has no leader, if it has none.
     pub(crate) error: ErrorCode,
-    /// Who leads it.
     pub(crate) leader: Option<BrokerId>,
-    /// Since which epoch; [`LeaderEpoch::NONE`] where the broker knows none.
+    /// [`LeaderEpoch::NONE`] if the broker does not report it.
     pub(crate) leader_epoch: LeaderEpoch,
     /// All replicas, the preferred leader first.
     pub(crate) replicas: Vec<BrokerId>,
-    /// Those in sync.
     pub(crate) isr: Vec<BrokerId>,
-    /// Those that cannot be reached.
+    /// The offline replicas.
     pub(crate) offline: Vec<BrokerId>,
 }
 
 impl ClusterView {
-    /// Learns from an answer. One about all topics also tells which are gone.
-    pub(crate) fn learn(&mut self, answer: MetadataResponse, about_all: bool) {
-        self.cluster_id = answer.cluster_id.map(|id| id.to_string());
-        self.controller = broker(answer.controller_id);
-        let brokers = answer.brokers.into_iter().filter_map(|found| {
+    /// Applies a Metadata response. If it covers all topics (`is_complete`), topics that it omits are
+    /// removed.
+    pub(crate) fn learn(&mut self, response: MetadataResponse, is_complete: bool) {
+        self.cluster_id = response.cluster_id.map(|id| id.to_string());
+        self.controller = broker(response.controller_id);
+        let brokers = response.brokers.into_iter().filter_map(|found| {
             let node = Node {
                 host: found.host.to_string(),
                 port: u16::try_from(found.port).ok()?,
@@ -79,11 +74,12 @@ impl ClusterView {
             Some((BrokerId(found.node_id), node))
         });
         self.brokers = brokers.collect();
-        let mut before = match about_all {
-            true => std::mem::take(&mut self.topics),
-            false => BTreeMap::new(),
+        let mut before = if is_complete {
+            std::mem::take(&mut self.topics)
+        } else {
+            BTreeMap::new()
         };
-        for topic in answer.topics {
+        for topic in response.topics {
             let Some(name) = topic.name.as_ref().map(ToString::to_string) else {
                 continue;
             };
@@ -94,13 +90,13 @@ impl ClusterView {
         }
     }
 
-    /// A broker listens there.
+    /// Records a broker's address, keeping its known rack.
     pub(crate) fn note_broker(&mut self, id: BrokerId, node: Node) {
         let rack = self.brokers.get(&id).and_then(|known| known.rack.clone());
         self.brokers.insert(id, Node { rack, ..node });
     }
 
-    /// The leader of a partition, if it is known and can be reached.
+    /// Returns the leader of a partition if it is known and is a live broker.
     pub(crate) fn leader(&self, topic: &str, partition: i32) -> Option<(BrokerId, LeaderEpoch)> {
         let partition = self.topics.get(topic)?.partitions.get(&partition)?;
         let leader = partition.leader?;
@@ -108,14 +104,15 @@ impl ClusterView {
         is_alive.then_some((leader, partition.leader_epoch))
     }
 
-    /// The leader is not the one that was asked; another one is looked for at the next question.
+    /// Clears a stale leader, so that the next request refreshes the metadata.
     pub(crate) fn forget_leader(&mut self, topic: &str, partition: i32) {
         if let Some(found) = self.partition(topic, partition) {
             found.leader = None;
         }
     }
 
-    /// A broker has named the leader, and perhaps where it listens (KIP-951); whether that was news.
+    /// Applies a leader hint and, if given, the leader's address (KIP-951). Returns whether the
+    /// hint was newer than the cached leader.
     pub(crate) fn note_leader(
         &mut self,
         topic: &str,
@@ -133,7 +130,8 @@ impl ClusterView {
         let Some(found) = found.filter(|found| found.leader_epoch < epoch) else {
             return false;
         };
-        (found.leader, found.leader_epoch) = (Some(leader), epoch);
+        found.leader = Some(leader);
+        found.leader_epoch = epoch;
         found.error = ErrorCode::None;
         true
     }
@@ -165,7 +163,7 @@ impl TopicView {
 impl PartitionView {
     fn new(found: MetadataResponsePartition, before: Option<PartitionView>) -> PartitionView {
         let brokers = |ids: Vec<i32>| ids.into_iter().map(BrokerId).collect();
-        let told = PartitionView {
+        let received = PartitionView {
             error: code(found.error_code),
             leader: broker(found.leader_id),
             leader_epoch: LeaderEpoch(found.leader_epoch),
@@ -173,15 +171,16 @@ impl PartitionView {
             isr: brokers(found.isr_nodes),
             offline: brokers(found.offline_replicas),
         };
-        // A broker that lags behind answered; where epochs are not known all count the same.
+        // Keep the cached leader if the response came from a broker with stale metadata. Unknown
+        // epochs compare equal, so without epochs the response always wins.
         match before {
-            Some(before) if before.leader_epoch > told.leader_epoch => PartitionView {
+            Some(before) if before.leader_epoch > received.leader_epoch => PartitionView {
                 leader: before.leader,
                 leader_epoch: before.leader_epoch,
                 error: before.error,
-                ..told
+                ..received
             },
-            _ => told,
+            _ => received,
         }
     }
 }
@@ -201,7 +200,7 @@ mod tests {
     use milena_wire::protocol::messages::metadata_response::MetadataResponseBroker;
 
     /// A cluster of brokers 1 and 2 with one topic of one partition.
-    fn answer(topic: &str, leader: i32, epoch: i32) -> MetadataResponse {
+    fn response(topic: &str, leader: i32, epoch: i32) -> MetadataResponse {
         let broker = |id: i32| {
             message!(MetadataResponseBroker {
                 node_id: id,
@@ -229,50 +228,50 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_lags_behind_does_not_bring_back_an_earlier_leader() {
+    fn stale_metadata_does_not_restore_an_earlier_leader() {
         let mut view = ClusterView::default();
-        view.learn(answer("t", 2, 5), false);
-        view.learn(answer("t", 1, 4), false);
+        view.learn(response("t", 2, 5), false);
+        view.learn(response("t", 1, 4), false);
         assert_eq!(view.leader("t", 0), leader(2, 5));
-        view.learn(answer("t", 1, 6), true);
+        view.learn(response("t", 1, 6), true);
         assert_eq!(view.leader("t", 0), leader(1, 6));
     }
 
     #[test]
-    fn a_leader_that_a_broker_names_counts_if_it_is_newer() {
+    fn leader_hint_is_applied_only_with_a_higher_epoch() {
         let mut view = ClusterView::default();
-        view.learn(answer("t", 1, 5), false);
-        let told = |id, epoch| (BrokerId(id), LeaderEpoch(epoch));
-        assert!(!view.note_leader("t", 0, told(2, 5), None));
+        view.learn(response("t", 1, 5), false);
+        let received = |id, epoch| (BrokerId(id), LeaderEpoch(epoch));
+        assert!(!view.note_leader("t", 0, received(2, 5), None));
         assert!(
-            !view.note_leader("t", 0, told(3, 6), None),
-            "nobody knows where it is"
+            !view.note_leader("t", 0, received(3, 6), None),
+            "the address of broker 3 is unknown"
         );
         let node = Node {
             host: "there".to_owned(),
             port: 1,
             rack: None,
         };
-        assert!(view.note_leader("t", 0, told(3, 6), Some(node)));
+        assert!(view.note_leader("t", 0, received(3, 6), Some(node)));
         assert_eq!(view.leader("t", 0), leader(3, 6));
         view.forget_leader("t", 0);
         assert_eq!(view.leader("t", 0), None);
     }
 
     #[test]
-    fn an_answer_about_all_topics_tells_which_are_gone() {
+    fn full_metadata_response_removes_deleted_topics() {
         let mut view = ClusterView::default();
-        view.learn(answer("a", 1, 1), false);
-        view.learn(answer("b", 1, 1), false);
+        view.learn(response("a", 1, 1), false);
+        view.learn(response("b", 1, 1), false);
         assert_eq!(view.topics.len(), 2);
-        view.learn(answer("b", 1, 1), true);
+        view.learn(response("b", 1, 1), true);
         assert_eq!(view.topics.keys().collect::<Vec<_>>(), ["b"]);
     }
 
     #[test]
-    fn a_leader_that_is_not_alive_is_none() {
+    fn leader_that_is_not_a_live_broker_is_ignored() {
         let mut view = ClusterView::default();
-        view.learn(answer("t", 7, 1), false);
+        view.learn(response("t", 7, 1), false);
         assert_eq!(view.leader("t", 0), None);
     }
 }

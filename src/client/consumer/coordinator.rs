@@ -1,8 +1,9 @@
-//! The way to a group's coordinator: which broker it is, and Kafka's requests for what a member asks.
+//! The client of the group coordinator: discovery, offset commits, offset fetches and leaving the
+//! group.
 //!
-//! Owned by the consumer's actor, whose tasks have clones. Invariants: who was told that the coordinator is
-//! elsewhere looks for it anew; commits are sent one after the other, each by who the consumer was when it was
-//! to commit, so that a late one never takes an offset back.
+//! Owned by the consumer's actor and cloned into its tasks. The coordinator is looked up again
+//! after any error that suggests it has moved. Commits are sent one at a time, each with the member
+//! identity from when it was requested, so that a delayed commit cannot move an offset backwards.
 
 mod joining;
 
@@ -30,19 +31,21 @@ use milena_wire::protocol::messages::{
     RequestResponsePair,
 };
 
-/// The versions that name topics by their names, and groups as they are written here.
+/// The upper bounds keep topic names in the requests, and the lower bounds select the layouts that
+/// are built here.
 const COMMIT_VERSIONS: (i16, i16) = (7, 9);
 const COMMITTED_VERSIONS: (i16, i16) = (8, 9);
 const LEAVE_VERSIONS: (i16, i16) = (3, 5);
 const HEARTBEAT_VERSIONS: (i16, i16) = (0, 1);
-/// The epochs with which a member of the consumer protocol leaves, for good or to come back.
+/// The member epochs with which a KIP-848 member leaves: permanently, or temporarily as a static
+/// member.
 const LEAVING: i32 = -1;
-const LEAVING_FOR_A_WHILE: i32 = -2;
+const LEAVING_STATIC: i32 = -2;
 
-/// Offsets of a group; `None` where it has committed none.
+/// Committed offsets by partition. `None` means that the group has no offset for it.
 pub(super) type Committed = BTreeMap<TopicPartition, Option<OffsetAndMetadata>>;
 
-/// See the module. Clones are the same.
+/// A handle to one group's coordinator. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Coordinator(Rc<Shared>);
 
@@ -50,23 +53,23 @@ struct Shared {
     cluster: Cluster,
     settings: Rc<GroupSettings>,
     broker: Cell<Option<BrokerId>>,
-    /// Who asks.
+    /// The member identity sent in requests.
     member: RefCell<ConsumerGroupMetadata>,
-    /// How many memberships are over.
+    /// The number of memberships that have ended, which identifies the current one.
     ended: Cell<u64>,
     committing: tokio::sync::Mutex<()>,
 }
 
-/// Who commits: the consumer as it was when it was to commit.
+/// The member identity at the time a commit was requested.
 #[derive(Debug)]
 pub(super) struct Committer {
     member: ConsumerGroupMetadata,
-    /// How many memberships were over.
+    /// The value of `Shared::ended` at that time.
     ended: u64,
 }
 
 impl Coordinator {
-    /// Of this group. Nobody is asked yet.
+    /// Creates the handle. The coordinator is discovered on the first request.
     pub(super) fn new(cluster: Cluster, settings: Rc<GroupSettings>) -> Coordinator {
         let member = ConsumerGroupMetadata::new(settings.id.clone());
         Coordinator(Rc::new(Shared {
@@ -79,7 +82,7 @@ impl Coordinator {
         }))
     }
 
-    /// Who asks from now on.
+    /// Sets the member identity for subsequent requests.
     pub(super) fn set_member(&self, member: &ConsumerGroupMetadata) {
         let is_another = {
             let before = self.member();
@@ -94,12 +97,12 @@ impl Coordinator {
         self.0.member.replace(member.clone());
     }
 
-    /// Who asks from now on is no member.
+    /// Clears the member identity, so that subsequent requests are sent as a non-member.
     pub(super) fn forget_member(&self) {
         self.set_member(&ConsumerGroupMetadata::new(self.0.settings.id.clone()));
     }
 
-    /// Who commits what is to be committed now.
+    /// Captures the current member identity for a commit.
     pub(super) fn committer(&self) -> Committer {
         Committer {
             member: self.member().clone(),
@@ -107,8 +110,9 @@ impl Coordinator {
         }
     }
 
-    /// Takes the epoch that the member has now, if it still is the same one. The epochs of a classic group
-    /// are generations, in which others may have its partitions.
+    /// Updates `committer` to the current member epoch if the membership is still the same, and
+    /// returns whether it did. This is not done in a classic group, where the partitions may belong
+    /// to other members in a later generation.
     fn renew(&self, committer: &mut Committer) -> bool {
         let is_same = committer.ended == self.0.ended.get();
         let is_renewed = is_same && self.0.settings.protocol == GroupProtocol::Consumer;
@@ -118,12 +122,11 @@ impl Coordinator {
         is_renewed
     }
 
-    /// Who asks.
     pub(super) fn member(&self) -> Ref<'_, ConsumerGroupMetadata> {
         self.0.member.borrow()
     }
 
-    /// Asks once, and looks for the coordinator before if it is not known.
+    /// Sends a request once, discovering the coordinator first if it is unknown.
     async fn ask<R>(
         &self,
         purpose: Purpose,
@@ -143,22 +146,24 @@ impl Coordinator {
                 let now = Instant::now();
                 let deadline = now.checked_add(timeout).unwrap_or(now);
                 let group = &self.0.settings.id;
-                let found = cluster.coordinator(Coordinated::Group, group, deadline);
-                let found = found.await?;
+                let found = cluster
+                    .coordinator(Coordinated::Group, group, deadline)
+                    .await?;
                 broker.set(Some(found));
                 found
             }
         };
-        let asked = async {
+        let sent = async {
             let connector = cluster.connector_for(known, purpose)?;
             ask_within(&connector, versions, timeout, build).await
         };
-        asked.await.map_err(|error| self.note(error.into()))
+        sent.await
+            .map_err(|error| self.forget_if_moved(error.into()))
     }
 
-    /// Notes what an error says of the coordinator.
-    fn note(&self, error: ClientError) -> ClientError {
-        let is_elsewhere = match &error {
+    /// Forgets the coordinator if `error` suggests that it has moved.
+    fn forget_if_moved(&self, error: ClientError) -> ClientError {
+        let has_moved = match &error {
             ClientError::Refused { code, .. } => matches!(
                 code,
                 ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable
@@ -166,17 +171,17 @@ impl Coordinator {
             ClientError::Unreachable(_) | ClientError::Undecided(_) => true,
             _ => false,
         };
-        if is_elsewhere {
+        if has_moved {
             self.0.broker.set(None);
         }
         error
     }
 
-    fn refusal(&self, code: i16, message: Option<&str>) -> Result<(), ClientError> {
-        ClientError::of_answer(code, message).map_err(|error| self.note(error))
+    fn check_error(&self, code: i16, message: Option<&str>) -> Result<(), ClientError> {
+        ClientError::of_answer(code, message).map_err(|error| self.forget_if_moved(error))
     }
 
-    /// Commits offsets, again until the deadline where that may help and does no harm.
+    /// Commits offsets, retrying transient errors until the deadline.
     pub(super) async fn commit(
         &self,
         mut committer: Committer,
@@ -186,29 +191,31 @@ impl Coordinator {
         if offsets.is_empty() {
             return Ok(());
         }
-        let _turn = self.0.committing.lock().await;
+        let _guard = self.0.committing.lock().await;
         let mut retry = self.0.cluster.retry(deadline);
         loop {
             let is_renewed = self.renew(&mut committer);
             let timeout = retry.rest().min(self.0.cluster.settings().request_timeout);
             let request = commit_request(&committer.member, &offsets);
-            let answer = self.ask(Purpose::Questions, COMMIT_VERSIONS, timeout, |_| request);
-            let committed = answer.await.and_then(|answer| {
-                let topics = answer.topics.iter();
-                let mut partitions = topics.flat_map(|topic| &topic.partitions);
-                partitions.try_for_each(|partition| self.refusal(partition.error_code, None))
+            let response = self.ask(Purpose::Questions, COMMIT_VERSIONS, timeout, |_| request);
+            let committed = response.await.and_then(|response| {
+                response
+                    .topics
+                    .iter()
+                    .flat_map(|topic| &topic.partitions)
+                    .try_for_each(|partition| self.check_error(partition.error_code, None))
             });
             let is_stale = |error: &ClientError| {
                 error.code() == Some(ErrorCode::StaleMemberEpoch) && is_renewed
             };
             match committed {
-                Err(error) if (may_help(&error) || is_stale(&error)) && retry.wait().await => {}
+                Err(error) if (should_retry(&error) || is_stale(&error)) && retry.wait().await => {}
                 committed => return committed,
             }
         }
     }
 
-    /// What the group has committed of these partitions.
+    /// Fetches the group's committed offsets for `partitions`.
     pub(super) async fn committed(
         &self,
         partitions: Vec<TopicPartition>,
@@ -218,14 +225,14 @@ impl Coordinator {
         loop {
             let timeout = retry.rest().min(self.0.cluster.settings().request_timeout);
             let request = committed_request(&self.0.settings.id, &partitions);
-            let answer = self.ask(Purpose::Questions, COMMITTED_VERSIONS, timeout, |_| request);
-            let committed = answer.await.and_then(|answer| {
-                let group = answer.groups.into_iter().next().unwrap_or_default();
-                self.refusal(group.error_code, None)?;
+            let response = self.ask(Purpose::Questions, COMMITTED_VERSIONS, timeout, |_| request);
+            let committed = response.await.and_then(|response| {
+                let group = response.groups.into_iter().next().unwrap_or_default();
+                self.check_error(group.error_code, None)?;
                 let mut committed = Committed::new();
                 for topic in group.topics {
                     for found in topic.partitions {
-                        self.refusal(found.error_code, None)?;
+                        self.check_error(found.error_code, None)?;
                         let offset = (found.committed_offset >= 0).then(|| OffsetAndMetadata {
                             offset: Offset(found.committed_offset),
                             leader_epoch: LeaderEpoch(found.committed_leader_epoch),
@@ -238,14 +245,15 @@ impl Coordinator {
                 Ok(committed)
             });
             match committed {
-                Err(error) if may_help(&error) && retry.wait().await => {}
+                Err(error) if should_retry(&error) && retry.wait().await => {}
                 committed => return committed,
             }
         }
     }
 
-    /// Tells the group that a member goes, so that it need not wait for the end of its session. A static
-    /// member of a classic group says nothing, because it is to find its partitions when it comes back.
+    /// Leaves the group, so that it can rebalance without waiting for the session timeout. A static
+    /// member of a classic group sends nothing, because it should get the same partitions when it
+    /// returns.
     pub(super) async fn leave(&self, member: ConsumerGroupMetadata, timeout: Duration) {
         let is_static = member.instance_id.is_some();
         let left = match self.0.settings.protocol {
@@ -259,32 +267,33 @@ impl Coordinator {
                     group_id: member.group_id.as_str().into(),
                     members: vec![identity],
                 });
-                let asked = self.ask(Purpose::Questions, LEAVE_VERSIONS, timeout, |_| request);
-                asked.await.map(drop)
+                self.ask(Purpose::Questions, LEAVE_VERSIONS, timeout, |_| request)
+                    .await
+                    .map(drop)
             }
             GroupProtocol::Consumer => {
                 let request = message!(ConsumerGroupHeartbeatRequest {
                     group_id: member.group_id.as_str().into(),
                     member_id: member.member_id.as_str().into(),
                     instance_id: member.instance_id.as_deref().map(Into::into),
-                    member_epoch: match is_static {
-                        true => LEAVING_FOR_A_WHILE,
-                        false => LEAVING,
-                    },
+                    member_epoch: if is_static { LEAVING_STATIC } else { LEAVING },
                 });
-                let asked = self.ask(Purpose::Questions, HEARTBEAT_VERSIONS, timeout, |_| request);
-                asked.await.map(drop)
+                self.ask(Purpose::Questions, HEARTBEAT_VERSIONS, timeout, |_| request)
+                    .await
+                    .map(drop)
             }
         };
         if let Err(error) = left {
             let group = &member.group_id;
-            log::debug!("group {group} finds out by itself that this member has gone: {error}");
+            log::debug!(
+                "failed to leave group {group}; the member is removed when its session expires: {error}"
+            );
         }
     }
 }
 
-/// Whether the same commit or question may work in a moment.
-fn may_help(error: &ClientError) -> bool {
+/// Returns whether an idempotent request should be retried after `error`.
+fn should_retry(error: &ClientError) -> bool {
     error.is_retriable() || matches!(error, ClientError::Undecided(_))
 }
 
@@ -292,22 +301,23 @@ fn commit_request(
     member: &ConsumerGroupMetadata,
     offsets: &[(TopicPartition, OffsetAndMetadata)],
 ) -> OffsetCommitRequest {
-    let topics = offsets.chunk_by(|(a, _), (b, _)| a.topic == b.topic);
-    let topics = topics.filter_map(|partitions| {
-        let (TopicPartition { topic, .. }, _) = partitions.first()?;
-        let partitions = partitions.iter().map(|(partition, next)| {
-            message!(OffsetCommitRequestPartition {
-                partition_index: partition.partition,
-                committed_offset: next.offset.0,
-                committed_leader_epoch: next.leader_epoch.0,
-                committed_metadata: Some(next.metadata.as_str().into()),
-            })
+    let topics = offsets
+        .chunk_by(|(a, _), (b, _)| a.topic == b.topic)
+        .filter_map(|partitions| {
+            let (TopicPartition { topic, .. }, _) = partitions.first()?;
+            let partitions = partitions.iter().map(|(partition, next)| {
+                message!(OffsetCommitRequestPartition {
+                    partition_index: partition.partition,
+                    committed_offset: next.offset.0,
+                    committed_leader_epoch: next.leader_epoch.0,
+                    committed_metadata: Some(next.metadata.as_str().into()),
+                })
+            });
+            Some(message!(OffsetCommitRequestTopic {
+                name: (&**topic).into(),
+                partitions: partitions.collect(),
+            }))
         });
-        Some(message!(OffsetCommitRequestTopic {
-            name: (&**topic).into(),
-            partitions: partitions.collect(),
-        }))
-    });
     message!(OffsetCommitRequest {
         group_id: member.group_id.as_str().into(),
         generation_id_or_member_epoch: member.generation,
@@ -318,21 +328,22 @@ fn commit_request(
 }
 
 fn committed_request(group: &str, partitions: &[TopicPartition]) -> OffsetFetchRequest {
-    let topics = partitions.chunk_by(|a, b| a.topic == b.topic);
-    let topics = topics.filter_map(|partitions| {
-        let TopicPartition { topic, .. } = partitions.first()?;
-        Some(message!(OffsetFetchRequestTopics {
-            name: (&**topic).into(),
-            partition_indexes: partitions.iter().map(|one| one.partition).collect(),
-        }))
-    });
+    let topics = partitions
+        .chunk_by(|a, b| a.topic == b.topic)
+        .filter_map(|partitions| {
+            let TopicPartition { topic, .. } = partitions.first()?;
+            Some(message!(OffsetFetchRequestTopics {
+                name: (&**topic).into(),
+                partition_indexes: partitions.iter().map(|item| item.partition).collect(),
+            }))
+        });
     let group = message!(OffsetFetchRequestGroup {
         group_id: group.into(),
         topics: Some(topics.collect()),
     });
     message!(OffsetFetchRequest {
         groups: vec![group],
-        // What a transaction has not decided yet is waited for (KIP-447).
+        // Wait for pending transactional offset commits (KIP-447).
         require_stable: true,
     })
 }

@@ -1,9 +1,9 @@
-//! The program's end of what was fetched: records are taken out of the batches here, on the program's own
-//! thread.
+//! The fetch buffer: fetched batches, rebalances and errors waiting for the application.
 //!
-//! Filled by the consumer's actor, emptied by polls. Invariants: records of a partition come in order and
-//! once; what is over or paused gives none; and the actor hears of each piece that is done, so that it
-//! fetches on.
+//! The consumer's actor fills it and polls drain it, so records are decoded on the application's
+//! thread. Each partition's records are returned once and in order. Paused partitions and data
+//! invalidated by a seek or revocation yield no records. Dropping a chunk notifies the actor, which
+//! can then fetch more.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,52 +17,52 @@ use crate::ClientError;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 use milena_wire::record::{ConsumerRecord, ConsumerRecords, RecordFault};
 
-/// So many records have a place in the list that a poll begins.
+/// The maximum initial capacity of the vector that a poll returns.
 const RECORDS_EXPECTED: usize = 512;
 
-/// What the actor has for the program.
+/// A message from the actor to the application side.
 pub(super) enum Event {
-    /// Records.
+    /// Records were fetched.
     Fetched(Box<Chunk>),
-    /// Partitions come or go.
+    /// Partitions were assigned, revoked or lost.
     Rebalance(Rebalance),
-    /// The consumer has left its group, and nobody waits any more until the program knows of changes.
+    /// The consumer has left its group, so pending rebalances are obsolete.
     Left,
-    /// Who is told of that from now on.
+    /// Replaces the rebalance listener.
     Listener(Option<Box<dyn AnyListener>>),
-    /// Something that the next poll says.
+    /// An error for the next poll to return.
     Failed(Failure),
-    /// The time is over that a poll with this number may take.
+    /// The poll with this number has timed out.
     Woken(u64),
 }
 
-/// An error that waits for the program.
+/// An error queued for the application.
 pub(super) struct Failure {
     pub(super) error: ClientError,
-    /// Its place among those that may wait; free when it is dropped.
+    /// Counts towards the actor's limit on queued errors until dropped.
     pub(super) _place: Arc<()>,
 }
 
-/// What one fetch brought of one partition.
+/// The batches that one fetch returned for one partition.
 pub(super) struct Chunk {
     pub(super) progress: Arc<Progress>,
     pub(super) records: ConsumerRecords,
-    /// Dropped with it.
+    /// Notifies the actor when the chunk is dropped.
     pub(super) held: Option<Held>,
 }
 
-/// The program has done with a piece of a partition.
+/// Notifies the actor that a chunk has been consumed or discarded.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Drained {
     pub(super) progress: Arc<Progress>,
-    /// How much memory it took.
+    /// The size of the chunk.
     pub(super) bytes: usize,
-    /// Whether some of it could not be read, and is to be fetched again.
+    /// Whether the chunk was corrupt and must be fetched again.
     pub(super) is_damaged: bool,
 }
 
-/// Tells the actor when it is dropped.
+/// A guard that sends [`Drained`] to the actor on drop.
 pub(super) struct Held {
     pub(super) drained: Option<Drained>,
     pub(super) actor: Recipient<Drained>,
@@ -76,59 +76,57 @@ impl Drop for Held {
     }
 }
 
-/// Partitions that come or go; the group waits until the program knows.
+/// An assignment change. For a revocation, the member waits until the application has handled it.
 pub(super) struct Rebalance {
     pub(super) change: Change,
     pub(super) partitions: Vec<TopicPartition>,
-    /// What is over when the program was told.
+    /// The progress trackers to invalidate once the listener has returned.
     pub(super) ended: Vec<Arc<Progress>>,
     pub(super) told: oneshot::Sender<()>,
 }
 
-/// See the module.
+/// The receiving end of the actor's events, locked by the task that is polling.
 pub(super) struct Intake {
     pub(super) events: mpsc::UnboundedReceiver<Event>,
     pub(super) rebalances: VecDeque<Rebalance>,
     pub(super) listener: Option<Box<dyn AnyListener>>,
     chunks: VecDeque<Box<Chunk>>,
-    /// From where records were given since the last poll began.
-    given: Vec<Arc<Progress>>,
+    /// The partitions that have returned records since the last poll started.
+    returned: Vec<Arc<Progress>>,
     errors: VecDeque<Failure>,
-    /// How many polls have waited.
+    /// The number of polls that have waited, which identifies the current wait.
     waits: u64,
     woken: u64,
 }
 
 impl Intake {
-    /// Nothing has come yet.
     pub(super) fn new(events: mpsc::UnboundedReceiver<Event>) -> Intake {
         Intake {
             events,
             rebalances: VecDeque::new(),
             listener: None,
             chunks: VecDeque::new(),
-            given: Vec::new(),
+            returned: Vec::new(),
             errors: VecDeque::new(),
             waits: 0,
             woken: 0,
         }
     }
 
-    /// A poll begins: the program has done with everything it was given.
+    /// Starts a poll: marks all records returned by earlier polls as processed.
     pub(super) fn begin(&mut self) {
-        for progress in self.given.drain(..) {
+        for progress in self.returned.drain(..) {
             progress.finish();
         }
     }
 
-    /// Takes what has come meanwhile.
+    /// Handles all queued events without waiting.
     pub(super) fn receive(&mut self) {
         while let Ok(event) = self.events.try_recv() {
             self.handle(event);
         }
     }
 
-    /// Takes what has come.
     pub(super) fn handle(&mut self, event: Event) {
         match event {
             Event::Fetched(chunk) => self.chunks.push_back(chunk),
@@ -140,49 +138,55 @@ impl Intake {
         }
     }
 
-    /// These partitions are gone: gives nothing more of them that is here.
+    /// Discards the buffered records of partitions that are no longer assigned.
     pub(super) fn end(&mut self, partitions: &[TopicPartition]) {
-        let chunks = self.chunks.iter().map(|chunk| &chunk.progress);
-        let gone = chunks.filter(|progress| partitions.contains(progress.partition()));
-        gone.for_each(|progress| progress.end());
+        for progress in self
+            .chunks
+            .iter()
+            .map(|chunk| &chunk.progress)
+            .filter(|progress| partitions.contains(progress.partition()))
+        {
+            progress.end();
+        }
     }
 
-    /// A poll begins to wait; gives its number.
+    /// Registers a waiting poll and returns its number.
     pub(super) fn wait(&mut self) -> u64 {
         self.waits += 1;
         self.waits
     }
 
-    /// Whether the time of the poll with this number is over.
+    /// Returns whether the poll with this number has timed out.
     pub(super) fn is_woken(&self, number: u64) -> bool {
         self.woken == number
     }
 
-    /// Whether there is something else to be said or done before records are given.
+    /// Returns whether a rebalance or an error must be handled before more records are returned.
     pub(super) fn is_interrupted(&self) -> bool {
         !self.rebalances.is_empty() || !self.errors.is_empty()
     }
 
-    /// Something to be said instead of records.
+    /// Removes and returns the oldest queued error.
     pub(super) fn take_error(&mut self) -> Option<ClientError> {
         self.errors.pop_front().map(|failure| failure.error)
     }
 
-    /// Takes records until there are so many, or no more. What cannot be read is an error behind them.
+    /// Appends buffered records to `records`, up to `records_max`. Corrupt data is queued as an
+    /// error, which is returned after the preceding records.
     pub(super) fn take(&mut self, records_max: usize, records: &mut Vec<ConsumerRecord>) {
-        let mut place = 0;
+        let mut index = 0;
         while self.errors.is_empty() {
-            let Some(chunk) = self.chunks.get_mut(place) else {
+            let Some(chunk) = self.chunks.get_mut(index) else {
                 return;
             };
             if chunk.progress.is_paused() && !chunk.progress.is_over() {
-                place += 1;
+                index += 1;
                 continue;
             }
             let taken = chunk.take(records_max, records);
-            let last = self.given.last();
+            let last = self.returned.last();
             if !last.is_some_and(|last| Arc::ptr_eq(last, &chunk.progress)) {
-                self.given.push(Arc::clone(&chunk.progress));
+                self.returned.push(Arc::clone(&chunk.progress));
             }
             match taken {
                 Taken::Enough => return,
@@ -192,18 +196,18 @@ impl Intake {
                     _place: Arc::default(),
                 }),
             }
-            self.chunks.remove(place);
+            self.chunks.remove(index);
         }
     }
 }
 
-/// How taking records from a chunk ended.
+/// The result of reading from a chunk.
 enum Taken {
-    /// More may be left.
+    /// The record limit was reached. The chunk may have more records.
     Enough,
-    /// Nothing is left.
+    /// The chunk is exhausted.
     All,
-    /// The next one cannot be read.
+    /// The next record is corrupt.
     Damaged(ClientError),
 }
 
@@ -246,8 +250,8 @@ impl Chunk {
         taken
     }
 
-    /// It is fetched again, from there on, for the next poll: what was damaged on its way may be whole
-    /// then, and nothing is passed over unless the program seeks.
+    /// Reports corrupt data and has it fetched again from `offset`. Corruption in transit may not
+    /// recur, and records are never skipped unless the application seeks past them.
     fn damaged(&mut self, offset: Offset, fault: &RecordFault) -> Taken {
         self.progress.end();
         let drained = self.held.as_mut().and_then(|held| held.drained.as_mut());
@@ -256,7 +260,7 @@ impl Chunk {
         }
         let partition = self.progress.partition();
         let message = format!(
-            "{partition}: the records from offset {offset} on cannot be read: {fault}; seek to pass them over"
+            "{partition}: cannot read records at offset {offset}: {fault}; seek past them to continue"
         );
         Taken::Damaged(ClientError::Refused {
             code: ErrorCode::CorruptMessage,

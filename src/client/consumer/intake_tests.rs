@@ -4,7 +4,7 @@ use milena_wire::record::{BatchBuilder, EndTransactionMarker};
 
 const PRODUCER: ProducerId = ProducerId(7);
 
-/// The beginning of a batch at an offset, of an epoch.
+/// Starts a batch with this base offset and leader epoch.
 fn builder(base_offset: i64, epoch: i32) -> BatchBuilder {
     let builder = BatchBuilder::new().base_offset(Offset(base_offset));
     builder.leader_epoch(LeaderEpoch(epoch))
@@ -47,8 +47,9 @@ fn take(intake: &mut Intake, records_max: usize) -> Vec<i64> {
 }
 
 #[test]
-fn records_come_in_order_over_the_borders_of_what_was_fetched() {
-    let (mut intake, letters) = (intake(), progress(1));
+fn records_are_returned_in_order_across_chunks() {
+    let mut intake = intake();
+    let letters = progress(1);
     let first = [batch(0, 4, &["a", "b"]), batch(2, 5, &["c"])].concat();
     intake.handle(chunk(&letters, first, 1..3));
     intake.handle(chunk(&letters, batch(3, 5, &["d", "e"]), 3..5));
@@ -58,7 +59,11 @@ fn records_come_in_order_over_the_borders_of_what_was_fetched() {
         leader_epoch: LeaderEpoch(epoch),
     };
     assert_eq!(letters.taken(), position(2, 4));
-    assert_eq!(letters.done(), Position::at(Offset(1)), "it is worked on");
+    assert_eq!(
+        letters.done(),
+        Position::at(Offset(1)),
+        "still being processed"
+    );
     assert_eq!(take(&mut intake, 2), [2, 3]);
     assert_eq!(letters.done(), position(2, 4));
     assert_eq!(take(&mut intake, 9), [4]);
@@ -67,9 +72,11 @@ fn records_come_in_order_over_the_borders_of_what_was_fetched() {
 }
 
 #[test]
-fn what_is_over_is_not_given_and_what_is_paused_waits() {
+fn invalidated_chunks_are_discarded_and_paused_chunks_are_kept() {
     let mut intake = intake();
-    let (gone, paused, other) = (progress(0), progress(0), progress(0));
+    let gone = progress(0);
+    let paused = progress(0);
+    let other = progress(0);
     for progress in [&gone, &paused, &other] {
         intake.handle(chunk(progress, batch(0, 1, &["a", "b"]), 0..2));
     }
@@ -84,8 +91,9 @@ fn what_is_over_is_not_given_and_what_is_paused_waits() {
 }
 
 #[test]
-fn nothing_is_given_of_partitions_that_are_gone() {
-    let (mut intake, letters) = (intake(), progress(0));
+fn revoked_partitions_return_no_records() {
+    let mut intake = intake();
+    let letters = progress(0);
     intake.handle(chunk(&letters, batch(0, 1, &["a"]), 0..1));
     intake.end(&[TopicPartition::new("letters", 1)]);
     assert!(!letters.is_over());
@@ -94,8 +102,9 @@ fn nothing_is_given_of_partitions_that_are_gone() {
 }
 
 #[test]
-fn what_cannot_be_read_is_an_error_behind_the_records_before_it() {
-    let (mut intake, letters) = (intake(), progress(0));
+fn corrupt_batch_is_reported_after_the_preceding_records() {
+    let mut intake = intake();
+    let letters = progress(0);
     let mut bytes = [batch(0, 1, &["a"]), batch(1, 1, &["b"])].concat();
     *bytes.last_mut().unwrap() ^= 1;
     intake.handle(chunk(&letters, bytes, 0..2));
@@ -103,13 +112,13 @@ fn what_cannot_be_read_is_an_error_behind_the_records_before_it() {
     assert_eq!(take(&mut intake, 9), [0]);
     let error = intake.take_error().unwrap();
     assert_eq!(error.code(), Some(ErrorCode::CorruptMessage));
-    assert!(error.to_string().contains("from offset 1 on"), "{error}");
+    assert!(error.to_string().contains("at offset 1:"), "{error}");
     assert_eq!(letters.taken().offset, Offset(1));
-    assert_eq!(take(&mut intake, 9), [0; 0], "nothing is passed over");
+    assert_eq!(take(&mut intake, 9), [0; 0], "no records are skipped");
 }
 
 #[test]
-fn aborted_transactions_stay_unseen_and_others_of_the_same_producer_do_not() {
+fn aborted_transaction_is_hidden_but_the_producers_next_one_is_not() {
     let transactional = |base_offset, value| {
         let builder = builder(base_offset, 1).transactional();
         built(builder.producer(PRODUCER, ProducerEpoch(0), 0), &[value])
@@ -122,12 +131,13 @@ fn aborted_transactions_stay_unseen_and_others_of_the_same_producer_do_not() {
     let mut marker = marker.unwrap().to_vec();
     marker[..8].copy_from_slice(&2i64.to_be_bytes());
     let bytes = [
-        transactional(0, "taken back"),
-        batch(1, 1, &["somebody else's"]),
+        transactional(0, "aborted"),
+        batch(1, 1, &["not transactional"]),
         marker,
-        transactional(3, "meant"),
+        transactional(3, "committed"),
     ];
-    let (mut intake, letters) = (intake(), progress(0));
+    let mut intake = intake();
+    let letters = progress(0);
     let Event::Fetched(mut chunk) = chunk(&letters, bytes.concat(), 0..4) else {
         return;
     };

@@ -1,4 +1,4 @@
-//! What a program may do when partitions come to its consumer, or go.
+//! The rebalance listener: callbacks for assigned, revoked and lost partitions.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,28 +6,30 @@ use std::pin::Pin;
 use super::Consumer;
 use milena_wire::model::TopicPartition;
 
-/// Told when partitions of a subscription come and go (Kafka's interface of that name).
+/// Callbacks for changes to a subscribed consumer's assignment, equivalent to Kafka's
+/// `ConsumerRebalanceListener`.
 ///
-/// Its methods are called within [`Consumer::poll`], one at a time, and the group waits for them. They may
-/// commit, seek and ask for positions, but not poll. One whose poll was given up before it was done is
-/// called again by the next.
+/// The callbacks run one at a time inside [`Consumer::poll`], and the rebalance waits for them.
+/// They may commit, seek and query positions, but must not poll. If the poll is cancelled before a
+/// callback completes, the next poll calls it again.
 ///
 /// ```
 /// use milena::client::{Consumer, ConsumerRebalanceListener};
 /// use milena::model::TopicPartition;
 ///
-/// struct Committing;
+/// struct CommitOnRevoke;
 ///
-/// impl ConsumerRebalanceListener for Committing {
+/// impl ConsumerRebalanceListener for CommitOnRevoke {
 ///     async fn revoked(&mut self, consumer: &Consumer, partitions: &[TopicPartition]) {
 ///         if let Err(error) = consumer.commit().await {
-///             eprintln!("{partitions:?} are read again: {error}");
+///             eprintln!("records of {partitions:?} may be redelivered: {error}");
 ///         }
 ///     }
 /// }
 /// ```
 pub trait ConsumerRebalanceListener: Send + 'static {
-    /// These partitions go to other members as soon as this returns: the last moment to commit them.
+    /// Called before `partitions` are reassigned to other members. This is the last chance to
+    /// commit their offsets.
     fn revoked(
         &mut self,
         consumer: &Consumer,
@@ -37,7 +39,7 @@ pub trait ConsumerRebalanceListener: Send + 'static {
         async {}
     }
 
-    /// These partitions came, beside those that are there already.
+    /// Called with the partitions that were added to the assignment.
     fn assigned(
         &mut self,
         consumer: &Consumer,
@@ -47,9 +49,9 @@ pub trait ConsumerRebalanceListener: Send + 'static {
         async {}
     }
 
-    /// These partitions were given to others before, because the group did not hear from this consumer.
-    /// Their offsets cannot be committed any more. The same as [`revoked`](Self::revoked) unless
-    /// something else is said.
+    /// Called when `partitions` may already belong to other members, for example after a session
+    /// timeout. Their offsets can no longer be committed. The default implementation calls
+    /// [`revoked`](Self::revoked).
     fn lost(
         &mut self,
         consumer: &Consumer,
@@ -59,7 +61,7 @@ pub trait ConsumerRebalanceListener: Send + 'static {
     }
 }
 
-/// What has happened to partitions.
+/// The kind of an assignment change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     Revoked,
@@ -67,7 +69,7 @@ pub(super) enum Change {
     Lost,
 }
 
-/// A listener of whatever type.
+/// An object-safe form of [`ConsumerRebalanceListener`].
 pub(super) trait AnyListener: Send {
     fn tell<'a>(
         &'a mut self,

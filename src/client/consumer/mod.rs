@@ -1,10 +1,12 @@
-//! The consumer: reads partitions, alone or as a member of a group.
+//! The consumer, created by [`Client::consumer`](super::Client::consumer). It reads manually
+//! assigned partitions or takes part in a group.
 //!
-//! Made by [`Client::consumer`](super::Client::consumer). Its [`actor`] lives on the client's thread and
-//! fetches ahead; records are taken out of what came on the program's own thread ([`intake`]). What is to be
-//! fetched decide [`partitions`] and [`session`], what a member of a group does [`group`]. Invariants: each
-//! record comes once and in its order as long as nobody seeks; and what is committed by itself was given by
-//! an earlier poll than the last.
+//! The [`actor`] prefetches on the client thread, and polls decode the records from the [`intake`]
+//! on the application's thread. [`partitions`] and [`session`] decide what to fetch, and [`group`]
+//! implements group membership.
+//!
+//! Unless the application seeks, each record is returned once and in order. The periodic
+//! auto-commit covers only records returned before the latest poll.
 
 mod actor;
 mod coordinator;
@@ -37,14 +39,16 @@ use self::listener::{AnyListener, Change};
 use self::pulse::Pulse;
 use self::settings::ConsumerSettings;
 use super::cluster::Cluster;
-use super::{Client, ClientError, ConsumerGroupMetadata, Place};
+use super::{Client, ClientError, ConsumerGroupMetadata};
 use milena_wire::model::TopicPartition;
 use milena_wire::record::ConsumerRecord;
 
-/// Kafka's `Consumer`: reads the records of partitions that it is assigned, or gets from its group.
+/// A client that reads records from assigned or subscribed partitions, equivalent to Kafka's
+/// `Consumer`.
 ///
-/// Clones are the same consumer; it may be used on any thread and any runtime, and one task at a time polls.
-/// When the last clone is dropped it leaves its group; [`close`](Consumer::close) waits for that.
+/// Clones refer to the same consumer and can be used from any thread and any runtime, but only one
+/// task may poll at a time. Dropping the last clone leaves the group in the background;
+/// [`close`](Consumer::close) waits for that to finish.
 ///
 /// ```
 /// # use milena::broker::{Broker, Environment};
@@ -78,27 +82,28 @@ struct Shared {
 }
 
 impl Client {
-    /// A consumer with connections of its own. The settings are keys of Kafka's consumers, with the same
-    /// defaults, on top of the client's.
+    /// Creates a consumer with its own connections. `settings` are Kafka consumer properties, with
+    /// the same defaults as in Java, and override those of the client.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] for a value that cannot be.
+    /// Returns [`ClientError::Invalid`] if a setting is invalid.
     pub fn consumer(&self, settings: &[(&str, &str)]) -> Result<Consumer, ClientError> {
         let settings = self.settings.configure(settings)?;
-        let (common, settings) = (settings.common()?, ConsumerSettings::new(&settings)?);
-        let (events, to_come) = mpsc::unbounded_channel();
+        let common = settings.common()?;
+        let settings = ConsumerSettings::new(&settings)?;
+        let (events, receiver) = mpsc::unbounded_channel();
         let pulse = Arc::new(Pulse::new(Instant::now()));
-        let (poll_records_max, commits) =
-            (settings.poll_records_max, settings.auto_commit.is_some());
-        let there: (Place, _) = (self.place.clone(), Arc::clone(&pulse));
+        let poll_records_max = settings.poll_records_max;
+        let commits = settings.auto_commit.is_some();
+        let place = self.place.clone();
+        let actor_pulse = Arc::clone(&pulse);
         let begin = move |_: &mut Ctx| {
-            let (place, pulse) = there;
-            ConsumerActor::new(Cluster::new(place, common), settings, events, pulse)
+            ConsumerActor::new(Cluster::new(place, common), settings, events, actor_pulse)
         };
         let actor = ConsumerActor::start_in_arbiter(self.place.thread.arbiter(), begin);
         Ok(Consumer(Arc::new(Shared {
             actor,
-            intake: Mutex::new(Intake::new(to_come)),
+            intake: Mutex::new(Intake::new(receiver)),
             pulse,
             poll_records_max,
             commits,
@@ -107,11 +112,11 @@ impl Client {
 }
 
 impl Consumer {
-    /// Reads these partitions and no others, each from where its group was, or else from where
-    /// `auto.offset.reset` says. No other member of the group is asked.
+    /// Replaces the manual assignment, without joining the group. Each new partition starts at the
+    /// group's committed offset or, if there is none, according to `auto.offset.reset`.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] as long as it is subscribed to topics.
+    /// Returns [`ClientError::Invalid`] if the consumer is subscribed to topics.
     pub async fn assign(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -123,10 +128,11 @@ impl Consumer {
             .await
     }
 
-    /// Reads the share of these topics, and of no others, that its group gives it.
+    /// Replaces the subscription with `topics`. The group assigns their partitions to its members.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] without a `group.id`, or as long as partitions are assigned.
+    /// Returns [`ClientError::Invalid`] if `group.id` is not set or partitions are assigned
+    /// manually.
     pub async fn subscribe<T: AsRef<str>>(
         &self,
         topics: impl IntoIterator<Item = T>,
@@ -134,10 +140,10 @@ impl Consumer {
         self.subscribe_to(named(topics), None).await
     }
 
-    /// The same, with somebody who is told when partitions come and go.
+    /// Like [`subscribe`](Consumer::subscribe), with a listener for assignment changes.
     ///
     /// # Errors
-    /// As [`subscribe`](Consumer::subscribe).
+    /// The same as for [`subscribe`](Consumer::subscribe).
     pub async fn subscribe_with<T: AsRef<str>>(
         &self,
         topics: impl IntoIterator<Item = T>,
@@ -147,20 +153,21 @@ impl Consumer {
             .await
     }
 
-    /// Reads its share of all topics whose whole names match this pattern (RE2/J's syntax), also of those to
-    /// come.
+    /// Subscribes to all current and future topics whose entire name matches `pattern` (RE2/J
+    /// syntax).
     ///
     /// # Errors
-    /// As [`subscribe`](Consumer::subscribe), and for a text that is no pattern.
+    /// The same as for [`subscribe`](Consumer::subscribe). Also fails if the pattern is invalid.
     pub async fn subscribe_pattern(&self, pattern: &str) -> Result<(), ClientError> {
         let pattern = Subscribed::Pattern(pattern.to_owned());
         self.subscribe_to(pattern, None).await
     }
 
-    /// The same, with somebody who is told when partitions come and go.
+    /// Like [`subscribe_pattern`](Consumer::subscribe_pattern), with a listener for assignment
+    /// changes.
     ///
     /// # Errors
-    /// As [`subscribe_pattern`](Consumer::subscribe_pattern).
+    /// The same as for [`subscribe_pattern`](Consumer::subscribe_pattern).
     pub async fn subscribe_pattern_with(
         &self,
         pattern: &str,
@@ -179,28 +186,30 @@ impl Consumer {
             .await
     }
 
-    /// Reads nothing any more, and leaves the group. What it was given is committed before, if
-    /// `enable.auto.commit`.
+    /// Clears the subscription or assignment and leaves the group. With `enable.auto.commit`, the
+    /// current positions are committed first.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] while another task polls.
+    /// Returns [`ClientError::Invalid`] if another task is polling.
     pub async fn unsubscribe(&self) -> Result<(), ClientError> {
-        self.give_up().await?;
+        self.revoke_all().await?;
         let leave = |actor: &mut ConsumerActor, ctx: &mut Ctx, told: Told<()>| {
             actor.leave(move |_| drop(told.send(Ok(()))), ctx);
         };
         self.ask(leave).await
     }
 
-    /// Leaves the group, after what it was given is committed if `enable.auto.commit`, and ends. Whoever
-    /// uses it later hears [`ClientError::Closed`], and so does a task that polls: what that was given last
-    /// is not committed.
+    /// Commits the current positions if `enable.auto.commit` is set, leaves the group and closes
+    /// the consumer.
+    ///
+    /// Later calls return [`ClientError::Closed`]. So does a poll in progress on another task; the
+    /// records from that task's previous poll may remain uncommitted.
     ///
     /// # Errors
-    /// [`ClientError::Closed`] if it was closed before.
+    /// Returns [`ClientError::Closed`] if the consumer is already closed.
     pub async fn close(&self) -> Result<(), ClientError> {
-        match self.give_up().await {
-            // Another task polls.
+        match self.revoke_all().await {
+            // `Invalid` means that another task is polling.
             Ok(()) | Err(ClientError::Invalid(_)) => {}
             Err(error) => return Err(error),
         }
@@ -208,15 +217,16 @@ impl Consumer {
             .await
     }
 
-    /// The program has done with everything it was given, and hears that its partitions go.
-    async fn give_up(&self) -> Result<(), ClientError> {
+    /// Marks all returned records as processed and calls the listener's `revoked` callback.
+    async fn revoke_all(&self) -> Result<(), ClientError> {
         let mut intake = self.intake()?;
         intake.begin();
         intake.receive();
         let given = self.ask(|actor, _, told| {
-            let partitions = match actor.is_member() {
-                true => actor.assignment(),
-                false => Vec::new(),
+            let partitions = if actor.is_member() {
+                actor.assignment()
+            } else {
+                Vec::new()
             };
             drop(told.send(Ok(partitions)));
         });
@@ -230,15 +240,17 @@ impl Consumer {
         Ok(())
     }
 
-    /// The next records, at most `max.poll.records` of them; none if none come within the timeout. Records
-    /// are parts of what was fetched, which stays in memory as long as one of them does.
+    /// Returns up to `max.poll.records` records, or an empty vector if none arrive within
+    /// `timeout`. The records share the buffer of their fetch response, which stays in memory until
+    /// all of them are dropped.
     ///
-    /// Here the program hears of partitions that come and go ([`ConsumerRebalanceListener`]). Whoever does not
-    /// poll for `max.poll.interval.ms` loses its partitions. Nothing is lost when the future is dropped
-    /// before it is done.
+    /// The [`ConsumerRebalanceListener`] runs inside this method. A consumer that does not poll
+    /// within `max.poll.interval.ms` loses its partitions. This method is cancel safe: dropping the
+    /// future loses no records.
     ///
     /// # Errors
-    /// What went wrong meanwhile and does not pass by itself; the next poll goes on.
+    /// Returns any non-retriable error that has occurred since the last poll. The consumer can be
+    /// polled again afterwards.
     pub async fn poll(&self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ClientError> {
         self.fill(self.0.poll_records_max, Some(timeout)).await
     }
@@ -251,7 +263,8 @@ impl Consumer {
         let mut intake = self.intake()?;
         let _polling = self.beat();
         intake.begin();
-        let (mut records, mut wait) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut wait = None;
         loop {
             intake.receive();
             self.rebalance(&mut intake).await;
@@ -276,9 +289,10 @@ impl Consumer {
                     });
                     wait = Some(number);
                     if timeout == Some(Duration::ZERO) {
-                        return match intake.events.is_closed() {
-                            true => Err(ClientError::Closed),
-                            false => Ok(records),
+                        return if intake.events.is_closed() {
+                            Err(ClientError::Closed)
+                        } else {
+                            Ok(records)
                         };
                     }
                 }
@@ -293,12 +307,12 @@ impl Consumer {
     fn intake(&self) -> Result<MutexGuard<'_, Intake>, ClientError> {
         self.0.intake.try_lock().map_err(|_| {
             let reason =
-                "the consumer is being polled already, by another task or around this call";
+                "the consumer is already being polled, by another task or by a caller of this method";
             ClientError::Invalid(reason.to_owned())
         })
     }
 
-    /// A poll begins.
+    /// Marks the start of a poll, and rejoins the group if `max.poll.interval.ms` had expired.
     fn beat(&self) -> pulse::Polling<'_> {
         if self.0.pulse.is_missed() {
             self.order(|actor, _| actor.come_back());
@@ -306,60 +320,67 @@ impl Consumer {
         self.0.pulse.beat()
     }
 
-    /// Tells the program of partitions that come and go. What it was not told to the end it is told again.
+    /// Runs the listener for each pending rebalance. A rebalance stays queued until its callback
+    /// completes, so a cancelled poll repeats it.
     async fn rebalance(&self, intake: &mut Intake) {
         while let Some(rebalance) = intake.rebalances.front() {
             if rebalance.change == Change::Revoked
                 && self.0.commits
                 && let Err(error) = self.commit().await
             {
-                log::warn!("what was read last is read again by others: {error}");
+                log::warn!(
+                    "offset commit before revocation failed; records may be redelivered: {error}"
+                );
             }
             if let Some(listener) = &mut intake.listener {
-                let told = listener.tell(rebalance.change, self, &rebalance.partitions);
-                told.await;
+                listener
+                    .tell(rebalance.change, self, &rebalance.partitions)
+                    .await;
             }
             if let Some(rebalance) = intake.rebalances.pop_front() {
                 rebalance.ended.iter().for_each(|progress| progress.end());
                 if rebalance.change != Change::Assigned {
-                    // Also what has come since the program began to be told.
+                    // Also discard the records that arrived while the listener was running.
                     intake.receive();
                     intake.end(&rebalance.partitions);
                 }
-                // The consumer may have ended meanwhile.
+                // The actor may have stopped in the meantime.
                 let _ = rebalance.told.send(());
             }
         }
     }
 
-    /// The group, and who this consumer is in it, for offsets that a producer commits within a transaction.
+    /// Returns the group id and member identity, which a producer needs to commit offsets in a
+    /// transaction.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] without a `group.id`.
+    /// Returns [`ClientError::Invalid`] if `group.id` is not set.
     pub async fn group_metadata(&self) -> Result<ConsumerGroupMetadata, ClientError> {
         self.ask(|actor, _, told| drop(told.send(actor.group_metadata())))
             .await
     }
 
-    /// Has the actor do something.
+    /// Sends a command to the actor.
     fn order(&self, order: impl FnOnce(&mut ConsumerActor, &mut Ctx) + Send + 'static) {
         self.0.actor.do_send(Order(Box::new(order)));
     }
 
-    /// Has the actor do something, and waits for what it says.
+    /// Sends a command to the actor and waits for its reply.
     async fn ask<T: Send + 'static>(
         &self,
         order: impl FnOnce(&mut ConsumerActor, &mut Ctx, Told<T>) + Send + 'static,
     ) -> Result<T, ClientError> {
-        let (told, answer) = oneshot::channel();
+        let (told, receiver) = oneshot::channel();
         self.order(move |actor, ctx| order(actor, ctx, told));
-        answer.await.map_err(|_| ClientError::Closed)?
+        receiver.await.map_err(|_| ClientError::Closed)?
     }
 }
 
 fn named<T: AsRef<str>>(topics: impl IntoIterator<Item = T>) -> Subscribed {
-    let topics = topics.into_iter().map(|topic| Arc::from(topic.as_ref()));
-    let mut topics: Vec<Arc<str>> = topics.collect();
+    let mut topics: Vec<Arc<str>> = topics
+        .into_iter()
+        .map(|topic| Arc::from(topic.as_ref()))
+        .collect();
     topics.sort_unstable();
     topics.dedup();
     Subscribed::Topics(topics)

@@ -1,4 +1,4 @@
-//! Offsets as a program asks for them, sets them and commits them.
+//! The `Consumer` methods for seeking, pausing, committing and looking up offsets.
 
 use std::collections::BTreeMap;
 
@@ -11,23 +11,23 @@ use crate::cluster::{FoundOffsets, OffsetSpec, list_offsets};
 use crate::{ClientError, OffsetAndMetadata};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
-/// The first record of a partition from a time on.
+/// The first record at or after a timestamp, as returned by [`Consumer::offsets_for_times`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetAndTimestamp {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// The epoch of the leader that took it; [`LeaderEpoch::NONE`] if it is not known.
+    /// The record's leader epoch, or [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl Consumer {
-    /// Reads a partition from this offset on.
+    /// Sets the offset of the next record to read from `partition`.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if it is not assigned to this consumer.
+    /// Returns [`ClientError::Invalid`] if the partition is not assigned to this consumer.
     pub async fn seek(
         &self,
         partition: &TopicPartition,
@@ -37,10 +37,10 @@ impl Consumer {
         self.start(std::slice::from_ref(partition), start).await
     }
 
-    /// Reads partitions from their first records on.
+    /// Seeks to the log start offset of each partition.
     ///
     /// # Errors
-    /// As [`seek`](Consumer::seek).
+    /// The same as for [`seek`](Consumer::seek).
     pub async fn seek_to_beginning(
         &self,
         partitions: &[TopicPartition],
@@ -49,10 +49,10 @@ impl Consumer {
         self.start(partitions, start).await
     }
 
-    /// Reads of partitions what comes from now on.
+    /// Seeks to the end of each partition, so that only new records are read.
     ///
     /// # Errors
-    /// As [`seek`](Consumer::seek).
+    /// The same as for [`seek`](Consumer::seek).
     pub async fn seek_to_end(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
         let start = Start::Search(OffsetSpec::Latest);
         self.start(partitions, start).await
@@ -64,18 +64,19 @@ impl Consumer {
             .await
     }
 
-    /// Gives no records of these partitions until [`resume`](Consumer::resume). They stay its own.
+    /// Stops returning records from `partitions` until [`resume`](Consumer::resume) is called. The
+    /// partitions stay assigned.
     ///
     /// # Errors
-    /// As [`seek`](Consumer::seek).
+    /// The same as for [`seek`](Consumer::seek).
     pub async fn pause(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
         self.set_paused(partitions, true).await
     }
 
-    /// Goes on with these partitions.
+    /// Resumes paused partitions.
     ///
     /// # Errors
-    /// As [`seek`](Consumer::seek).
+    /// The same as for [`seek`](Consumer::seek).
     pub async fn resume(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
         self.set_paused(partitions, false).await
     }
@@ -90,38 +91,40 @@ impl Consumer {
             .await
     }
 
-    /// The partitions it reads now, in order.
+    /// Returns the currently assigned partitions, sorted.
     ///
     /// # Errors
-    /// [`ClientError::Closed`].
+    /// Returns [`ClientError::Closed`] if the consumer is closed.
     pub async fn assignment(&self) -> Result<Vec<TopicPartition>, ClientError> {
         self.ask(|actor, _, told| drop(told.send(Ok(actor.assignment()))))
             .await
     }
 
-    /// The offset of the next record that it will give of a partition.
+    /// Returns the offset of the next record that will be returned from `partition`.
     ///
     /// # Errors
-    /// As [`seek`](Consumer::seek), and when it is not found within `default.api.timeout.ms`.
+    /// The same as for [`seek`](Consumer::seek). Also fails if the position is not determined
+    /// within `default.api.timeout.ms`.
     pub async fn position(&self, partition: &TopicPartition) -> Result<Offset, ClientError> {
         let partition = partition.clone();
         self.ask(move |actor, _, told| actor.position(partition, told))
             .await
     }
 
-    /// Commits for the group everything that this consumer has given so far.
+    /// Commits the offsets of all records returned so far.
     ///
     /// # Errors
-    /// When others have the partitions now, or the group does not answer within `default.api.timeout.ms`.
+    /// Fails if the partitions have been reassigned to other members, or the coordinator does not
+    /// respond within `default.api.timeout.ms`.
     pub async fn commit(&self) -> Result<(), ClientError> {
         self.ask(|actor, ctx, told| actor.commit(None, told, ctx))
             .await
     }
 
-    /// Commits these offsets for the group: for each partition the next one to be read.
+    /// Commits the given offsets. Each is the offset of the next record to read.
     ///
     /// # Errors
-    /// As [`commit`](Consumer::commit).
+    /// The same as for [`commit`](Consumer::commit).
     pub async fn commit_offsets(
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, OffsetAndMetadata)>,
@@ -132,20 +135,24 @@ impl Consumer {
             .await
     }
 
-    /// Commits as [`commit`](Consumer::commit) does and does not wait: `then` is called with what came of it,
-    /// on a thread on which it must not wait either. Commits reach the group in their order.
+    /// Like [`commit`](Consumer::commit), but returns immediately and passes the result to `then`.
+    /// The callback runs on the client thread and must not block. Commits reach the coordinator in
+    /// the order of the calls.
     pub fn commit_async(&self, then: impl FnOnce(Result<(), ClientError>) + Send + 'static) {
-        let (told, answer) = tokio::sync::oneshot::channel();
+        let (told, receiver) = tokio::sync::oneshot::channel();
         self.order(move |actor, ctx| {
             actor.commit(None, told, ctx);
-            actix_rt::spawn(async move { then(answer.await.unwrap_or(Err(ClientError::Closed))) });
+            actix_rt::spawn(
+                async move { then(receiver.await.unwrap_or(Err(ClientError::Closed))) },
+            );
         });
     }
 
-    /// What the group has committed of these partitions; `None` where nothing.
+    /// Returns the group's committed offset for each partition, or `None` if it has none.
     ///
     /// # Errors
-    /// Without a `group.id`, or when the group does not answer within `default.api.timeout.ms`.
+    /// Fails if `group.id` is not set, or the coordinator does not respond within
+    /// `default.api.timeout.ms`.
     pub async fn committed(
         &self,
         partitions: &[TopicPartition],
@@ -155,17 +162,19 @@ impl Consumer {
             .await
     }
 
-    /// The first record of each partition with this timestamp or a later one; `None` where there is none.
+    /// Returns the first record at or after the given timestamp in each partition, or `None` if
+    /// there is no such record.
     ///
     /// # Errors
-    /// When a leader does not answer within `default.api.timeout.ms`, or refuses.
+    /// Fails if a leader rejects the request or does not respond within `default.api.timeout.ms`.
     pub async fn offsets_for_times(
         &self,
         times: impl IntoIterator<Item = (TopicPartition, Timestamp)>,
     ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndTimestamp>>, ClientError> {
-        let times = times.into_iter();
-        let asked = times.map(|(partition, time)| (partition, OffsetSpec::At(time)));
-        let found = self.list(asked.collect()).await?;
+        let lookups = times
+            .into_iter()
+            .map(|(partition, time)| (partition, OffsetSpec::At(time)));
+        let found = self.list(lookups.collect()).await?;
         let found = found.into_iter().map(|(partition, found)| {
             let found = found.map(|found| OffsetAndTimestamp {
                 offset: found.offset,
@@ -177,10 +186,10 @@ impl Consumer {
         Ok(found.collect())
     }
 
-    /// The first offset of each partition.
+    /// Returns the log start offset of each partition.
     ///
     /// # Errors
-    /// As [`offsets_for_times`](Consumer::offsets_for_times).
+    /// The same as for [`offsets_for_times`](Consumer::offsets_for_times).
     pub async fn beginning_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -188,11 +197,11 @@ impl Consumer {
         self.bounds(partitions, OffsetSpec::Earliest).await
     }
 
-    /// The offset behind the last record of each partition that this consumer can read: with
-    /// `isolation.level=read_committed` the last one that is decided.
+    /// Returns the end offset of each partition: the high watermark, or the last stable offset with
+    /// `isolation.level=read_committed`.
     ///
     /// # Errors
-    /// As [`offsets_for_times`](Consumer::offsets_for_times).
+    /// The same as for [`offsets_for_times`](Consumer::offsets_for_times).
     pub async fn end_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -205,22 +214,23 @@ impl Consumer {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
-        let asked = partitions.iter().map(|partition| (partition.clone(), spec));
-        let found = self.list(asked.collect()).await?.into_iter();
-        let found = found.filter_map(|(partition, found)| Some((partition, found?.offset)));
-        Ok(found.collect())
+        let lookups = partitions.iter().map(|partition| (partition.clone(), spec));
+        let found = self.list(lookups.collect()).await?.into_iter();
+        Ok(found
+            .filter_map(|(partition, found)| Some((partition, found?.offset)))
+            .collect())
     }
 
     async fn list(
         &self,
-        asked: Vec<(TopicPartition, OffsetSpec)>,
+        lookups: Vec<(TopicPartition, OffsetSpec)>,
     ) -> Result<FoundOffsets, ClientError> {
         self.ask(move |actor, _, told| {
             let (cluster, committed_only) = actor.cluster();
             let deadline = Instant::now() + cluster.settings().api_timeout;
             actix_rt::spawn(async move {
-                let found = list_offsets(&cluster, asked, committed_only, deadline).await;
-                // Who asked may not wait any more.
+                let found = list_offsets(&cluster, lookups, committed_only, deadline).await;
+                // The caller may have stopped waiting.
                 let _ = told.send(found);
             });
         })

@@ -1,8 +1,9 @@
-//! Which partitions a consumer has, where each is read from, and what an answer means for it.
+//! The state machine for a consumer's assigned partitions: their positions, what to fetch next, and
+//! how to handle fetch responses.
 //!
-//! Told by the actor of assignments, seeks, answers and the time. Invariants: a partition is in one state at a
-//! time, and an answer to a question from before its last change means nothing; what the program has not
-//! taken yet is never passed over; and what was fetched ahead has a limit.
+//! The actor passes in assignments, seeks, responses and the time. Responses to requests sent
+//! before a partition's latest seek or reset are ignored. An offset reset never skips buffered
+//! records, and the amount of prefetched data is bounded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,77 +22,77 @@ use milena_wire::protocol::CurrentLeader;
 use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset, FetchedPartition};
 use milena_wire::record::batches;
 
-/// So many pieces of a partition are fetched before the program takes them, the one it is at included.
-const AHEAD_MAX: usize = 3;
+/// The maximum number of buffered chunks per partition, including the one being consumed.
+const PREFETCH_CHUNKS_MAX: usize = 3;
 
-/// Where reading begins.
+/// How a partition's position is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
-    /// Where the group was.
+    /// From the group's committed offset.
     Committed,
-    /// Where `auto.offset.reset` says.
+    /// From `auto.offset.reset`.
     Reset,
-    /// At the beginning, the end, or a time.
+    /// From a ListOffsets lookup.
     Search(OffsetSpec),
-    /// There.
+    /// From an explicit position.
     At(Position),
 }
 
 #[derive(Debug)]
 enum State {
-    /// Where to begin is still to be found.
-    Looking { start: Start, is_asked: bool },
-    /// Records are fetched.
-    Reading {
-        /// From where on the next ones.
+    /// The position is not known yet.
+    Unpositioned { start: Start, is_in_flight: bool },
+    /// The partition has a position and is being fetched.
+    Fetching {
+        /// The position of the next fetch.
         next: Position,
         progress: Arc<Progress>,
-        /// How many pieces the program has not taken yet, and their bytes.
-        waiting: usize,
-        waiting_bytes: usize,
+        /// The number of buffered chunks.
+        buffered: usize,
+        buffered_bytes: usize,
     },
-    /// The program was told why, and has to seek.
+    /// An error was reported, and the application must seek to continue.
     Stopped,
 }
 
 #[derive(Debug)]
 struct Assigned {
-    /// Changes with every change of the state that makes earlier questions void.
+    /// Changes with every seek or reset, which invalidates the requests in flight.
     number: u64,
     state: State,
     is_paused: bool,
     not_before: Option<Instant>,
-    /// The replica to read from instead of the leader, and for how long (KIP-392).
+    /// The preferred read replica and the time at which it expires (KIP-392).
     replica: Option<(BrokerId, Instant)>,
 }
 
-/// Whom a question is about, and as of when.
+/// Identifies the partition and the version of its state that a request was sent for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ticket {
     pub(super) partition: TopicPartition,
     number: u64,
 }
 
-/// What is to be found out before reading begins.
+/// The lookups needed to initialize positions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Questions {
-    /// Where the group was.
+    /// The partitions that need their committed offset (OffsetFetch).
     pub(super) committed: Vec<Ticket>,
-    /// Which offset there is.
+    /// The partitions that need a ListOffsets lookup.
     pub(super) searched: Vec<(Ticket, OffsetSpec)>,
 }
 
-/// What is to be fetched from one broker.
+/// The partitions to fetch from one broker.
 #[derive(Debug, Default)]
 pub(super) struct Fetch {
     pub(super) wanted: BTreeMap<PartitionKey, FetchFrom>,
     pub(super) asked: BTreeMap<PartitionKey, AskedPartition>,
-    /// Whether a partition is left out until the program has taken more of it; then no other one may keep
-    /// the broker waiting for records.
+    /// Whether a partition was skipped because its buffer is full. The fetch must then not wait at
+    /// the broker, or it would delay that partition.
     pub(super) is_held_up: bool,
 }
 
-/// A partition that a fetch is about.
+/// The context needed to handle one partition of a fetch response.
 #[derive(Debug, Clone)]
 pub(super) struct AskedPartition {
     ticket: Ticket,
@@ -99,20 +100,19 @@ pub(super) struct AskedPartition {
     is_follower: bool,
 }
 
-/// What an answer means.
+/// The action that follows from one partition of a fetch response.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// Nothing to be done.
     Nothing,
-    /// Records for the program.
+    /// Pass these records to the application.
     Records(FetchedRecords),
-    /// Another broker has to be asked; perhaps it is named.
+    /// The leader has changed. The response may name the new one.
     Moved(TopicPartition, Option<CurrentLeader>),
-    /// The program has to know.
+    /// Report this error to the application.
     Tell(ClientError),
 }
 
-/// Whole batches of one partition.
+/// Complete batches fetched from one partition.
 #[derive(Debug)]
 pub(super) struct FetchedRecords {
     pub(super) progress: Arc<Progress>,
@@ -121,49 +121,48 @@ pub(super) struct FetchedRecords {
     pub(super) aborted: Vec<AbortedTransaction>,
 }
 
-/// See the module.
+/// The fetch state of all assigned partitions.
 #[derive(Debug)]
 pub(super) struct Partitions {
     all: BTreeMap<TopicPartition, Assigned>,
     reset: ResetPolicy,
-    /// How long a partition is left alone after an error.
-    pause: Duration,
-    /// How long a replica is read from that the leader named.
+    /// The backoff for a partition after an error.
+    backoff: Duration,
+    /// How long a preferred read replica is used before the leader is consulted again.
     replica_age_max: Duration,
-    /// With so many bytes that the program has not taken yet, nothing more is fetched.
-    waiting_bytes_max: usize,
+    /// Fetching stops while this many bytes are buffered.
+    buffered_bytes_max: usize,
     count: u64,
 }
 
 impl Partitions {
-    /// None yet.
     pub(super) fn new(
         reset: ResetPolicy,
-        pause: Duration,
+        backoff: Duration,
         replica_age_max: Duration,
-        waiting_bytes_max: usize,
+        buffered_bytes_max: usize,
     ) -> Partitions {
         Partitions {
             all: BTreeMap::new(),
             reset,
-            pause,
+            backoff,
             replica_age_max,
-            waiting_bytes_max,
+            buffered_bytes_max,
             count: 0,
         }
     }
 
-    /// All there are.
+    /// Returns the assigned partitions.
     pub(super) fn names(&self) -> impl Iterator<Item = &TopicPartition> {
         self.all.keys()
     }
 
-    /// Whether it is one of them.
     pub(super) fn has(&self, partition: &TopicPartition) -> bool {
         self.all.contains_key(partition)
     }
 
-    /// Adds partitions, which begin there; those that are here already go on.
+    /// Adds partitions that begin at `start`. Partitions that are already assigned keep their
+    /// position.
     pub(super) fn add(&mut self, partitions: &[TopicPartition], start: Start) {
         for partition in partitions {
             if !self.all.contains_key(partition) {
@@ -180,7 +179,7 @@ impl Partitions {
         }
     }
 
-    /// Removes partitions.
+    /// Removes partitions and invalidates their buffered records.
     pub(super) fn remove(&mut self, partitions: &[TopicPartition]) {
         for partition in partitions {
             if let Some(assigned) = self.all.remove(partition) {
@@ -189,86 +188,93 @@ impl Partitions {
         }
     }
 
-    /// Reads it from there on; false if it is not here.
+    /// Restarts a partition at `start`. Returns `false` if it is not assigned.
     pub(super) fn start(&mut self, partition: &TopicPartition, start: Start) -> bool {
         let Some(assigned) = self.all.get_mut(partition) else {
             return false;
         };
         assigned.end();
         self.count += 1;
-        (assigned.number, assigned.not_before) = (self.count, None);
+        assigned.number = self.count;
+        assigned.not_before = None;
         assigned.state = match start {
-            Start::At(next) => State::Reading {
+            Start::At(next) => State::Fetching {
                 next,
                 progress: Progress::new(partition.clone(), next, assigned.is_paused),
-                waiting: 0,
-                waiting_bytes: 0,
+                buffered: 0,
+                buffered_bytes: 0,
             },
-            start => State::Looking {
+            start => State::Unpositioned {
                 start,
-                is_asked: false,
+                is_in_flight: false,
             },
         };
         true
     }
 
-    /// Fetches again from there on, where the program was or before.
-    fn go_back(&mut self, partition: &TopicPartition, to: Position) {
+    /// Refetches from `to`, which is at or before the consumed position, and keeps the commit
+    /// state.
+    fn rewind(&mut self, partition: &TopicPartition, to: Position) {
         let before = self.progress_of(partition).cloned();
         self.start(partition, Start::At(to));
         if let Some(before) = before
             && let Some(assigned) = self.all.get_mut(partition)
-            && let State::Reading { progress, .. } = &mut assigned.state
+            && let State::Fetching { progress, .. } = &mut assigned.state
         {
             *progress = before.again(to, assigned.is_paused);
         }
     }
 
-    /// Gives nothing of it for now, or again; false if it is not here.
+    /// Pauses or resumes a partition. Returns `false` if it is not assigned.
     pub(super) fn pause(&mut self, partition: &TopicPartition, is_paused: bool) -> bool {
         let Some(assigned) = self.all.get_mut(partition) else {
             return false;
         };
         assigned.is_paused = is_paused;
-        if let State::Reading { progress, .. } = &assigned.state {
+        if let State::Fetching { progress, .. } = &assigned.state {
             progress.pause(is_paused);
         }
         true
     }
 
-    /// How far the program is with those that are being read.
+    /// Returns the progress of every partition that has a position.
     pub(super) fn progress(&self) -> impl Iterator<Item = &Arc<Progress>> {
         self.all
             .values()
             .filter_map(|assigned| match &assigned.state {
-                State::Reading { progress, .. } => Some(progress),
+                State::Fetching { progress, .. } => Some(progress),
                 _ => None,
             })
     }
 
-    /// How far the program is with one; `None` as long as that is not known.
+    /// Returns a partition's progress, or `None` if it has no position.
     pub(super) fn progress_of(&self, partition: &TopicPartition) -> Option<&Arc<Progress>> {
         match &self.all.get(partition)?.state {
-            State::Reading { progress, .. } => Some(progress),
+            State::Fetching { progress, .. } => Some(progress),
             _ => None,
         }
     }
 
-    /// What has to be asked now. A leader is asked only if it is known; `today` is the wall's time.
+    /// Returns the lookups to start now. ListOffsets lookups wait until the leader is known.
+    /// `wall_clock` is the wall-clock time.
     pub(super) fn questions(
         &mut self,
         view: &ClusterView,
-        today: Timestamp,
+        wall_clock: Timestamp,
         now: Instant,
     ) -> Questions {
         let mut questions = Questions::default();
         for (partition, assigned) in &mut self.all {
             let number = assigned.number;
-            let is_held_back = assigned.is_held_back(now);
-            let State::Looking { start, is_asked } = &mut assigned.state else {
+            let is_backing_off = assigned.is_backing_off(now);
+            let State::Unpositioned {
+                start,
+                is_in_flight,
+            } = &mut assigned.state
+            else {
                 continue;
             };
-            if *is_asked || is_held_back {
+            if *is_in_flight || is_backing_off {
                 continue;
             }
             let spec = match (*start, self.reset) {
@@ -276,7 +282,9 @@ impl Partitions {
                 (Start::Reset, ResetPolicy::Earliest) => Some(OffsetSpec::Earliest),
                 (Start::Reset, ResetPolicy::ByDuration(before)) => {
                     let before = i64::try_from(before.as_millis()).unwrap_or(i64::MAX);
-                    Some(OffsetSpec::At(Timestamp(today.0.saturating_sub(before))))
+                    Some(OffsetSpec::At(Timestamp(
+                        wall_clock.0.saturating_sub(before),
+                    )))
                 }
                 (Start::Reset, _) => Some(OffsetSpec::Latest),
                 _ => None,
@@ -292,7 +300,7 @@ impl Partitions {
                 }
                 Some(_) => continue,
             }
-            *is_asked = true;
+            *is_in_flight = true;
         }
         questions
     }
@@ -302,7 +310,8 @@ impl Partitions {
         assigned.filter(|assigned| assigned.number == ticket.number)
     }
 
-    /// The group was there, or has never been anywhere.
+    /// Applies a committed offset, or the reset policy if there is none. Returns an error if the
+    /// policy is `none`.
     pub(super) fn handle_committed(
         &mut self,
         ticket: &Ticket,
@@ -314,11 +323,12 @@ impl Partitions {
                 self.start(&ticket.partition, Start::At(position));
                 None
             }
-            None => self.begin_again(&ticket.partition, "nothing was committed for it"),
+            None => self.reset_position(&ticket.partition, "no committed offset"),
         }
     }
 
-    /// That is the offset; `None` if no record is as late as was asked.
+    /// Applies a ListOffsets result. `None` means that no record is at or after the timestamp, so
+    /// the partition starts at its end.
     pub(super) fn handle_found(&mut self, ticket: &Ticket, offset: Option<Offset>) {
         if self.asked(ticket).is_some() {
             let start = match offset {
@@ -329,21 +339,22 @@ impl Partitions {
         }
     }
 
-    /// Nobody said: asks again after a while.
+    /// Schedules a failed lookup for retry after the backoff.
     pub(super) fn handle_unanswered(&mut self, ticket: &Ticket, now: Instant) {
-        let not_before = now.checked_add(self.pause);
+        let not_before = now.checked_add(self.backoff);
         if let Some(assigned) = self.asked(ticket) {
             assigned.not_before = not_before;
-            if let State::Looking { is_asked, .. } = &mut assigned.state {
-                *is_asked = false;
+            if let State::Unpositioned { is_in_flight, .. } = &mut assigned.state {
+                *is_in_flight = false;
             }
         }
     }
 
-    /// Goes where `auto.offset.reset` says, or says why it does not.
-    fn begin_again(&mut self, partition: &TopicPartition, why: &str) -> Option<ClientError> {
+    /// Resets a partition according to `auto.offset.reset`. With `none`, stops it and returns an
+    /// error.
+    fn reset_position(&mut self, partition: &TopicPartition, why: &str) -> Option<ClientError> {
         if self.reset != ResetPolicy::Tell {
-            log::info!("{partition} is read as auto.offset.reset says: {why}");
+            log::info!("{partition}: {why}; resetting the position according to auto.offset.reset");
             self.start(partition, Start::Reset);
             return None;
         }
@@ -351,7 +362,7 @@ impl Partitions {
         Some(ClientError::Refused {
             code: ErrorCode::OffsetOutOfRange,
             message: Some(format!(
-                "{partition}: {why}, and auto.offset.reset=none; seek to go on"
+                "{partition}: {why}, and auto.offset.reset=none; seek to continue"
             )),
         })
     }
@@ -363,14 +374,15 @@ impl Partitions {
         }
     }
 
-    /// What is to be fetched now, by broker; and whether a leader or another replica has to be looked for.
+    /// Returns the fetches to send, by broker, and whether a metadata refresh is needed to locate a
+    /// leader or a preferred replica.
     pub(super) fn fetches(
         &self,
         view: &ClusterView,
         now: Instant,
     ) -> (BTreeMap<BrokerId, Fetch>, bool) {
         let mut fetches: BTreeMap<BrokerId, Fetch> = BTreeMap::new();
-        let is_full = self.waiting_bytes() >= self.waiting_bytes_max;
+        let is_full = self.buffered_bytes() >= self.buffered_bytes_max;
         let mut lacks_leader = false;
         for (partition, assigned) in &self.all {
             if matches!(assigned.state, State::Stopped) {
@@ -382,20 +394,20 @@ impl Partitions {
                 lacks_leader = true;
                 continue;
             };
-            let State::Reading { next, waiting, .. } = &assigned.state else {
+            let State::Fetching { next, buffered, .. } = &assigned.state else {
                 continue;
             };
-            if assigned.is_paused || assigned.is_held_back(now) {
+            if assigned.is_paused || assigned.is_backing_off(now) {
                 continue;
             }
             let replica = assigned.replica.filter(|(_, until)| *until > now);
             let replica = replica.map(|(replica, _)| replica);
             let is_known = |replica: &BrokerId| view.brokers.contains_key(replica);
-            // As long as nobody knows where it is, the leader is asked.
+            // Fetch from the leader until the preferred replica's address is known.
             lacks_leader |= replica.is_some_and(|replica| !is_known(&replica));
             let replica = replica.filter(is_known);
             let fetch = fetches.entry(replica.unwrap_or(leader)).or_default();
-            if *waiting >= AHEAD_MAX || is_full {
+            if *buffered >= PREFETCH_CHUNKS_MAX || is_full {
                 fetch.is_held_up = true;
                 continue;
             }
@@ -420,75 +432,78 @@ impl Partitions {
         (fetches, lacks_leader)
     }
 
-    /// What is paused waits for long, and is not to hold back the others.
-    fn waiting_bytes(&self) -> usize {
-        let taken = self.all.values().filter(|assigned| !assigned.is_paused);
-        let bytes = taken.map(|assigned| match assigned.state {
-            State::Reading { waiting_bytes, .. } => waiting_bytes,
-            _ => 0,
-        });
-        bytes.sum()
+    /// Returns the number of buffered bytes. Paused partitions are excluded, because their data can
+    /// stay buffered indefinitely and must not block the others.
+    fn buffered_bytes(&self) -> usize {
+        self.all
+            .values()
+            .filter(|assigned| !assigned.is_paused)
+            .map(|assigned| match assigned.state {
+                State::Fetching { buffered_bytes, .. } => buffered_bytes,
+                _ => 0,
+            })
+            .sum()
     }
 
-    /// The program has taken everything of a piece.
+    /// Accounts for a consumed chunk, and refetches it if it was corrupt.
     pub(super) fn handle_drained(&mut self, of: &Arc<Progress>, bytes: usize, is_damaged: bool) {
         let partition = of.partition();
         let assigned = self.all.get_mut(partition);
-        if let Some(State::Reading {
+        if let Some(State::Fetching {
             progress,
-            waiting,
-            waiting_bytes,
+            buffered,
+            buffered_bytes,
             ..
         }) = assigned.map(|assigned| &mut assigned.state)
             && Arc::ptr_eq(progress, of)
         {
-            *waiting = waiting.saturating_sub(1);
-            *waiting_bytes = waiting_bytes.saturating_sub(bytes);
+            *buffered = buffered.saturating_sub(1);
+            *buffered_bytes = buffered_bytes.saturating_sub(bytes);
             if is_damaged {
-                self.go_back(partition, of.taken());
+                self.rewind(partition, of.taken());
             }
         }
     }
 
-    /// What a broker said of a partition.
+    /// Handles one partition of a fetch response.
     pub(super) fn handle_fetched(
         &mut self,
         asked: &AskedPartition,
-        answer: FetchedPartition,
+        response: FetchedPartition,
         now: Instant,
     ) -> Outcome {
         let replica_until = now.checked_add(self.replica_age_max);
-        let not_before = now.checked_add(self.pause);
+        let not_before = now.checked_add(self.backoff);
         let Some(assigned) = self.asked(&asked.ticket) else {
             return Outcome::Nothing;
         };
-        let State::Reading { next, .. } = &assigned.state else {
+        let State::Fetching { next, .. } = &assigned.state else {
             return Outcome::Nothing;
         };
         if next.offset != asked.offset {
             return Outcome::Nothing;
         }
-        if answer.error_code != ErrorCode::None {
-            return self.handle_refused(asked, &answer, now);
+        if response.error_code != ErrorCode::None {
+            return self.handle_error(asked, &response, now);
         }
-        if answer.diverging_epoch.is_some() && asked.is_follower {
-            // It may only be behind: the leader knows.
+        if response.diverging_epoch.is_some() && asked.is_follower {
+            // The follower may merely lag, so let the leader decide.
             assigned.replica = None;
             return Outcome::Nothing;
         }
-        if let Some(diverging) = answer.diverging_epoch {
+        if let Some(diverging) = response.diverging_epoch {
             return self.handle_diverging(&asked.ticket.partition, diverging);
         }
-        if answer.preferred_read_replica != BrokerId::NONE {
-            let replica = answer.preferred_read_replica;
-            // The leader says it again, because nobody knows yet where that one is.
+        if response.preferred_read_replica != BrokerId::NONE {
+            let replica = response.preferred_read_replica;
+            // The leader repeats the redirect while the replica's address is unknown; back off.
             if matches!(assigned.replica, Some((named, until)) if named == replica && until > now) {
                 assigned.not_before = not_before;
             }
             assigned.replica = replica_until.map(|until| (replica, until));
             return Outcome::Nothing;
         }
-        match self.take_records(&asked.ticket.partition, answer) {
+        match self.take_records(&asked.ticket.partition, response) {
             Some(records) => Outcome::Records(records),
             None => Outcome::Nothing,
         }
@@ -497,19 +512,19 @@ impl Partitions {
     fn take_records(
         &mut self,
         partition: &TopicPartition,
-        answer: FetchedPartition,
+        response: FetchedPartition,
     ) -> Option<FetchedRecords> {
         let assigned = self.all.get_mut(partition)?;
-        let State::Reading {
+        let State::Fetching {
             next,
             progress,
-            waiting,
-            waiting_bytes,
+            buffered,
+            buffered_bytes,
         } = &mut assigned.state
         else {
             return None;
         };
-        let mut walk = batches(&answer.records);
+        let mut walk = batches(&response.records);
         let mut last = None;
         let is_damaged = loop {
             match walk.next() {
@@ -518,10 +533,11 @@ impl Partitions {
                 None => break false,
             }
         };
-        // A header that makes no sense goes to the program with the rest, and is an error there.
-        let length = match is_damaged {
-            true => answer.records.len(),
-            false => walk.whole_bytes(),
+        // Pass on an invalid header with the rest of the data, so that the poll reports the error.
+        let length = if is_damaged {
+            response.records.len()
+        } else {
+            walk.whole_bytes()
         };
         if length == 0 {
             return None;
@@ -533,17 +549,18 @@ impl Partitions {
                 leader_epoch: header.partition_leader_epoch,
             };
         }
-        *waiting += 1;
-        *waiting_bytes += length;
+        *buffered += 1;
+        *buffered_bytes += length;
         Some(FetchedRecords {
             progress: Arc::clone(progress),
-            bytes: answer.records.slice(..length),
+            bytes: response.records.slice(..length),
             offsets: begin..next.offset,
-            aborted: answer.aborted_transactions,
+            aborted: response.aborted_transactions,
         })
     }
 
-    /// Records that were read are gone from the log (KIP-320): goes back to where it still has them.
+    /// Handles log truncation (KIP-320) by rewinding to the divergence point. With
+    /// `auto.offset.reset=none`, the loss of consumed records is an error.
     fn handle_diverging(&mut self, partition: &TopicPartition, end: EpochEndOffset) -> Outcome {
         let Some(taken) = self.progress_of(partition).map(|found| found.taken()) else {
             return Outcome::Nothing;
@@ -552,54 +569,54 @@ impl Partitions {
             offset: taken.offset.min(end.end_offset),
             leader_epoch: taken.leader_epoch.min(end.epoch),
         };
-        // What the program has taken is there; what was fetched ahead is not.
+        // Only prefetched records were truncated, so the application is not affected.
         if taken.offset <= end.end_offset {
-            self.go_back(partition, back);
+            self.rewind(partition, back);
             return Outcome::Nothing;
         }
         let why = format!(
-            "it was read up to offset {}, and its log has lost what is behind {}",
+            "log truncation detected: the consumer is at offset {}, but the log diverges at offset {}",
             taken.offset, end.end_offset
         );
         if self.reset == ResetPolicy::Tell {
             self.stop(partition);
             return Outcome::Tell(ClientError::Refused {
                 code: ErrorCode::OffsetOutOfRange,
-                message: Some(format!("{partition}: {why}; seek to go on")),
+                message: Some(format!("{partition}: {why}; seek to continue")),
             });
         }
-        log::warn!("{partition} is read again from there on: {why}");
-        self.go_back(partition, back);
+        log::warn!("{partition}: {why}; resuming from the divergence point");
+        self.rewind(partition, back);
         Outcome::Nothing
     }
 
-    fn handle_refused(
+    fn handle_error(
         &mut self,
         asked: &AskedPartition,
-        answer: &FetchedPartition,
+        response: &FetchedPartition,
         now: Instant,
     ) -> Outcome {
         let partition = &asked.ticket.partition;
-        let not_before = now.checked_add(self.pause);
+        let not_before = now.checked_add(self.backoff);
         let Some(assigned) = self.all.get_mut(partition) else {
             return Outcome::Nothing;
         };
         let is_follower = asked.is_follower && assigned.replica.take().is_some();
-        match answer.error_code {
-            // The leader may have what a follower does not.
+        match response.error_code {
+            // The leader may have data that the follower lacks.
             _ if is_follower => Outcome::Nothing,
             ErrorCode::OffsetOutOfRange => {
-                if let State::Reading { waiting: 1.., .. } = assigned.state {
+                if let State::Fetching { buffered: 1.., .. } = assigned.state {
                     assigned.not_before = not_before;
                     return Outcome::Nothing;
                 }
-                let why = format!("offset {} is not in its log", asked.offset);
-                let error = self.begin_again(partition, &why);
+                let why = format!("offset {} is out of range", asked.offset);
+                let error = self.reset_position(partition, &why);
                 error.map_or(Outcome::Nothing, Outcome::Tell)
             }
             code if crate::error::is_retriable(code) => {
                 assigned.not_before = not_before;
-                Outcome::Moved(partition.clone(), answer.current_leader)
+                Outcome::Moved(partition.clone(), response.current_leader)
             }
             code => {
                 assigned.not_before = not_before;
@@ -609,28 +626,31 @@ impl Partitions {
         }
     }
 
-    /// Its new leader is known: it need not be left alone.
+    /// Ends a partition's backoff because its new leader is known.
     pub(super) fn release(&mut self, partition: &TopicPartition) {
         if let Some(assigned) = self.all.get_mut(partition) {
             assigned.not_before = None;
         }
     }
 
-    /// When a partition that was left alone is to be looked at again.
+    /// Returns the earliest time at which a partition's backoff ends.
     pub(super) fn next_timeout(&self, now: Instant) -> Option<Instant> {
-        let held_back = self.all.values().filter_map(|assigned| assigned.not_before);
-        held_back.filter(|not_before| *not_before > now).min()
+        self.all
+            .values()
+            .filter_map(|assigned| assigned.not_before)
+            .filter(|not_before| *not_before > now)
+            .min()
     }
 }
 
 impl Assigned {
-    fn is_held_back(&self, now: Instant) -> bool {
+    fn is_backing_off(&self, now: Instant) -> bool {
         self.not_before.is_some_and(|not_before| not_before > now)
     }
 
-    /// What was fetched from where it was read so far is not to be given any more.
+    /// Invalidates the partition's buffered records.
     fn end(&self) {
-        if let State::Reading { progress, .. } = &self.state {
+        if let State::Fetching { progress, .. } = &self.state {
             progress.end();
         }
     }

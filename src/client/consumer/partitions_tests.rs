@@ -11,7 +11,7 @@ use milena_wire::record::BatchBuilder;
 
 const TOPIC: TopicId = Uuid([7; 16]);
 
-/// Two brokers; the first leads both partitions of `letters`.
+/// Two brokers, of which the first leads both partitions of `letters`.
 fn view() -> ClusterView {
     let broker = |id: i32| {
         message!(MetadataResponseBroker {
@@ -33,11 +33,11 @@ fn view() -> ClusterView {
         partitions: vec![partition(0), partition(1)],
     });
     let mut view = ClusterView::default();
-    let answer = message!(MetadataResponse {
+    let response = message!(MetadataResponse {
         brokers: vec![broker(1), broker(2)],
         topics: vec![topic],
     });
-    view.learn(answer, true);
+    view.learn(response, true);
     view
 }
 
@@ -50,7 +50,7 @@ fn partitions(reset: ResetPolicy) -> Partitions {
     Partitions::new(reset, second, 60 * second, 1 << 20)
 }
 
-/// One that is read from there on.
+/// Returns one assigned partition, positioned at `offset`.
 fn reading(reset: ResetPolicy, offset: i64) -> Partitions {
     let mut partitions = partitions(reset);
     let start = Start::At(Position {
@@ -61,7 +61,7 @@ fn reading(reset: ResetPolicy, offset: i64) -> Partitions {
     partitions
 }
 
-fn answer(records: &[u8]) -> FetchedPartition {
+fn response(records: &[u8]) -> FetchedPartition {
     FetchedPartition {
         topic_id: TOPIC,
         index: 0,
@@ -79,7 +79,7 @@ fn answer(records: &[u8]) -> FetchedPartition {
 fn refused(error_code: ErrorCode) -> FetchedPartition {
     FetchedPartition {
         error_code,
-        ..answer(&[])
+        ..response(&[])
     }
 }
 
@@ -92,7 +92,7 @@ fn batch(offset: i64) -> Bytes {
     builder.build().unwrap()
 }
 
-/// What the only partition is asked for, and of whom.
+/// Returns the broker, the offset and the context of the only partition's next fetch.
 fn asked(partitions: &Partitions, now: Instant) -> Option<(i32, i64, AskedPartition)> {
     let (fetches, _) = partitions.fetches(&view(), now);
     let (broker, fetch) = fetches.into_iter().next()?;
@@ -101,14 +101,15 @@ fn asked(partitions: &Partitions, now: Instant) -> Option<(i32, i64, AskedPartit
     Some((broker.0, from.offset.0, asked.clone()))
 }
 
-fn fetched(partitions: &mut Partitions, answer: FetchedPartition, now: Instant) -> Outcome {
+fn fetched(partitions: &mut Partitions, response: FetchedPartition, now: Instant) -> Outcome {
     let (_, _, asked) = asked(partitions, now).unwrap();
-    partitions.handle_fetched(&asked, answer, now)
+    partitions.handle_fetched(&asked, response, now)
 }
 
 #[test]
-fn a_partition_begins_where_its_group_was_or_where_the_policy_says() {
-    let (mut partitions, now) = (partitions(ResetPolicy::Earliest), Instant::now());
+fn position_comes_from_the_committed_offset_or_the_reset_policy() {
+    let mut partitions = partitions(ResetPolicy::Earliest);
+    let now = Instant::now();
     partitions.add(&[letters(0), letters(1)], Start::Committed);
     let questions = partitions.questions(&view(), Timestamp(0), now);
     let [first, second] = &questions.committed[..] else {
@@ -117,7 +118,7 @@ fn a_partition_begins_where_its_group_was_or_where_the_policy_says() {
     assert_eq!(
         partitions.questions(&view(), Timestamp(0), now),
         Questions::default(),
-        "it was asked"
+        "the lookups are already in flight"
     );
     let committed = Position::at(Offset(5));
     assert_eq!(partitions.handle_committed(first, Some(committed)), None);
@@ -134,8 +135,9 @@ fn a_partition_begins_where_its_group_was_or_where_the_policy_says() {
 }
 
 #[test]
-fn without_a_policy_the_program_is_told_once_and_can_seek() {
-    let (mut partitions, now) = (partitions(ResetPolicy::Tell), Instant::now());
+fn reset_policy_none_reports_one_error_and_allows_a_seek() {
+    let mut partitions = partitions(ResetPolicy::Tell);
+    let now = Instant::now();
     partitions.add(&[letters(0)], Start::Committed);
     let questions = partitions.questions(&view(), Timestamp(0), now);
     let error = partitions.handle_committed(&questions.committed[0], None);
@@ -147,25 +149,27 @@ fn without_a_policy_the_program_is_told_once_and_can_seek() {
 }
 
 #[test]
-fn a_duration_counts_back_from_today_and_the_end_is_where_nothing_is_as_late() {
-    let (now, hour) = (Instant::now(), Duration::from_secs(3_600));
+fn reset_by_duration_looks_up_a_timestamp_and_falls_back_to_latest() {
+    let now = Instant::now();
+    let hour = Duration::from_secs(3_600);
     let mut partitions = partitions(ResetPolicy::ByDuration(hour));
     partitions.add(&[letters(0)], Start::Reset);
-    let today = Timestamp(10_000_000);
-    let questions = partitions.questions(&view(), today, now);
+    let wall_clock = Timestamp(10_000_000);
+    let questions = partitions.questions(&view(), wall_clock, now);
     let (ticket, spec) = &questions.searched[0];
     assert_eq!(*spec, OffsetSpec::At(Timestamp(6_400_000)));
     partitions.handle_found(ticket, None);
-    let questions = partitions.questions(&view(), today, now);
+    let questions = partitions.questions(&view(), wall_clock, now);
     assert_eq!(questions.searched[0].1, OffsetSpec::Latest);
 }
 
 #[test]
-fn more_is_fetched_while_the_program_takes_what_came_up_to_a_limit() {
-    let (mut partitions, now) = (reading(ResetPolicy::Latest, 0), Instant::now());
+fn prefetching_stops_at_the_limit_and_resumes_when_a_chunk_is_drained() {
+    let mut partitions = reading(ResetPolicy::Latest, 0);
+    let now = Instant::now();
     let mut pieces = Vec::new();
-    for offset in 0..AHEAD_MAX as i64 {
-        match fetched(&mut partitions, answer(&batch(offset)), now) {
+    for offset in 0..PREFETCH_CHUNKS_MAX as i64 {
+        match fetched(&mut partitions, response(&batch(offset)), now) {
             Outcome::Records(records) => pieces.push(records),
             other => panic!("{other:?}"),
         }
@@ -173,28 +177,36 @@ fn more_is_fetched_while_the_program_takes_what_came_up_to_a_limit() {
     let (fetches, _) = partitions.fetches(&view(), now);
     assert!(fetches[&BrokerId(1)].is_held_up && fetches[&BrokerId(1)].wanted.is_empty());
     partitions.handle_drained(&pieces[0].progress, pieces[0].bytes.len(), false);
-    assert_eq!(asked(&partitions, now).unwrap().1, AHEAD_MAX as i64);
+    assert_eq!(
+        asked(&partitions, now).unwrap().1,
+        PREFETCH_CHUNKS_MAX as i64
+    );
 }
 
 #[test]
-fn an_answer_from_before_a_seek_means_nothing() {
-    let (mut partitions, now) = (reading(ResetPolicy::Latest, 0), Instant::now());
+fn response_to_a_fetch_sent_before_a_seek_is_ignored() {
+    let mut partitions = reading(ResetPolicy::Latest, 0);
+    let now = Instant::now();
     let before = partitions.progress_of(&letters(0)).cloned().unwrap();
     let (_, _, asked) = asked(&partitions, now).unwrap();
     partitions.start(&letters(0), Start::At(Position::at(Offset(0))));
-    let outcome = partitions.handle_fetched(&asked, answer(&batch(0)), now);
+    let outcome = partitions.handle_fetched(&asked, response(&batch(0)), now);
     assert!(matches!(outcome, Outcome::Nothing), "{outcome:?}");
     assert!(before.is_over());
 }
 
 #[test]
-fn what_the_program_has_not_taken_is_not_passed_over_when_the_log_is_cut() {
-    let (mut partitions, now) = (reading(ResetPolicy::Earliest, 0), Instant::now());
-    let Outcome::Records(records) = fetched(&mut partitions, answer(&batch(0)), now) else {
+fn offset_reset_waits_until_buffered_records_are_consumed() {
+    let mut partitions = reading(ResetPolicy::Earliest, 0);
+    let now = Instant::now();
+    let Outcome::Records(records) = fetched(&mut partitions, response(&batch(0)), now) else {
         panic!("there are records");
     };
     fetched(&mut partitions, refused(ErrorCode::OffsetOutOfRange), now);
-    assert!(asked(&partitions, now).is_none(), "it is left alone");
+    assert!(
+        asked(&partitions, now).is_none(),
+        "the partition is backing off"
+    );
     assert!(partitions.progress_of(&letters(0)).is_some());
     partitions.handle_drained(&records.progress, records.bytes.len(), false);
     let later = now + Duration::from_secs(2);
@@ -204,14 +216,14 @@ fn what_the_program_has_not_taken_is_not_passed_over_when_the_log_is_cut() {
 }
 
 #[test]
-fn records_that_were_read_and_are_gone_take_the_reader_back() {
+fn log_truncation_rewinds_the_position_or_reports_an_error() {
     let now = Instant::now();
     let diverging = |end_offset| FetchedPartition {
         diverging_epoch: Some(EpochEndOffset {
             epoch: LeaderEpoch(1),
             end_offset: Offset(end_offset),
         }),
-        ..answer(&[])
+        ..response(&[])
     };
     let mut partitions = reading(ResetPolicy::Latest, 9);
     fetched(&mut partitions, diverging(5), now);
@@ -224,9 +236,10 @@ fn records_that_were_read_and_are_gone_take_the_reader_back() {
 }
 
 #[test]
-fn what_the_program_works_on_is_not_done_when_the_same_is_fetched_again() {
-    let (mut partitions, now) = (reading(ResetPolicy::Latest, 0), Instant::now());
-    let Outcome::Records(records) = fetched(&mut partitions, answer(&batch(0)), now) else {
+fn refetch_does_not_mark_returned_records_as_processed() {
+    let mut partitions = reading(ResetPolicy::Latest, 0);
+    let now = Instant::now();
+    let Outcome::Records(records) = fetched(&mut partitions, response(&batch(0)), now) else {
         panic!("there are records");
     };
     let before = records.progress;
@@ -241,11 +254,12 @@ fn what_the_program_works_on_is_not_done_when_the_same_is_fetched_again() {
 }
 
 #[test]
-fn a_near_replica_that_nobody_knows_is_looked_for_and_the_leader_left_alone_meanwhile() {
-    let (mut partitions, now) = (reading(ResetPolicy::Latest, 0), Instant::now());
+fn unknown_preferred_replica_triggers_a_metadata_refresh_and_a_backoff() {
+    let mut partitions = reading(ResetPolicy::Latest, 0);
+    let now = Instant::now();
     let nearer = || FetchedPartition {
         preferred_read_replica: BrokerId(7),
-        ..answer(&[])
+        ..response(&[])
     };
     assert!(!partitions.fetches(&view(), now).1);
     fetched(&mut partitions, nearer(), now);
@@ -258,11 +272,12 @@ fn a_near_replica_that_nobody_knows_is_looked_for_and_the_leader_left_alone_mean
 }
 
 #[test]
-fn a_near_replica_is_read_until_it_refuses() {
-    let (mut partitions, now) = (reading(ResetPolicy::Latest, 0), Instant::now());
+fn preferred_replica_is_used_until_it_returns_an_error() {
+    let mut partitions = reading(ResetPolicy::Latest, 0);
+    let now = Instant::now();
     let nearer = FetchedPartition {
         preferred_read_replica: BrokerId(2),
-        ..answer(&[])
+        ..response(&[])
     };
     fetched(&mut partitions, nearer, now);
     assert_eq!(asked(&partitions, now).unwrap().0, 2);
@@ -271,11 +286,12 @@ fn a_near_replica_is_read_until_it_refuses() {
 }
 
 #[test]
-fn a_near_replica_that_is_behind_takes_no_reader_back() {
-    let (mut partitions, now) = (reading(ResetPolicy::Latest, 9), Instant::now());
+fn lagging_preferred_replica_does_not_rewind_the_position() {
+    let mut partitions = reading(ResetPolicy::Latest, 9);
+    let now = Instant::now();
     let nearer = FetchedPartition {
         preferred_read_replica: BrokerId(2),
-        ..answer(&[])
+        ..response(&[])
     };
     fetched(&mut partitions, nearer, now);
     let behind = FetchedPartition {
@@ -283,7 +299,7 @@ fn a_near_replica_that_is_behind_takes_no_reader_back() {
             epoch: LeaderEpoch(1),
             end_offset: Offset(5),
         }),
-        ..answer(&[])
+        ..response(&[])
     };
     fetched(&mut partitions, behind, now);
     let asked = asked(&partitions, now).unwrap();
@@ -291,17 +307,18 @@ fn a_near_replica_that_is_behind_takes_no_reader_back() {
 }
 
 #[test]
-fn what_is_paused_is_not_fetched_and_its_bytes_hold_back_nobody() {
-    let (mut partitions, now) = (reading(ResetPolicy::Latest, 0), Instant::now());
+fn paused_partition_is_not_fetched_and_does_not_count_towards_the_buffer_limit() {
+    let mut partitions = reading(ResetPolicy::Latest, 0);
+    let now = Instant::now();
     partitions.add(&[letters(1)], Start::At(Position::at(Offset(0))));
-    partitions.waiting_bytes_max = 1;
+    partitions.buffered_bytes_max = 1;
     let (fetches, _) = partitions.fetches(&view(), now);
     let asked = &fetches[&BrokerId(1)].asked[&(TOPIC, 0)];
-    partitions.handle_fetched(asked, answer(&batch(0)), now);
+    partitions.handle_fetched(asked, response(&batch(0)), now);
     let wanted = |partitions: &Partitions| -> BTreeSet<i32> {
         let (fetches, _) = partitions.fetches(&view(), now);
-        let fetches = fetches.into_values();
         fetches
+            .into_values()
             .flat_map(|fetch| fetch.wanted.into_keys().map(|(_, index)| index))
             .collect()
     };

@@ -1,25 +1,25 @@
-//! How far the program has come with a partition: written where it takes records, read where offsets are
-//! committed.
+//! Tracks the consumed, processed and committed positions of a partition. Polls update it and the
+//! actor reads it for commits.
 //!
-//! Made anew whenever reading begins somewhere, so that what was fetched before is told apart. Invariant:
-//! what is committed by itself was done before the last poll began, also when the same is fetched again.
+//! Every seek creates a new [`Progress`], which distinguishes new data from data fetched earlier.
+//! Auto-commit covers only records returned before the latest poll started, even across a refetch.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 
-/// A place between two records.
+/// A position in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Position {
     /// The offset of the next record.
     pub(super) offset: Offset,
-    /// The leader epoch of the one before; [`LeaderEpoch::NONE`] if it is not known.
+    /// The leader epoch of the previous record, or [`LeaderEpoch::NONE`] if unknown.
     pub(super) leader_epoch: LeaderEpoch,
 }
 
 impl Position {
-    /// An offset, whatever is before it.
+    /// Creates a position with an unknown leader epoch.
     pub(super) fn at(offset: Offset) -> Position {
         Position {
             offset,
@@ -28,29 +28,29 @@ impl Position {
     }
 }
 
-/// See the module.
+/// The application's progress in one partition since the last seek.
 #[derive(Debug)]
 pub(super) struct Progress {
     partition: TopicPartition,
-    /// Shared by those that go on where another one was.
+    /// Shared with the trackers that replace this one after a refetch.
     reached: Arc<Mutex<Reached>>,
     is_over: AtomicBool,
     is_paused: AtomicBool,
 }
 
-/// Copied in and out; nobody works while it is locked.
+/// The lock on this value is held only to copy positions in or out.
 #[derive(Debug, Clone, Copy)]
 struct Reached {
-    /// Behind the last record that was given to the program.
+    /// The position after the last record returned to the application.
     taken: Position,
-    /// Behind the last record that it was given by an earlier poll than the last.
+    /// The position after the last record returned before the latest poll started.
     done: Position,
-    /// What was committed by itself of it.
+    /// The last auto-committed position.
     committed: Option<Position>,
 }
 
 impl Progress {
-    /// Reading begins.
+    /// Starts tracking at `at`.
     pub(super) fn new(partition: TopicPartition, at: Position, is_paused: bool) -> Arc<Progress> {
         Arc::new(Progress {
             partition,
@@ -64,7 +64,8 @@ impl Progress {
         })
     }
 
-    /// Reading goes on from there, where the program was or before: it still works on what it was given.
+    /// Returns a tracker for a refetch from `at`, which is at or before the consumed position.
+    /// Records that the application is still processing remain unprocessed.
     pub(super) fn again(&self, at: Position, is_paused: bool) -> Arc<Progress> {
         let mut reached = self.reached();
         reached.taken = at;
@@ -83,61 +84,60 @@ impl Progress {
         self.reached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is read.
     pub(super) fn partition(&self) -> &TopicPartition {
         &self.partition
     }
 
-    /// Behind the last record that was given to the program.
+    /// Returns the position after the last record returned to the application.
     pub(super) fn taken(&self) -> Position {
         self.reached().taken
     }
 
-    /// What the program has surely done with.
+    /// Returns the position up to which the application has processed the records.
     #[cfg(test)]
     pub(super) fn done(&self) -> Position {
         self.reached().done
     }
 
-    /// The program is given everything before this position.
+    /// Marks all records before `position` as returned to the application.
     pub(super) fn take(&self, position: Position) {
         self.reached().taken = position;
     }
 
-    /// The program asks for more, and so has done with what it was given.
+    /// Marks all returned records as processed. Called when the application polls again.
     pub(super) fn finish(&self) {
         let mut reached = self.reached();
         reached.done = reached.taken;
     }
 
-    /// What is done and was not committed yet; notes that it is now.
+    /// Returns the processed position if it differs from the committed one, and marks it as
+    /// committed.
     pub(super) fn take_news(&self) -> Option<Position> {
         let mut reached = self.reached();
         let done = Some(reached.done);
         (std::mem::replace(&mut reached.committed, done) != done).then_some(reached.done)
     }
 
-    /// What was noted as committed is not.
+    /// Clears the committed position after a failed commit, so that it is committed again.
     pub(super) fn forget_committed(&self) {
         self.reached().committed = None;
     }
 
-    /// Nothing more of it is to be given: the partition is gone, or is read from elsewhere on.
+    /// Invalidates the buffered records after a seek or a revocation.
     pub(super) fn end(&self) {
         self.is_over.store(true, Ordering::Release);
     }
 
-    /// Whether that was said.
+    /// Returns whether [`Progress::end`] has been called.
     pub(super) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Acquire)
     }
 
-    /// Nothing of it is to be given for now, or again.
+    /// Pauses or resumes the delivery of buffered records.
     pub(super) fn pause(&self, is_paused: bool) {
         self.is_paused.store(is_paused, Ordering::Release);
     }
 
-    /// Whether that was said.
     pub(super) fn is_paused(&self) -> bool {
         self.is_paused.load(Ordering::Acquire)
     }

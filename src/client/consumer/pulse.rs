@@ -1,24 +1,25 @@
-//! When the program polled last (`max.poll.interval.ms`): written by polls, read by the consumer's actor.
+//! Tracks the time since the last poll, for `max.poll.interval.ms`. Polls update it and the
+//! consumer's actor reads it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// See the module.
+/// The time of the last poll, shared between threads without a lock.
 #[derive(Debug)]
 pub(super) struct Pulse {
     began: Instant,
-    /// The milliseconds from then until the last poll ended, and one; 0 while the program polls.
+    /// One plus the milliseconds from `began` to the end of the last poll, or 0 during a poll.
     rests_since: AtomicU64,
     is_missed: AtomicBool,
 }
 
-/// A poll is under way until this is dropped.
+/// A guard that marks a poll as in progress until it is dropped.
 pub(super) struct Polling<'a>(&'a Pulse);
 
 impl Pulse {
-    /// The program has not polled yet.
+    /// Creates a timer that runs from `now`.
     pub(super) fn new(now: Instant) -> Pulse {
         Pulse {
             began: now,
@@ -27,7 +28,7 @@ impl Pulse {
         }
     }
 
-    /// A poll begins.
+    /// Marks the start of a poll.
     pub(super) fn beat(&self) -> Polling<'_> {
         self.rests_since.store(0, Ordering::Relaxed);
         Polling(self)
@@ -39,25 +40,24 @@ impl Pulse {
         self.rests_since.store(since + 1, Ordering::Relaxed);
     }
 
-    /// The interval begins anew, as if a poll had just ended.
+    /// Restarts the interval as if a poll had just ended. Does nothing during a poll.
     pub(super) fn restart(&self, now: Instant) {
         if self.rests_since.load(Ordering::Relaxed) != 0 {
             self.rest(now);
         }
     }
 
-    /// Since when the program has not polled; `None` while it does.
+    /// Returns the time at which the last poll ended, or `None` during a poll.
     pub(super) fn rests_since(&self) -> Option<Instant> {
         let since = self.rests_since.load(Ordering::Relaxed).checked_sub(1)?;
         self.began.checked_add(Duration::from_millis(since))
     }
 
-    /// The group does without the program, or it is back.
+    /// Records whether the consumer is out of the group because the interval expired.
     pub(super) fn set_missed(&self, is_missed: bool) {
         self.is_missed.store(is_missed, Ordering::Relaxed);
     }
 
-    /// Whether the group does without it.
     pub(super) fn is_missed(&self) -> bool {
         self.is_missed.load(Ordering::Relaxed)
     }

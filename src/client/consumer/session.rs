@@ -1,60 +1,68 @@
-//! What a broker remembers of a consumer's fetches, so that each names only what has changed (KIP-227).
+//! The client side of incremental fetch sessions (KIP-227), in which a request lists only the
+//! partitions that changed.
 //!
-//! Told by `reading` what is to be fetched, and what became of it. Invariant: a request and what the broker
-//! remembers together name exactly the partitions that are wanted, each where it is wanted from.
+//! The actor keeps one session per broker. The broker's session state and the next request together
+//! always describe exactly the wanted partitions and their offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use milena_wire::model::{LeaderEpoch, Offset, TopicId};
 
-/// A partition on the wire.
+/// A partition as identified in a Fetch request.
 pub(super) type PartitionKey = (TopicId, i32);
 
-/// What a partition is asked for.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FetchFrom {
-    /// The next offset.
+    /// The fetch offset.
     pub(super) offset: Offset,
-    /// The leader epoch of the record before it.
+    /// The leader epoch of the last fetched record.
     pub(super) last_epoch: LeaderEpoch,
-    /// The epoch of the leader that is known.
+    /// The current leader epoch, according to the cached metadata.
     pub(super) leader_epoch: LeaderEpoch,
 }
 
-/// What one request says.
+/// The session fields of one Fetch request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SessionFetch {
-    /// The session, 0 for a new one.
+    /// The session id, or 0 to create a session.
     pub(super) id: i32,
-    /// Which of its requests this is.
+    /// The sequence number of the request within the session.
     pub(super) epoch: i32,
-    /// What is new.
+    /// The partitions that were added or changed.
     pub(super) partitions: Vec<(PartitionKey, FetchFrom)>,
-    /// What is not wanted any more.
+    /// The partitions to remove from the session.
     pub(super) forgotten: Vec<PartitionKey>,
 }
 
-/// See the module.
+/// The client's copy of one broker's fetch session.
 #[derive(Debug, Default)]
 pub(super) struct FetchSession {
     id: i32,
     epoch: i32,
-    told: BTreeMap<PartitionKey, FetchFrom>,
+    sent: BTreeMap<PartitionKey, FetchFrom>,
 }
 
 impl FetchSession {
-    /// The request that asks for all of these.
+    /// Returns the request that changes the session to `wanted`.
     pub(super) fn next(&mut self, wanted: &BTreeMap<PartitionKey, FetchFrom>) -> SessionFetch {
         if self.epoch == 0 {
-            self.told.clear();
+            self.sent.clear();
         }
-        let is_news = |(key, from): &(&PartitionKey, &FetchFrom)| self.told.get(key) != Some(from);
-        let news = wanted.iter().filter(is_news);
-        let partitions = news.map(|(key, from)| (*key, *from)).collect();
-        let told: BTreeSet<_> = self.told.keys().copied().collect();
-        let forgotten = told.into_iter().filter(|key| !wanted.contains_key(key));
-        let forgotten = forgotten.collect();
-        self.told.clone_from(wanted);
+        let is_changed =
+            |(key, from): &(&PartitionKey, &FetchFrom)| self.sent.get(key) != Some(from);
+        let partitions = wanted
+            .iter()
+            .filter(is_changed)
+            .map(|(key, from)| (*key, *from))
+            .collect();
+        let forgotten = self
+            .sent
+            .keys()
+            .copied()
+            .filter(|key| !wanted.contains_key(key))
+            .collect();
+        self.sent.clone_from(wanted);
         SessionFetch {
             id: self.id,
             epoch: self.epoch,
@@ -63,7 +71,7 @@ impl FetchSession {
         }
     }
 
-    /// The broker answered, in this session; 0 if it keeps none.
+    /// Advances the session after a response. `id` is 0 if the broker did not create a session.
     pub(super) fn answered(&mut self, id: i32) {
         (self.id, self.epoch) = match (id, self.epoch) {
             (0, _) => (0, 0),
@@ -72,12 +80,14 @@ impl FetchSession {
         };
     }
 
-    /// The broker does not know the session any more.
+    /// Resets the session after the broker has rejected or evicted it.
     pub(super) fn lost(&mut self) {
-        (self.id, self.epoch) = (0, 0);
+        self.id = 0;
+        self.epoch = 0;
     }
 
-    /// Nobody knows what the broker remembers: the next request ends the session and begins another.
+    /// Handles a request with an unknown outcome. The next request closes the session and creates a
+    /// new one.
     pub(super) fn failed(&mut self) {
         self.epoch = 0;
     }
@@ -99,51 +109,65 @@ mod tests {
         }
     }
 
-    fn said(fetch: &SessionFetch) -> (i32, i32, Vec<(PartitionKey, i64)>, Vec<PartitionKey>) {
-        let partitions = fetch.partitions.iter();
-        let partitions = partitions.map(|(key, from)| (*key, from.offset.0));
+    fn summary(fetch: &SessionFetch) -> (i32, i32, Vec<(PartitionKey, i64)>, Vec<PartitionKey>) {
+        let partitions = fetch
+            .partitions
+            .iter()
+            .map(|(key, from)| (*key, from.offset.0));
         let forgotten = fetch.forgotten.clone();
         (fetch.id, fetch.epoch, partitions.collect(), forgotten)
     }
 
     #[test]
-    fn only_what_has_changed_is_said_again() {
+    fn incremental_fetch_lists_only_changed_partitions() {
         let mut session = FetchSession::default();
         let mut wanted = BTreeMap::from([(A, from(0)), (B, from(5))]);
         let first = session.next(&wanted);
-        assert_eq!(said(&first), (0, 0, vec![(A, 0), (B, 5)], vec![]));
+        assert_eq!(summary(&first), (0, 0, vec![(A, 0), (B, 5)], vec![]));
         session.answered(9);
         wanted.insert(A, from(7));
         let second = session.next(&wanted);
-        assert_eq!(said(&second), (9, 1, vec![(A, 7)], vec![]));
+        assert_eq!(summary(&second), (9, 1, vec![(A, 7)], vec![]));
         session.answered(9);
         wanted.remove(&B);
         let third = session.next(&wanted);
-        assert_eq!(said(&third), (9, 2, vec![], vec![B]));
+        assert_eq!(summary(&third), (9, 2, vec![], vec![B]));
         session.answered(9);
         wanted.insert(B, from(5));
-        assert_eq!(said(&session.next(&wanted)), (9, 3, vec![(B, 5)], vec![]));
+        assert_eq!(
+            summary(&session.next(&wanted)),
+            (9, 3, vec![(B, 5)], vec![])
+        );
     }
 
     #[test]
-    fn after_a_failure_everything_is_said_and_the_old_session_ended() {
+    fn failure_closes_the_session_and_sends_a_full_fetch() {
         let mut session = FetchSession::default();
         let wanted = BTreeMap::from([(A, from(0))]);
         session.next(&wanted);
         session.answered(9);
         session.next(&wanted);
         session.failed();
-        assert_eq!(said(&session.next(&wanted)), (9, 0, vec![(A, 0)], vec![]));
+        assert_eq!(
+            summary(&session.next(&wanted)),
+            (9, 0, vec![(A, 0)], vec![])
+        );
         session.lost();
-        assert_eq!(said(&session.next(&wanted)), (0, 0, vec![(A, 0)], vec![]));
+        assert_eq!(
+            summary(&session.next(&wanted)),
+            (0, 0, vec![(A, 0)], vec![])
+        );
     }
 
     #[test]
-    fn a_broker_without_sessions_is_told_everything_each_time() {
+    fn every_fetch_is_full_if_the_broker_creates_no_session() {
         let mut session = FetchSession::default();
         let wanted = BTreeMap::from([(A, from(0))]);
         for _ in 0..2 {
-            assert_eq!(said(&session.next(&wanted)), (0, 0, vec![(A, 0)], vec![]));
+            assert_eq!(
+                summary(&session.next(&wanted)),
+                (0, 0, vec![(A, 0)], vec![])
+            );
             session.answered(0);
         }
     }

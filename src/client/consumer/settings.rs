@@ -1,14 +1,14 @@
-//! The keys of a consumer, with Java's names and defaults.
+//! Parses the consumer properties, which have the names and defaults of the Java client.
 
 use std::time::Duration;
 
 use crate::ClientError;
 use crate::settings::Settings;
 
-/// What a consumer is told.
+/// The validated settings of a consumer.
 #[derive(Debug, Clone)]
 pub(super) struct ConsumerSettings {
-    /// `group.id` and what belongs to it; without one there is nothing to subscribe with.
+    /// `None` without a `group.id`, in which case the consumer cannot subscribe.
     pub(super) group: Option<GroupSettings>,
     /// `auto.offset.reset`.
     pub(super) reset: ResetPolicy,
@@ -20,11 +20,10 @@ pub(super) struct ConsumerSettings {
     pub(super) creates_topics: bool,
     /// `max.poll.records`.
     pub(super) poll_records_max: usize,
-    /// How fetches are made.
     pub(super) fetch: FetchSettings,
 }
 
-/// How fetches are made.
+/// The parameters of Fetch requests.
 #[derive(Debug, Clone)]
 pub(super) struct FetchSettings {
     /// `fetch.min.bytes`.
@@ -39,18 +38,18 @@ pub(super) struct FetchSettings {
     pub(super) checks_crcs: bool,
 }
 
-/// A member of a group.
+/// The settings for group membership.
 #[derive(Debug, Clone)]
 pub(super) struct GroupSettings {
     /// `group.id`.
     pub(super) id: String,
-    /// `group.instance.id`, which makes the member a static one (KIP-345).
+    /// `group.instance.id`, which enables static membership (KIP-345).
     pub(super) instance_id: Option<String>,
     /// `group.protocol`.
     pub(super) protocol: GroupProtocol,
-    /// `partition.assignment.strategy`, the preferred one first.
+    /// `partition.assignment.strategy`, in order of preference.
     pub(super) strategies: Vec<Strategy>,
-    /// `group.remote.assignor`; the coordinator chooses without one.
+    /// `group.remote.assignor`. If unset, the coordinator chooses.
     pub(super) remote_assignor: Option<String>,
     /// `session.timeout.ms`.
     pub(super) session_timeout: Duration,
@@ -58,27 +57,28 @@ pub(super) struct GroupSettings {
     pub(super) heartbeat_interval: Duration,
     /// `max.poll.interval.ms`.
     pub(super) poll_interval_max: Duration,
-    /// `client.rack`; empty is none.
+    /// `client.rack`, or empty if unset.
     pub(super) rack: String,
 }
 
 /// `group.protocol`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GroupProtocol {
-    /// The members agree through the coordinator, and one of them assigns.
+    /// The group leader, which is one of the members, computes the assignment.
     Classic,
-    /// The coordinator assigns (KIP-848).
+    /// The coordinator computes the assignment (KIP-848).
     Consumer,
 }
 
-/// How the leader of a classic group assigns.
+/// An assignment strategy of the classic protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Strategy {
-    /// Neighbouring partitions of each topic.
+    /// Assigns a contiguous range of each topic's partitions to each member.
     Range,
-    /// One after the other.
+    /// Assigns the partitions of all topics to the members in turn.
     RoundRobin,
-    /// Equal numbers, and few moves, for which nobody else stops (KIP-429).
+    /// Balances partition counts with few moves, and without stopping unaffected partitions
+    /// (KIP-429).
     CooperativeSticky,
 }
 
@@ -89,7 +89,7 @@ impl Strategy {
         Strategy::CooperativeSticky,
     ];
 
-    /// What members call it when they join.
+    /// Returns the protocol name sent in JoinGroup.
     pub(super) fn name(self) -> &'static str {
         match self {
             Strategy::Range => "range",
@@ -98,7 +98,7 @@ impl Strategy {
         }
     }
 
-    /// Its name, or that of its class in Java.
+    /// Parses a protocol name or the name of the Java assignor class.
     fn by_name(name: &str) -> Option<Strategy> {
         let class = name.strip_prefix("org.apache.kafka.clients.consumer.");
         let name = match class {
@@ -107,30 +107,29 @@ impl Strategy {
             Some("CooperativeStickyAssignor") => "cooperative-sticky",
             _ => name,
         };
-        Strategy::ALL.into_iter().find(|one| one.name() == name)
+        Strategy::ALL.into_iter().find(|item| item.name() == name)
     }
 }
 
-/// `auto.offset.reset`: where to begin where nothing was committed, or what was is gone.
+/// `auto.offset.reset`: where to start if there is no committed offset or it is out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ResetPolicy {
     /// `latest`.
     Latest,
     /// `earliest`.
     Earliest,
-    /// `none`: the program is told.
+    /// `none`: report an error to the application.
     Tell,
-    /// `by_duration:P1DT2H`: with the records of that time until now (KIP-1106).
+    /// `by_duration:P1DT2H`: start at the records from that long ago (KIP-1106).
     ByDuration(Duration),
 }
 
 impl ConsumerSettings {
-    /// Reads them.
     pub(super) fn new(settings: &Settings) -> Result<ConsumerSettings, ClientError> {
         let group = group(settings)?;
         let commits = settings.choice("enable.auto.commit", &[("true", true), ("false", false)])?;
         if group.is_none() && commits && settings.text("enable.auto.commit").is_some() {
-            let reason = "enable.auto.commit=true needs a group.id to commit for";
+            let reason = "enable.auto.commit=true requires group.id to be set";
             return Err(ClientError::Invalid(reason.to_owned()));
         }
         let interval = settings.duration("auto.commit.interval.ms", 5_000)?;
@@ -173,7 +172,8 @@ fn group(settings: &Settings) -> Result<Option<GroupSettings>, ClientError> {
     let strategies = strategies.split(',').map(str::trim).map(|name| {
         Strategy::by_name(name).ok_or_else(|| {
             let known = Strategy::ALL.map(Strategy::name).join(", ");
-            let reason = format!("partition.assignment.strategy: `{name}` is none of {known}");
+            let reason =
+                format!("invalid partition.assignment.strategy `{name}`: expected one of {known}");
             ClientError::Invalid(reason)
         })
     });
@@ -208,12 +208,13 @@ fn reset(text: &str) -> Result<ResetPolicy, ClientError> {
     };
     found.ok_or_else(|| {
         ClientError::Invalid(format!(
-            "auto.offset.reset={text} is none of earliest, latest, none and by_duration:P1DT2H30M"
+            "invalid auto.offset.reset={text}: expected earliest, latest, none or by_duration:<ISO 8601 duration>, such as by_duration:P1DT2H30M"
         ))
     })
 }
 
-/// An ISO-8601 duration of days, hours, minutes and seconds, in lower case: `p1dt2h30m5.5s`.
+/// Parses a lower-case ISO 8601 duration of days, hours, minutes and seconds, such as
+/// `p1dt2h30m5.5s`.
 fn duration(text: &str) -> Option<Duration> {
     let text = text.strip_prefix('p')?;
     let (days, time) = match text.split_once('t') {
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_java() {
+    fn defaults_match_the_java_client() {
         let found = read(&[("group.id", "g")]).unwrap();
         assert_eq!(found.reset, ResetPolicy::Latest);
         assert_eq!(found.auto_commit, Some(Duration::from_secs(5)));
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_by_duration_is_read_as_iso_8601_has_it() {
+    fn reset_by_duration_parses_iso_8601() {
         for (text, seconds) in [
             ("P1D", 86_400.0),
             ("PT1H", 3_600.0),
@@ -285,16 +286,16 @@ mod tests {
             let expected = ResetPolicy::ByDuration(Duration::from_secs_f64(seconds));
             assert_eq!(found.unwrap().reset, expected, "{text}");
         }
-        for wrong in [
+        for invalid in [
             "P", "PT", "1D", "P1H", "PT1D", "P-1D", "PT1.5H", "P1", "PT5",
         ] {
-            let error = read(&[("auto.offset.reset", &format!("by_duration:{wrong}"))]);
-            assert!(error.unwrap_err().contains("earliest"), "{wrong}");
+            let error = read(&[("auto.offset.reset", &format!("by_duration:{invalid}"))]);
+            assert!(error.unwrap_err().contains("earliest"), "{invalid}");
         }
     }
 
     #[test]
-    fn what_cannot_be_names_its_key() {
+    fn error_for_an_invalid_value_names_the_key() {
         for (key, value) in [
             ("auto.offset.reset", "smallest"),
             ("partition.assignment.strategy", "best"),

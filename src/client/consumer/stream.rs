@@ -1,4 +1,4 @@
-//! The records of a consumer one after the other.
+//! A `Stream` adapter that yields a consumer's records one at a time.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -11,12 +11,13 @@ use milena_wire::record::ConsumerRecord;
 
 type Filling = Pin<Box<dyn Future<Output = Result<Vec<ConsumerRecord>, ClientError>> + Send>>;
 
-/// All records that a consumer gets, as soon as they come; it ends when the consumer is closed. Behind an
-/// error it goes on.
+/// A stream of a consumer's records. It continues after an error and ends when the consumer is
+/// closed.
 ///
-/// Each record is its own poll: when the next one is asked for, the program has done with the last, and
-/// [`Consumer::commit`] commits those that were given and no other. It is a [`Stream`], for whoever likes
-/// the combinators of the `futures` crate; [`Self::next`] needs no other crate.
+/// Each record counts as one poll: requesting the next record marks the previous one as processed,
+/// and [`Consumer::commit`] commits exactly the records yielded so far. The type implements
+/// [`Stream`] for use with the combinators of the `futures` crate; [`Self::next`] works without
+/// that crate.
 ///
 /// ```
 /// # use milena::broker::{Broker, Environment};
@@ -39,13 +40,14 @@ type Filling = Pin<Box<dyn Future<Output = Result<Vec<ConsumerRecord>, ClientErr
 /// ```
 pub struct ConsumerStream {
     consumer: Consumer,
-    /// The next record, as far as there is one.
+    /// Holds the next record, if there is one.
     records: Vec<ConsumerRecord>,
     filling: Option<Filling>,
 }
 
 impl Consumer {
-    /// Its records one after the other. While they are read nobody else may poll.
+    /// Returns a stream of this consumer's records. No other task may poll while the stream is
+    /// being read.
     pub fn stream(&self) -> ConsumerStream {
         ConsumerStream {
             consumer: self.clone(),
@@ -54,7 +56,7 @@ impl Consumer {
         }
     }
 
-    /// Takes a record that is here, unless there is something else to be said before.
+    /// Takes one buffered record, unless a rebalance or an error must be handled first.
     fn take_one(&self, records: &mut Vec<ConsumerRecord>) -> Result<(), ClientError> {
         let mut intake = self.intake()?;
         let _polling = self.beat();
@@ -68,10 +70,10 @@ impl Consumer {
 }
 
 impl ConsumerStream {
-    /// The next record; `None` when the consumer is closed. Nothing is lost when the future is dropped
-    /// before it is done.
+    /// Returns the next record, or `None` once the consumer is closed. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<ConsumerRecord, ClientError>> {
-        // What waits for records stays here when this is dropped, and is no poll then.
+        // `filling` outlives a cancelled call. This guard ends the poll on cancellation, so that
+        // the leftover future does not count as polling.
         let consumer = self.consumer.clone();
         let _polling = consumer.beat();
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await

@@ -1,9 +1,9 @@
-//! Where records become batches, on the threads of whoever sends them.
+//! The record accumulator, which collects records into batches on the callers' threads.
 //!
-//! Shared by all clones of a producer and its actor. A record is written into the open batch of its
-//! partition under that partition's lock; the actor hears of batches, never of records. Invariants:
-//! records of one thread for one partition stay in their order, and what waits here has no more than
-//! `buffer.memory`.
+//! It is shared by all clones of a producer and by its actor. A record is appended to its
+//! partition's open batch under that partition's lock, and the actor is notified per batch, not per
+//! record. Records from one thread to one partition keep their order, and buffered data is limited
+//! by `buffer.memory`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize, Ordering};
@@ -22,9 +22,9 @@ use super::topic::{Partition, Topic};
 use crate::ClientError;
 use milena_wire::record::BatchBuilder;
 
-/// What the actor has to know of.
+/// An event for the actor.
 pub(super) enum News {
-    /// A batch was begun; it may wait for more records until it is due.
+    /// A batch was opened. It may wait for more records until `due`.
     Opened {
         partition: Arc<Partition>,
         number: u64,
@@ -36,38 +36,39 @@ pub(super) enum News {
         partition: Arc<Partition>,
         batch: Batch,
     },
-    /// A record waits with this topic.
+    /// A record was parked on this topic.
     Parked(Arc<Topic>),
 }
 
-/// Why a record is in no batch.
+/// The reason why a record could not be appended to a batch.
 enum Unplaced {
-    /// The partition is not known.
+    /// The partition's metadata is missing.
     Unknown,
-    /// `buffer.memory` is used up.
+    /// `buffer.memory` is exhausted.
     NoRoom,
-    /// Another partition is due.
-    Elsewhere,
-    /// It cannot be sent.
+    /// The sticky partitioner must switch to another partition first.
+    SwitchPartition,
+    /// The record can never be sent.
     Never(ClientError),
 }
 
-/// See the module.
+/// The open batches and the memory budget of a producer.
 pub(super) struct Accumulator {
     pub(super) settings: ProducerSettings,
     partitioning: Partitioning,
     topics: ArcSwap<BTreeMap<Arc<str>, Arc<Topic>>>,
-    /// Bytes of `buffer.memory` that are left. Less than none while records that waited get batches.
+    /// The free bytes of `buffer.memory`. Can be negative while parked records are moved into
+    /// batches.
     room: AtomicIsize,
-    /// Why nothing may be sent now.
+    /// The error with which new records are currently rejected.
     refusal: Mutex<Option<ClientError>>,
     is_refusing: AtomicBool,
     news: Mutex<Vec<News>>,
-    /// Whether the actor wants to be called when there is news.
+    /// Whether the actor must be woken for the next event.
     is_listening: AtomicBool,
-    /// The next number of a batch, or of a record that is parked.
+    /// The sequence that orders all batches and parked records.
     next_number: AtomicU64,
-    places: AtomicUsize,
+    next_slot: AtomicUsize,
     random: AtomicU64,
     failures: Arc<Mutex<Failures>>,
 }
@@ -88,13 +89,13 @@ impl Accumulator {
             news: Mutex::default(),
             is_listening: AtomicBool::new(true),
             next_number: AtomicU64::new(0),
-            places: AtomicUsize::new(0),
+            next_slot: AtomicUsize::new(0),
             random: AtomicU64::new(random | 1),
             failures: Arc::default(),
         }
     }
 
-    /// Takes a record. Also says whether the actor has news that it may not have heard of.
+    /// Accepts a record. Also returns whether the actor may need to be woken.
     pub(super) fn send(
         &self,
         (topic, partition): (&str, Option<i32>),
@@ -103,21 +104,22 @@ impl Accumulator {
     ) -> (Delivery, bool) {
         let bytes = record.bytes_max();
         if let Some(error) = self.refusal() {
-            // Who closes a producer takes records from its transaction; others come before or after it.
+            // A record rejected by `close` is missing from the open transaction. Other rejected
+            // records fall between transactions.
             let belongs = error == ClientError::Closed;
             lock(&self.failures).note(&error, belongs);
             return (failed(error, callback), false);
         }
-        if let Some(error) = self.objection(bytes) {
+        if let Some(error) = self.check_size(bytes) {
             return (self.fail(error, callback), false);
         }
-        let (topics, made);
-        topics = self.topics.load();
+        let topics = self.topics.load();
+        let created;
         let topic = match topics.get(topic) {
             Some(topic) => topic,
             None => {
-                made = self.make_topic(topic);
-                &made
+                created = self.create_topic(topic);
+                &created
             }
         };
         if !topic.has_parked.load(Ordering::Acquire) {
@@ -131,7 +133,7 @@ impl Accumulator {
         (parked, true)
     }
 
-    /// Tells that a record was not taken.
+    /// Records a failure and returns a failed [`Delivery`].
     fn fail(&self, error: ClientError, callback: Option<Callback>) -> Delivery {
         self.note_failure(&error);
         failed(error, callback)
@@ -142,7 +144,7 @@ impl Accumulator {
         is_refusing.then(|| lock(&self.refusal).clone()).flatten()
     }
 
-    fn objection(&self, bytes: usize) -> Option<ClientError> {
+    fn check_size(&self, bytes: usize) -> Option<ClientError> {
         let settings = &self.settings;
         let limits = [
             ("max.request.size", settings.max_request_size),
@@ -153,17 +155,17 @@ impl Accumulator {
         Some(ClientError::Invalid(error))
     }
 
-    /// From now on all records are refused for this reason, or none.
+    /// Rejects all further records with `reason`, or accepts them again if it is `None`.
     pub(super) fn refuse(&self, reason: Option<ClientError>) {
         let mut refusal = lock(&self.refusal);
-        // A producer that is closed stays closed.
+        // A closed producer stays closed.
         if !matches!(*refusal, Some(ClientError::Closed)) {
             self.is_refusing.store(reason.is_some(), Ordering::Release);
             *refusal = reason;
         }
     }
 
-    fn make_topic(&self, name: &str) -> Arc<Topic> {
+    fn create_topic(&self, name: &str) -> Arc<Topic> {
         let topic = Arc::new(Topic::new(name, Arc::clone(&self.failures)));
         self.topics.rcu(|topics| {
             let mut topics = BTreeMap::clone(topics);
@@ -175,12 +177,13 @@ impl Accumulator {
         topics.get(name).map_or(topic, Arc::clone)
     }
 
-    /// The topics that were sent to.
+    /// Returns the topics that the producer has sent to.
     pub(super) fn topics(&self) -> Arc<BTreeMap<Arc<str>, Arc<Topic>>> {
         self.topics.load_full()
     }
 
-    /// Puts a record into a batch. One that `has_room` already gets a new one in any case.
+    /// Appends a record to a batch. If it has already reserved memory (`has_room`), a new batch is
+    /// opened even if that exceeds `buffer.memory`.
     fn place(
         &self,
         (topic, partition): (&Topic, Option<i32>),
@@ -205,9 +208,9 @@ impl Accumulator {
         let share = self.settings.batch_size;
         loop {
             let partition = &partitions[topic.sticky.current(partitions.len())];
-            let goes_on = || topic.sticky.is_used_up(bytes, share);
-            match self.append(partition, record, bytes, callback, has_room, goes_on) {
-                Err(Unplaced::Elsewhere) => topic.sticky.go_on(&partitions, self.random()),
+            let should_switch = || topic.sticky.is_used_up(bytes, share);
+            match self.append(partition, record, bytes, callback, has_room, should_switch) {
+                Err(Unplaced::SwitchPartition) => topic.sticky.go_on(&partitions, self.random()),
                 placed => {
                     topic.sticky.add(bytes);
                     return placed;
@@ -216,7 +219,8 @@ impl Accumulator {
         }
     }
 
-    /// The partition of a record that has none of its own; None if any will do.
+    /// Chooses the partition for a record without an explicit one. `None` leaves the choice to the
+    /// sticky partitioner.
     fn choose(
         &self,
         topic: &Topic,
@@ -231,7 +235,7 @@ impl Accumulator {
                 let turn = topic.turn.fetch_add(1, Ordering::Relaxed);
                 Ok(Some(turn % partitions))
             }
-            Partitioning::Own(own) => {
+            Partitioning::Custom(own) => {
                 let count = i32::try_from(partitions).unwrap_or(i32::MAX);
                 let chosen = own.partition(&topic.name, record.key, record.value, count);
                 let Some(chosen) = chosen else {
@@ -239,13 +243,13 @@ impl Accumulator {
                 };
                 let index = usize::try_from(chosen).ok();
                 let index = index.filter(|index| *index < partitions);
-                let wrong = || {
+                let invalid = || {
                     let name = &topic.name;
                     ClientError::Invalid(format!(
-                        "the partitioner chose partition {chosen} of {name}, which has {partitions}"
+                        "the partitioner chose partition {chosen} of {name}, which has {partitions} partitions"
                     ))
                 };
-                index.map(Some).ok_or_else(|| Unplaced::Never(wrong()))
+                index.map(Some).ok_or_else(|| Unplaced::Never(invalid()))
             }
         }
     }
@@ -259,7 +263,8 @@ impl Accumulator {
         random
     }
 
-    /// Puts a record into a partition's open batch, or into a new one unless the record is to go on.
+    /// Appends a record to the partition's open batch. If it does not fit, opens a new batch unless
+    /// `should_switch` requests a partition switch.
     fn append(
         &self,
         partition: &Arc<Partition>,
@@ -267,7 +272,7 @@ impl Accumulator {
         bytes: usize,
         callback: &mut Option<Callback>,
         has_room: bool,
-        goes_on: impl FnOnce() -> bool,
+        should_switch: impl FnOnce() -> bool,
     ) -> Result<(Ticket, bool), Unplaced> {
         let mut open = lock(&partition.open);
         let batch = open.as_mut();
@@ -280,8 +285,8 @@ impl Accumulator {
             let batch = full.close();
             lock(&self.news).push(News::Closed { partition, batch });
         }
-        if goes_on() {
-            return Err(Unplaced::Elsewhere);
+        if should_switch() {
+            return Err(Unplaced::SwitchPartition);
         }
         let reserved = bytes.max(self.settings.batch_size);
         if !self.take_room(reserved, has_room) {
@@ -296,7 +301,7 @@ impl Accumulator {
             .ok_or_else(|| Unplaced::Never(too_many()))
     }
 
-    /// Begins a batch that has this room.
+    /// Opens a batch with `reserved` bytes of capacity.
     fn open(&self, partition: &Arc<Partition>, reserved: usize) -> OpenBatch {
         let settings = &self.settings;
         let mut builder = BatchBuilder::with_capacity(reserved).codec(settings.codec);
@@ -323,7 +328,7 @@ impl Accumulator {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A number above those of everything that was sent so far.
+    /// Returns a sequence number greater than that of every batch and parked record so far.
     pub(super) fn number_of_now(&self) -> u64 {
         self.next_number.load(Ordering::Relaxed)
     }
@@ -335,12 +340,12 @@ impl Accumulator {
         self.room.fetch_update(order, order, take).is_ok()
     }
 
-    /// What was taken is free again.
+    /// Returns reserved bytes to `buffer.memory`.
     pub(super) fn give_back_room(&self, bytes: usize) {
         self.room.fetch_add(bytes.cast_signed(), Ordering::Relaxed);
     }
 
-    /// Whether another batch has room, or so many parts of 8 of all there is.
+    /// Returns whether the free memory covers both one batch and `eighths`/8 of `buffer.memory`.
     pub(super) fn has_room(&self, eighths: usize) -> bool {
         let settings = &self.settings;
         let needed = (settings.buffer_memory / 8 * eighths).max(settings.batch_size);
@@ -349,7 +354,7 @@ impl Accumulator {
     }
 }
 
-/// Records that wait for a place.
+/// Parked records.
 impl Accumulator {
     fn park(
         &self,
@@ -381,9 +386,10 @@ impl Accumulator {
         Delivery::parked(ParkedDelivery(waiting))
     }
 
-    /// Finds places for what waits with a topic, as far as there are any. `error` is why the topic has no
-    /// partitions, if it never will; what waits for too long is told `last`, if something else is known.
-    /// Whether what still waits needs to know more of the topic.
+    /// Moves a topic's parked records into batches, in order, until one must keep waiting.
+    ///
+    /// With `error`, all of them fail. A record that has waited too long for metadata fails with
+    /// `last`, if given. Returns whether the remaining records need a metadata refresh.
     pub(super) fn place_parked(
         &self,
         topic: &Topic,
@@ -391,7 +397,7 @@ impl Accumulator {
         error: Option<&ClientError>,
         last: Option<&ClientError>,
     ) -> bool {
-        let mut told: Vec<Told> = Vec::new();
+        let mut notifications: Vec<Told> = Vec::new();
         let mut is_unknown = false;
         let mut parked = lock(&topic.parked);
         while let Some(first) = parked.front() {
@@ -413,13 +419,13 @@ impl Accumulator {
                     Err(_) => Some(Err(last.cloned().unwrap_or_else(|| unknown(topic)))),
                 }
             });
-            let Some(one) = placed else {
+            let Some(notification) = placed else {
                 break;
             };
-            if let Some(error) = one.error() {
+            if let Some(error) = notification.error() {
                 self.note_failure(error);
             }
-            told.push(one);
+            notifications.push(notification);
             self.give_back_room(first.reserved);
             parked.pop_front();
         }
@@ -427,7 +433,7 @@ impl Accumulator {
             topic.has_parked.store(false, Ordering::Release);
         }
         drop(parked);
-        told.into_iter().for_each(Told::tell);
+        notifications.into_iter().for_each(Told::tell);
         is_unknown
     }
 }
@@ -441,57 +447,60 @@ fn failed(error: ClientError, callback: Option<Callback>) -> Delivery {
 
 fn unknown(topic: &Topic) -> ClientError {
     let name = &topic.name;
-    ClientError::Unreachable(format!("nobody told the partitions of {name} in time"))
+    ClientError::Unreachable(format!(
+        "timed out waiting for the metadata of topic {name} (max.block.ms)"
+    ))
 }
 
-/// What the actor hears.
+/// The interface to the actor.
 impl Accumulator {
-    /// What is told when there is none in time.
+    /// Returns the error for a record that found no buffer space.
     pub(super) fn no_room(&self) -> ClientError {
         let bytes = self.settings.buffer_memory;
         ClientError::Unreachable(format!(
-            "there is no room in buffer.memory={bytes}: records come faster than brokers take them"
+            "buffer.memory={bytes} is exhausted: records are produced faster than the brokers accept them"
         ))
     }
 
-    /// The news since it last asked.
+    /// Takes the pending events.
     pub(super) fn take_news(&self) -> Vec<News> {
         std::mem::take(&mut lock(&self.news))
     }
 
-    /// Wants to be called from now on; false if there is news already.
+    /// Requests a wake-up for the next event. Returns `false` if events are already pending.
     pub(super) fn listen(&self) -> bool {
         self.is_listening.store(true, Ordering::SeqCst);
         lock(&self.news).is_empty()
     }
 
-    /// Whether the actor wants to be called now, which it is then.
+    /// Returns whether the caller must wake the actor, and clears the request.
     pub(super) fn call(&self) -> bool {
         self.is_listening.swap(false, Ordering::SeqCst)
     }
 
-    /// Remembers a failure until somebody flushes, and until the transaction ends.
+    /// Records a failure for the next flush and for the current transaction.
     pub(super) fn note_failure(&self, error: &ClientError) {
         lock(&self.failures).note(error, true);
     }
 
-    /// The first failure since this was asked last.
+    /// Takes the first failure since the last flush.
     pub(super) fn take_failure(&self) -> Option<ClientError> {
         lock(&self.failures).since_flush.take()
     }
 
-    /// The first failure in the transaction since this was asked last.
+    /// Takes the first failure in the current transaction.
     pub(super) fn take_lost(&self) -> Option<ClientError> {
         lock(&self.failures).in_transaction.take()
     }
 
-    /// The cluster says how many partitions a topic has, and which of them have leaders.
+    /// Applies a topic's metadata. `leaders` has one entry per partition, which is `true` if it has
+    /// a leader.
     pub(super) fn learn(&self, topic: &Topic, leaders: &[bool]) {
         let known = topic.partitions.load();
         let partition = |index: usize| match known.get(index) {
             Some(known) => Arc::clone(known),
             None => {
-                let place = self.places.fetch_add(1, Ordering::Relaxed);
+                let place = self.next_slot.fetch_add(1, Ordering::Relaxed);
                 let index = i32::try_from(index).unwrap_or(i32::MAX);
                 Arc::new(Partition::new(Arc::clone(&topic.name), index, place))
             }

@@ -1,8 +1,9 @@
-//! The producer's actor: the clock, the timers and the connections around the machines.
+//! The producer's actor, which performs the I/O and runs the timers for the [`Sender`] state
+//! machine.
 //!
-//! Lives on the client's thread, one for each producer. Callers wake it when there are batches, never for a
-//! record. Invariant: it lives until everything that was sent is done, also when nobody holds the producer
-//! any more.
+//! There is one per producer, on the client thread. Callers wake it per batch, not per record. It
+//! keeps running until every record has an outcome, even after the last `Producer` handle is
+//! dropped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,59 +32,59 @@ use milena_wire::protocol::messages::InitProducerIdRequest;
 use milena_wire::protocol::produce::OutboundProduce;
 use milena_wire::record::Codec;
 
-/// The versions of Produce in which batches of this format can be sent; zstd came later (KIP-110).
+/// The Produce versions that support v2 record batches. zstd requires version 7 (KIP-110).
 const PRODUCE_VERSIONS: (i16, i16) = (3, 13);
 const FIRST_WITH_ZSTD: i16 = 7;
 const LAST_WITH_NAMES: i16 = 12;
-/// Since this version a batch adds its partition to the transaction (KIP-890).
+/// From this version, Produce implicitly adds the partition to the transaction (KIP-890).
 const FIRST_TO_ADD_PARTITIONS: i16 = 12;
 
-/// What the owner's end asks for.
+/// A command from a `Producer` handle.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) enum Order {
-    /// There is news.
+    /// The accumulator has events.
     Look,
-    /// Tell when everything that was sent until now is done.
+    /// Reply when all records sent so far have an outcome.
     Flush(oneshot::Sender<()>),
-    /// Tell when there is room for more.
+    /// Reply when buffer space is available.
     AwaitRoom(oneshot::Sender<Result<(), ClientError>>),
-    /// Give up what is not in flight, and tell when nothing is left.
+    /// Fail all batches that are not in flight, and reply when none remain.
     Abandon(oneshot::Sender<()>),
-    /// Batches are those of this producer from now on, by these rules.
+    /// Use this producer id, epoch and transaction protocol for subsequent batches.
     GoOnAs(Identity, Protocol, oneshot::Sender<()>),
-    /// Do something with the connections.
+    /// Run a task with the producer's connections.
     Run(Task),
-    /// Nobody holds the producer any more.
+    /// The last `Producer` handle was dropped.
     Leave,
 }
 
-/// Something to be done with the connections.
+/// An operation to run with the producer's connections.
 pub(super) type Task = Box<dyn FnOnce(Cluster) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// Somebody waits until everything that was sent before is done.
+/// A pending flush.
 struct Flush {
-    /// Records that are parked and have a lower number get batches first.
+    /// The flush first waits until all parked records with a lower number are in batches.
     parked: u64,
-    /// Then all batches below this are done.
+    /// It then waits until all batches with a lower number have completed.
     batches: Option<u64>,
     told: oneshot::Sender<()>,
 }
 
-/// See the module.
+/// The background half of a `Producer`.
 pub(super) struct ProducerActor {
     pub(super) accumulator: Arc<Accumulator>,
     pub(super) cluster: Cluster,
     pub(super) sender: Sender,
     pub(super) metadata: Metadata,
-    /// Topics with records that wait for a place.
+    /// The topics that have parked records.
     pub(super) parked: BTreeMap<Arc<str>, Arc<Topic>>,
-    /// If the producer has a `transactional.id`.
+    /// Set if the producer has a `transactional.id`.
     pub(super) transactions: Option<Arc<Transactions>>,
     pub(super) is_adding_partitions: bool,
-    is_asking_identity: bool,
+    is_requesting_producer_id: bool,
     flushes: Vec<Flush>,
-    awaiting_room: Vec<(Instant, oneshot::Sender<Result<(), ClientError>>)>,
+    memory_waiters: Vec<(Instant, oneshot::Sender<Result<(), ClientError>>)>,
     timer: Option<(Instant, SpawnHandle)>,
     is_left: bool,
 }
@@ -105,7 +106,7 @@ impl Handler<Order> for ProducerActor {
             }
             Order::GoOnAs(identity, protocol, told) => {
                 self.sender.go_on_as(identity, protocol);
-                // Nobody may wait any more.
+                // The caller may have stopped waiting.
                 let _ = told.send(());
             }
             Order::Run(task) => {
@@ -113,7 +114,7 @@ impl Handler<Order> for ProducerActor {
             }
             Order::AwaitRoom(told) => {
                 let due = Instant::now() + self.accumulator.settings.max_block;
-                self.awaiting_room.push((due, told));
+                self.memory_waiters.push((due, told));
             }
             Order::Leave => self.is_left = true,
         }
@@ -127,7 +128,8 @@ impl ProducerActor {
         transactions: Option<Arc<Transactions>>,
         cluster: Cluster,
     ) -> ProducerActor {
-        let (own, common) = (&accumulator.settings, cluster.settings());
+        let own = &accumulator.settings;
+        let common = cluster.settings();
         let rules = Rules {
             retries: own.retries,
             backoff: common.retry_backoff,
@@ -148,19 +150,19 @@ impl ProducerActor {
             parked: BTreeMap::new(),
             transactions,
             is_adding_partitions: false,
-            is_asking_identity: false,
+            is_requesting_producer_id: false,
             flushes: Vec::new(),
-            awaiting_room: Vec::new(),
+            memory_waiters: Vec::new(),
             timer: None,
             is_left: false,
         }
     }
 
-    /// Does everything that can be done now.
+    /// Performs all work that is due and resets the timer.
     pub(super) fn run(&mut self, ctx: &mut Context<Self>) {
         loop {
             let now = Instant::now();
-            self.tell_finished();
+            self.complete_batches();
             for news in self.accumulator.take_news() {
                 match news {
                     News::Parked(topic) => {
@@ -169,7 +171,7 @@ impl ProducerActor {
                     news => self.sender.note(news),
                 }
             }
-            // What gets a batch here is news in the next round.
+            // Batches opened here are picked up as events in the next iteration.
             self.place_parked(now);
             self.hurry();
             self.send(now, ctx);
@@ -182,8 +184,8 @@ impl ProducerActor {
                 break;
             }
         }
-        self.tell_flushed();
-        self.tell_room();
+        self.complete_flushes();
+        self.complete_memory_waiters();
         self.set_timer(ctx);
     }
 
@@ -195,9 +197,10 @@ impl ProducerActor {
         });
     }
 
-    /// Gives up the records of a transaction that is aborted.
+    /// Fails the unsent records of an aborted transaction.
     fn abandon(&mut self) {
-        let error = ClientError::MustAbort("it was aborted".to_owned());
+        let error =
+            ClientError::MustAbort("the record was discarded by abort_transaction".to_owned());
         let now = Instant::now();
         for news in self.accumulator.take_news() {
             match news {
@@ -215,7 +218,7 @@ impl ProducerActor {
         self.sender.abandon(&error);
     }
 
-    fn tell_finished(&mut self) {
+    fn complete_batches(&mut self) {
         for finished in self.sender.take_finished() {
             self.accumulator.give_back_room(finished.reports.reserved);
             if let Err(error) = &finished.result {
@@ -225,7 +228,7 @@ impl ProducerActor {
         }
     }
 
-    /// Batches that somebody flushes wait for no more records.
+    /// Ends the linger time of the batches that a flush is waiting for.
     fn hurry(&mut self) {
         for flush in &mut self.flushes {
             let mut parked = self.parked.values();
@@ -234,35 +237,37 @@ impl ProducerActor {
                 flush.batches = Some(self.accumulator.number_of_now());
             }
         }
-        let below = match self.is_left {
-            true => Some(u64::MAX),
-            false => self.flushes.iter().filter_map(|flush| flush.batches).max(),
+        let below = if self.is_left {
+            Some(u64::MAX)
+        } else {
+            self.flushes.iter().filter_map(|flush| flush.batches).max()
         };
         if let Some(below) = below {
             self.sender.hurry(below);
         }
     }
 
-    fn tell_flushed(&mut self) {
+    fn complete_flushes(&mut self) {
         let first = self.sender.first_unfinished().unwrap_or(u64::MAX);
         let is_done = |flush: &mut Flush| flush.batches.is_some_and(|below| below <= first);
         for flush in self.flushes.extract_if(.., is_done) {
-            // Nobody may wait any more.
+            // The caller may have stopped waiting.
             let _ = flush.told.send(());
         }
     }
 
-    fn tell_room(&mut self) {
-        if self.awaiting_room.is_empty() {
+    fn complete_memory_waiters(&mut self) {
+        if self.memory_waiters.is_empty() {
             return;
         }
         let now = Instant::now();
         let has_room = self.accumulator.has_room(2) && self.parked.is_empty();
-        let is_told = |(due, _): &mut (Instant, _)| has_room || *due <= now;
-        for (_, told) in self.awaiting_room.extract_if(.., is_told) {
-            let room = match has_room {
-                true => Ok(()),
-                false => Err(self.accumulator.no_room()),
+        let is_done = |(due, _): &mut (Instant, _)| has_room || *due <= now;
+        for (_, told) in self.memory_waiters.extract_if(.., is_done) {
+            let room = if has_room {
+                Ok(())
+            } else {
+                Err(self.accumulator.no_room())
             };
             let _ = told.send(room);
         }
@@ -271,12 +276,13 @@ impl ProducerActor {
     fn set_timer(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
         let parked = self.parked.values().filter_map(|topic| topic.parked_due());
-        let room = self.awaiting_room.iter().map(|(due, _)| *due);
+        let room = self.memory_waiters.iter().map(|(due, _)| *due);
         let sender = self.sender.next_deadline(now).into_iter();
         let metadata = self.metadata.next_deadline(self.is_left);
         let next = sender.chain(metadata).chain(parked).chain(room).min();
         if let Some((due, timer)) = self.timer {
-            // One that comes too early does no harm, unless it keeps alive what is done.
+            // An early timer is harmless. It is cancelled only if nothing is due, because it would
+            // keep the actor alive.
             if next.is_some_and(|next| next >= due) {
                 return;
             }
@@ -293,7 +299,7 @@ impl ProducerActor {
     }
 }
 
-/// Requests and answers.
+/// Requests and responses.
 impl ProducerActor {
     fn send(&mut self, now: Instant, ctx: &mut Context<Self>) {
         let next = {
@@ -307,7 +313,7 @@ impl ProducerActor {
         self.metadata.want(next.leaderless);
         self.add_partitions(next.to_be_added, ctx);
         if next.needs_identity && self.transactions.is_none() {
-            self.ask_identity(ctx);
+            self.request_producer_id(ctx);
         }
         for request in next.requests {
             self.dispatch(request, ctx);
@@ -328,27 +334,31 @@ impl ProducerActor {
             bytes,
             body: Box::new(move |version| body.encode(version)),
         };
-        let is_answered = self.accumulator.settings.acks != 0;
-        // It takes its place on the connection now: the order of requests is that of sequences.
-        let call = connector.map(|connector| match is_answered {
-            true => Call::Answered(connector.send_encoded(encoded, request.timeout)),
-            false => Call::Unanswered(connector.send_unanswered(encoded, request.timeout)),
+        let expects_response = self.accumulator.settings.acks != 0;
+        // Enqueue the request synchronously, so that requests reach the connection in sequence
+        // order.
+        let call = connector.map(|connector| {
+            if expects_response {
+                Call::WithResponse(connector.send_encoded(encoded, request.timeout))
+            } else {
+                Call::WithoutResponse(connector.send_unanswered(encoded, request.timeout))
+            }
         });
         let call = async {
             match call? {
-                Call::Answered(call) => call.await,
-                Call::Unanswered(call) => call.await,
+                Call::WithResponse(call) => call.await,
+                Call::WithoutResponse(call) => call.await,
             }
         };
         let keys = request.batches.into_iter().map(|(key, _)| key).collect();
-        let call = call.into_actor(self).map(move |answer, actor, ctx| {
-            actor.answered(broker, keys, answer);
+        let call = call.into_actor(self).map(move |response, actor, ctx| {
+            actor.answered(broker, keys, response);
             actor.run(ctx);
         });
         ctx.spawn(call);
     }
 
-    /// The request, and the versions in which it can be sent.
+    /// Builds a Produce request and returns it with the range of versions that can carry it.
     fn produce(&self, batches: &[(BatchKey, Bytes)]) -> (OutboundProduce, (i16, i16)) {
         let settings = &self.accumulator.settings;
         let timeout = self.cluster.settings().request_timeout.as_millis();
@@ -378,26 +388,26 @@ impl ProducerActor {
         &mut self,
         broker: milena_wire::model::BrokerId,
         keys: Vec<BatchKey>,
-        answer: Result<EncodedAnswer, CallError>,
+        response: Result<EncodedAnswer, CallError>,
     ) {
-        if answer.is_err() {
-            // Perhaps somebody else leads by now.
+        if response.is_err() {
+            // The leaders may have changed.
             let topics = keys.iter().map(|key| Arc::clone(&key.partition.topic));
             self.metadata.want(topics.collect());
         }
         let answers = self
             .cluster
-            .change_view(|view| answers::read(keys, answer, view));
+            .change_view(|view| answers::read(keys, response, view));
         self.sender.answered(broker, answers, Instant::now());
     }
 
-    /// Asks for a producer id, once at a time.
-    fn ask_identity(&mut self, ctx: &mut Context<Self>) {
-        if std::mem::replace(&mut self.is_asking_identity, true) {
+    /// Requests a producer id, unless such a request is already in flight.
+    fn request_producer_id(&mut self, ctx: &mut Context<Self>) {
+        if std::mem::replace(&mut self.is_requesting_producer_id, true) {
             return;
         }
         let cluster = self.cluster.clone();
-        let asked = async move {
+        let requested = async move {
             let deadline = Instant::now() + cluster.settings().api_timeout;
             let mut retry = cluster.retry(deadline);
             loop {
@@ -406,21 +416,21 @@ impl ProducerActor {
                         transactional_id: None
                     })
                 };
-                let answer = cluster.ask_any(deadline, request).await?;
-                match ClientError::of_answer(answer.error_code, None) {
+                let response = cluster.ask_any(deadline, request).await?;
+                match ClientError::of_answer(response.error_code, None) {
                     Err(error) if error.is_retriable() && retry.wait().await => {}
                     Err(error) => return Err(error),
                     Ok(()) => {
                         return Ok(Identity {
-                            id: ProducerId(answer.producer_id),
-                            epoch: ProducerEpoch(answer.producer_epoch),
+                            id: ProducerId(response.producer_id),
+                            epoch: ProducerEpoch(response.producer_epoch),
                         });
                     }
                 }
             }
         };
-        ctx.spawn(asked.into_actor(self).map(|identity, actor, ctx| {
-            actor.is_asking_identity = false;
+        ctx.spawn(requested.into_actor(self).map(|identity, actor, ctx| {
+            actor.is_requesting_producer_id = false;
             match identity {
                 Ok(identity) => actor.sender.set_identity(identity),
                 Err(error) => actor.sender.abandon(&error),
@@ -431,6 +441,6 @@ impl ProducerActor {
 }
 
 enum Call<A, B> {
-    Answered(A),
-    Unanswered(B),
+    WithResponse(A),
+    WithoutResponse(B),
 }

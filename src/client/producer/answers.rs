@@ -1,4 +1,4 @@
-//! Requests to Produce put together, and their answers taken apart.
+//! Builds the topic list of a Produce request, and splits its response into one result per batch.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use milena_wire::protocol::messages::produce_response::{
 use milena_wire::protocol::messages::{ProduceResponse, model_uuid};
 use milena_wire::protocol::produce::OutboundTopic;
 
-/// The batches of a request by topic, and whether each topic has an id.
+/// Groups batches by topic. Also returns whether every topic has a known id.
 pub(super) fn by_topic(
     batches: &[(BatchKey, Bytes)],
     view: &ClusterView,
@@ -42,19 +42,20 @@ pub(super) fn by_topic(
     (topics, have_ids)
 }
 
-/// What an answer says to each batch. Notes the leaders that it names.
+/// Returns the result of each batch, and applies the response's leader hints to `view`.
 pub(super) fn read(
     keys: Vec<BatchKey>,
-    answer: Result<EncodedAnswer, CallError>,
+    response: Result<EncodedAnswer, CallError>,
     view: &mut ClusterView,
 ) -> Vec<(BatchKey, Answer)> {
-    let all = |keys: Vec<BatchKey>, answer: Answer| {
-        let answers = keys.into_iter().map(|key| (key, answer.clone()));
-        answers.collect()
+    let all = |keys: Vec<BatchKey>, response: Answer| {
+        keys.into_iter()
+            .map(|key| (key, response.clone()))
+            .collect()
     };
-    let answer = match answer {
-        Ok(answer) if answer.body.is_empty() => return all(keys, unanswered()),
-        Ok(answer) => decode_body::<ProduceResponse>(answer.body, answer.version)
+    let response = match response {
+        Ok(response) if response.body.is_empty() => return all(keys, without_acks()),
+        Ok(response) => decode_body::<ProduceResponse>(response.body, response.version)
             .map_err(|error| Answer::Unknown(error.to_string())),
         Err(CallError::OutcomeUnknown(why)) => Err(Answer::Unknown(why)),
         Err(CallError::NotSent(why)) => Err(Answer::NotSent(why)),
@@ -66,14 +67,14 @@ pub(super) fn read(
             })
         }
     };
-    match answer {
-        Ok(answer) => by_batch(keys, answer, view),
-        Err(answer) => all(keys, answer),
+    match response {
+        Ok(response) => by_batch(keys, response, view),
+        Err(response) => all(keys, response),
     }
 }
 
-/// With `acks=0` nobody says where a record is.
-fn unanswered() -> Answer {
+/// The result for `acks=0`, where there is no response and so no offset.
+fn without_acks() -> Answer {
     Answer::Written(Written {
         base_offset: Offset::NONE,
         log_append_time: Timestamp::NONE,
@@ -82,58 +83,58 @@ fn unanswered() -> Answer {
 
 fn by_batch(
     keys: Vec<BatchKey>,
-    answer: ProduceResponse,
+    response: ProduceResponse,
     view: &mut ClusterView,
 ) -> Vec<(BatchKey, Answer)> {
-    let endpoints = answer.node_endpoints;
-    let mut said: Vec<Option<Answer>> = vec![None; keys.len()];
-    // Brokers answer in the order of the request.
+    let endpoints = response.node_endpoints;
+    let mut results: Vec<Option<Answer>> = vec![None; keys.len()];
+    // Brokers respond in request order, so start each search after the previous match.
     let mut expected = 0;
-    for mut topic in answer.responses {
+    for mut topic in response.responses {
         for partition in std::mem::take(&mut topic.partition_responses) {
-            let is_it = |place: &usize| {
-                let key = &keys[*place].partition;
+            let is_match = |position: &usize| {
+                let key = &keys[*position].partition;
                 key.index == partition.index && is_same(&key.topic, &topic, view)
             };
-            let mut places = (expected..keys.len()).chain(0..expected);
-            if let Some(place) = places.find(is_it) {
-                let name = Arc::clone(&keys[place].partition.topic);
-                said[place] = Some(of_partition(&name, partition, &endpoints, view));
-                expected = place + 1;
+            let mut positions = (expected..keys.len()).chain(0..expected);
+            if let Some(position) = positions.find(is_match) {
+                let name = Arc::clone(&keys[position].partition.topic);
+                results[position] = Some(of_partition(&name, partition, &endpoints, view));
+                expected = position + 1;
             }
         }
     }
-    let missing = || Answer::Unknown("the broker said nothing about it".to_owned());
-    let said = said.into_iter();
-    let said = said.map(|answer| answer.unwrap_or_else(missing));
-    keys.into_iter().zip(said).collect()
+    let missing = || Answer::Unknown("the Produce response omits the partition".to_owned());
+    keys.into_iter()
+        .zip(results)
+        .map(|(key, response)| (key, response.unwrap_or_else(missing)))
+        .collect()
 }
 
 fn is_same(name: &str, topic: &TopicProduceResponse, view: &ClusterView) -> bool {
-    match topic.name.is_empty() {
-        true => {
-            let known = view.topics.get(name);
-            known.is_some_and(|known| known.id == model_uuid(topic.topic_id))
-        }
-        false => *topic.name == *name,
+    if topic.name.is_empty() {
+        let known = view.topics.get(name);
+        known.is_some_and(|known| known.id == model_uuid(topic.topic_id))
+    } else {
+        *topic.name == *name
     }
 }
 
 fn of_partition(
     topic: &str,
-    answer: PartitionProduceResponse,
+    response: PartitionProduceResponse,
     endpoints: &[NodeEndpoint],
     view: &mut ClusterView,
 ) -> Answer {
-    let code = ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError);
+    let code = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
     if code == ErrorCode::None {
         return Answer::Written(Written {
-            base_offset: Offset(answer.base_offset),
-            log_append_time: Timestamp(answer.log_append_time_ms),
+            base_offset: Offset(response.base_offset),
+            log_append_time: Timestamp(response.log_append_time_ms),
         });
     }
-    let leader = BrokerId(answer.current_leader.leader_id);
-    let epoch = LeaderEpoch(answer.current_leader.leader_epoch);
+    let leader = BrokerId(response.current_leader.leader_id);
+    let epoch = LeaderEpoch(response.current_leader.leader_epoch);
     let endpoint = endpoints.iter().find(|node| node.node_id == leader.0);
     let endpoint = endpoint.and_then(|node| {
         Some(Node {
@@ -142,13 +143,15 @@ fn of_partition(
             rack: node.rack.as_ref().map(ToString::to_string),
         })
     });
-    let knows_leader = view.note_leader(topic, answer.index, (leader, epoch), endpoint);
+    let knows_leader = view.note_leader(topic, response.index, (leader, epoch), endpoint);
     if !knows_leader && is_about_leaders(code) {
-        view.forget_leader(topic, answer.index);
+        view.forget_leader(topic, response.index);
     }
-    let mut of_record = answer.record_errors.into_iter();
-    let of_record = of_record.find_map(|error| error.batch_index_error_message);
-    let message = of_record.or(answer.error_message);
+    let of_record = response
+        .record_errors
+        .into_iter()
+        .find_map(|error| error.batch_index_error_message);
+    let message = of_record.or(response.error_message);
     Answer::Refused {
         code,
         message: message.map(|message| message.to_string()),

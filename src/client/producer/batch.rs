@@ -1,6 +1,4 @@
-//! A batch while records come into it, and when it is closed.
-//!
-//! Invariant: a batch is compressed once, by whoever closes it.
+//! Open and closed record batches. A batch is compressed once, by the thread that closes it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -15,12 +13,13 @@ use milena_wire::record::{BatchBuilder, ClosedBatch};
 /// Called with the outcome of a record, on the producer's thread.
 pub(super) type Callback = Box<dyn FnOnce(Result<RecordMetadata, ClientError>) + Send>;
 
-/// Calls back. A panic there has been reported by its hook, and takes nothing from other records.
+/// Runs a callback. A panic is caught so that it does not affect other records; the panic hook has
+/// already reported it.
 pub(super) fn call(callback: Callback, result: Result<RecordMetadata, ClientError>) {
     let _ = catch_unwind(AssertUnwindSafe(|| callback(result)));
 }
 
-/// A record, lent.
+/// The borrowed contents of a record.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Fields<'a> {
     pub(super) timestamp: Timestamp,
@@ -29,33 +28,34 @@ pub(super) struct Fields<'a> {
     pub(super) headers: &'a [(&'a [u8], Option<&'a [u8]>)],
 }
 
-/// What a record's numbers may take in a batch: seven of them, ten bytes each at the most.
+/// An upper bound on a record's overhead: seven varints of at most ten bytes each.
 const NUMBERS_BYTES_MAX: usize = 70;
-/// What the two lengths of a header may take.
+/// An upper bound on the two length varints of a header.
 const HEADER_NUMBERS_BYTES_MAX: usize = 10;
 
 impl Fields<'_> {
-    /// Bytes of a batch with this record alone, at the most.
+    /// Returns an upper bound on the size of a batch that contains only this record.
     pub(super) fn bytes_max(&self) -> usize {
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-        let headers = self.headers.iter();
-        let headers =
-            headers.map(|(key, value)| key.len() + length(*value) + HEADER_NUMBERS_BYTES_MAX);
+        let headers = self
+            .headers
+            .iter()
+            .map(|(key, value)| key.len() + length(*value) + HEADER_NUMBERS_BYTES_MAX);
         let fields = length(self.key) + length(self.value);
         milena_wire::record::HEADER_SIZE + NUMBERS_BYTES_MAX + fields + headers.sum::<usize>()
     }
 }
 
-/// Who is told, and what is given back then.
+/// The futures and callbacks to complete, and the memory to release, when a batch finishes.
 pub(super) struct Reports {
     outcome: Arc<Outcome>,
     callbacks: Vec<(Ticket, Callback)>,
-    /// What the batch holds of `buffer.memory`.
+    /// The bytes of `buffer.memory` that the batch holds.
     pub(super) reserved: usize,
 }
 
 impl Reports {
-    /// Tells every record of the batch.
+    /// Completes every record of the batch.
     pub(super) fn tell(self, result: Result<Written, ClientError>) {
         self.outcome.tell(result);
         for (ticket, callback) in self.callbacks {
@@ -66,12 +66,12 @@ impl Reports {
     }
 }
 
-/// See the module.
+/// A batch that still accepts records.
 pub(super) struct OpenBatch {
     pub(super) number: u64,
     builder: BatchBuilder,
     bytes_max: usize,
-    /// When its records are given up.
+    /// The delivery deadline (`delivery.timeout.ms`).
     expires: Instant,
     reports: Reports,
 }
@@ -96,7 +96,7 @@ impl OpenBatch {
         }
     }
 
-    /// Takes a record, and who is to be called about it; None if it does not fit.
+    /// Appends a record and takes its callback. Returns `None` if the record does not fit.
     pub(super) fn append(
         &mut self,
         record: &Fields<'_>,
@@ -128,23 +128,23 @@ impl OpenBatch {
         Some(own)
     }
 
-    /// No more records.
+    /// Closes and compresses the batch.
     pub(super) fn close(self) -> Batch {
-        let wrong =
+        let invalid =
             |error: milena_wire::record::BuildError| ClientError::Invalid(error.to_string());
         Batch {
             number: self.number,
-            records: self.builder.close().map_err(wrong),
+            records: self.builder.close().map_err(invalid),
             expires: self.expires,
             reports: self.reports,
         }
     }
 }
 
-/// See the module.
+/// A closed batch, ready to be sent.
 pub(super) struct Batch {
     pub(super) number: u64,
-    /// An error if they cannot be a batch.
+    /// An error if the batch could not be built.
     pub(super) records: Result<ClosedBatch, ClientError>,
     pub(super) expires: Instant,
     pub(super) reports: Reports,

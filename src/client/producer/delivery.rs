@@ -1,7 +1,7 @@
-//! What becomes of a record, for whoever sent it.
+//! The future that reports the outcome of a sent record.
 //!
-//! A [`Delivery`] is a place in a batch, whose [`Outcome`] all its records share: nothing is allocated for
-//! one record. Invariant: every record is told exactly one outcome, and everybody who waits is woken.
+//! A [`Delivery`] is an index into a batch whose records share one [`Outcome`], so there is no
+//! allocation per record. Every record gets exactly one outcome, and every waiting task is woken.
 
 use std::fmt;
 use std::future::Future;
@@ -14,39 +14,43 @@ use super::parked::ParkedDelivery;
 use crate::ClientError;
 use milena_wire::model::{Offset, Timestamp};
 
-/// What is known of a record that is stored (Kafka's `RecordMetadata`).
+/// The location of an acknowledged record, equivalent to Kafka's `RecordMetadata`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordMetadata {
-    /// Its topic.
+    /// The topic that the record was written to.
     pub topic: Arc<str>,
-    /// Its partition.
+    /// The partition that the record was written to.
     pub partition: i32,
-    /// Its offset; [`Offset::NONE`] when the broker has not told: with `acks=0`, or when it found the
-    /// record stored by an earlier attempt that it remembers no more of.
+    /// The record's offset. It is [`Offset::NONE`] with `acks=0`, or if a retry was a duplicate of
+    /// a batch whose offset the broker no longer has.
     pub offset: Offset,
-    /// Its timestamp: that of the record, or of the log where the topic says so.
+    /// The record's timestamp, or the log append time if the topic uses `LogAppendTime`.
     pub timestamp: Timestamp,
 }
 
-/// The outcome of one record: a future of where it is stored.
+/// A future that resolves to a record's [`RecordMetadata`] once it is acknowledged.
 ///
-/// The record is on its way whether anybody waits or not, with one exception: while there is no room in
-/// `buffer.memory` it waits in here, in its order, and who drops this withdraws it.
-/// [`Producer::ready`](super::Producer::ready) waits for room first.
-#[must_use = "says whether the record was stored; `flush` does it for all of them"]
+/// The record is sent whether or not the future is polled, with one exception: while
+/// `buffer.memory` is full, the future holds the record's place in the queue, and dropping it
+/// cancels the record. Use [`Producer::ready`](super::Producer::ready) to wait for buffer space
+/// first.
+#[must_use = "this reports whether the record was stored; await it or call `flush`"]
 pub struct Delivery(State);
 
 enum State {
-    Batched { ticket: Ticket, waits: Option<u32> },
+    Batched {
+        ticket: Ticket,
+        waker_slot: Option<u32>,
+    },
     Parked(ParkedDelivery),
     Failed(Box<ClientError>),
 }
 
 impl Delivery {
     pub(super) fn batched(ticket: Ticket) -> Delivery {
-        let waits = None;
-        Delivery(State::Batched { ticket, waits })
+        let waker_slot = None;
+        Delivery(State::Batched { ticket, waker_slot })
     }
 
     pub(super) fn parked(parked: ParkedDelivery) -> Delivery {
@@ -70,7 +74,7 @@ impl Future for Delivery {
             }
         }
         match &mut self.0 {
-            State::Batched { ticket, waits } => ticket.poll(cx, waits),
+            State::Batched { ticket, waker_slot } => ticket.poll(cx, waker_slot),
             State::Failed(error) => Poll::Ready(Err(ClientError::clone(error))),
             State::Parked(_) => Poll::Pending,
         }
@@ -83,14 +87,14 @@ impl fmt::Debug for Delivery {
     }
 }
 
-/// Where the first record of a batch is stored, and when it was if the log's time counts.
+/// The base offset of an acknowledged batch, and its log append time if the topic uses one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Written {
     pub(super) base_offset: Offset,
     pub(super) log_append_time: Timestamp,
 }
 
-/// What becomes of a batch.
+/// The result of a batch, shared by all its records.
 pub(super) struct Outcome {
     topic: Arc<str>,
     partition: i32,
@@ -108,26 +112,27 @@ impl Outcome {
         }
     }
 
-    /// Tells everybody who waits, and who will ask.
+    /// Sets the result and wakes all waiting tasks.
     pub(super) fn tell(&self, result: Result<Written, ClientError>) {
-        // Nobody tells twice.
+        // A batch completes only once.
         let _ = self.result.set(result);
         let waiting = std::mem::take(&mut *lock(&self.waiting));
         waiting.into_iter().for_each(Waker::wake);
     }
 }
 
-/// The first failures that somebody has yet to hear of.
+/// The first failures that have not been reported yet.
 #[derive(Default)]
 pub(super) struct Failures {
-    /// Since the last `flush`.
+    /// The first failure since the last `flush`.
     pub(super) since_flush: Option<ClientError>,
-    /// Of a record of the open transaction, which cannot be committed then.
+    /// The first failure in the open transaction, which then cannot be committed.
     pub(super) in_transaction: Option<ClientError>,
 }
 
 impl Failures {
-    /// A record has failed, or came when none is taken: then it `belongs` to no transaction.
+    /// Records a failure. `belongs` is `false` for a record that was rejected outside a
+    /// transaction.
     pub(super) fn note(&mut self, error: &ClientError, belongs: bool) {
         self.since_flush.get_or_insert_with(|| error.clone());
         if belongs {
@@ -136,7 +141,7 @@ impl Failures {
     }
 }
 
-/// A record's place in a batch.
+/// A record's position in its batch.
 pub(super) struct Ticket {
     pub(super) outcome: Arc<Outcome>,
     pub(super) index: i32,
@@ -144,7 +149,7 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
-    /// The record's outcome, once the batch has one.
+    /// Returns the record's outcome if the batch has completed.
     pub(super) fn result(&self) -> Option<Result<RecordMetadata, ClientError>> {
         let written = match self.outcome.result.get()? {
             Ok(written) => written,
@@ -155,9 +160,10 @@ impl Ticket {
         Some(Ok(RecordMetadata {
             topic: Arc::clone(&self.outcome.topic),
             partition: self.outcome.partition,
-            offset: match has_offset {
-                true => written.base_offset + i64::from(self.index),
-                false => Offset::NONE,
+            offset: if has_offset {
+                written.base_offset + i64::from(self.index)
+            } else {
+                Offset::NONE
             },
             timestamp: if by_log {
                 written.log_append_time
@@ -170,21 +176,21 @@ impl Ticket {
     fn poll(
         &self,
         cx: &mut Context<'_>,
-        waits: &mut Option<u32>,
+        waker_slot: &mut Option<u32>,
     ) -> Poll<Result<RecordMetadata, ClientError>> {
         if let Some(result) = self.result() {
             return Poll::Ready(result);
         }
         let mut waiting = lock(&self.outcome.waiting);
-        // The outcome is there before anybody who waits is taken out.
+        // Check again under the lock: the result is set before the wakers are taken.
         if let Some(result) = self.result() {
             return Poll::Ready(result);
         }
-        let place = waits.and_then(|place| waiting.get_mut(place as usize));
-        match place {
+        let slot = waker_slot.and_then(|slot| waiting.get_mut(slot as usize));
+        match slot {
             Some(waker) => waker.clone_from(cx.waker()),
             None => {
-                *waits = u32::try_from(waiting.len()).ok();
+                *waker_slot = u32::try_from(waiting.len()).ok();
                 waiting.push(cx.waker().clone());
             }
         }

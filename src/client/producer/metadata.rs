@@ -1,7 +1,7 @@
-//! What the producer asks about topics: their partitions, and who leads them.
+//! Refreshes the producer's topic metadata and releases the records that wait for it.
 //!
-//! One question at a time, and a pause between them. Invariant: records that wait for a topic get a place,
-//! or a reason, by their own time.
+//! One request is in flight at a time, with a backoff between requests. A parked record is either
+//! added to a batch or failed by its deadline.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use crate::ClientError;
 use crate::cluster::{TopicView, Topics};
 use milena_wire::model::ErrorCode;
 
-/// See the module.
+/// The schedule of metadata refreshes.
 pub(super) struct Metadata {
     wanted: BTreeSet<Arc<str>>,
-    is_asking: bool,
+    is_in_flight: bool,
     not_before: Option<Instant>,
-    /// When everything is asked anew (`metadata.max.age.ms`).
+    /// The time of the next periodic refresh (`metadata.max.age.ms`).
     refresh: Instant,
-    /// Why the last question had no answer.
+    /// The error of the last refresh, if it failed.
     last_error: Option<ClientError>,
 }
 
@@ -29,29 +29,33 @@ impl Metadata {
     pub(super) fn new(refresh: Instant) -> Metadata {
         Metadata {
             wanted: BTreeSet::new(),
-            is_asking: false,
+            is_in_flight: false,
             not_before: None,
             refresh,
             last_error: None,
         }
     }
 
-    /// Something about these topics is not known, or may have changed.
+    /// Schedules a refresh of `topics`.
     pub(super) fn want(&mut self, topics: BTreeSet<Arc<str>>) {
         self.wanted.extend(topics);
     }
 
-    /// When there is something to ask, unless somebody asks.
+    /// Returns the time of the next refresh, or `None` while one is in flight.
     pub(super) fn next_deadline(&self, is_left: bool) -> Option<Instant> {
         let refresh = (!is_left).then_some(self.refresh);
-        let wanted = self.not_before.filter(|_| !self.wanted.is_empty());
-        let next = wanted.into_iter().chain(refresh).min();
-        next.filter(|_| !self.is_asking)
+        let next = self
+            .not_before
+            .filter(|_| !self.wanted.is_empty())
+            .into_iter()
+            .chain(refresh)
+            .min();
+        next.filter(|_| !self.is_in_flight)
     }
 }
 
 impl ProducerActor {
-    /// Finds places for records that wait with their topics.
+    /// Moves parked records into batches where possible.
     pub(super) fn place_parked(&mut self, now: Instant) {
         for (name, topic) in &self.parked {
             let refused =
@@ -65,9 +69,9 @@ impl ProducerActor {
                         }),
                     }
                 };
-            let lasting = refused.as_ref().filter(|error| !error.is_retriable());
+            let fatal = refused.as_ref().filter(|error| !error.is_retriable());
             let last = refused.as_ref().or(self.metadata.last_error.as_ref());
-            let is_unknown = self.accumulator.place_parked(topic, now, lasting, last);
+            let is_unknown = self.accumulator.place_parked(topic, now, fatal, last);
             if is_unknown {
                 self.metadata.wanted.insert(Arc::clone(name));
             }
@@ -75,7 +79,7 @@ impl ProducerActor {
         self.parked.retain(|_, topic| topic.parked_due().is_some());
     }
 
-    /// Asks what is wanted, if it is time.
+    /// Starts a metadata refresh if one is due.
     pub(super) fn ask_metadata(&mut self, now: Instant, ctx: &mut Context<Self>) {
         if self.metadata.refresh <= now {
             self.metadata.refresh = now + self.cluster.settings().metadata_max_age;
@@ -83,37 +87,44 @@ impl ProducerActor {
             self.metadata.wanted.extend(topics.keys().cloned());
         }
         let is_early = self.metadata.not_before.is_some_and(|then| then > now);
-        if self.metadata.wanted.is_empty() || self.metadata.is_asking || is_early {
+        if self.metadata.wanted.is_empty() || self.metadata.is_in_flight || is_early {
             return;
         }
-        self.metadata.is_asking = true;
-        let asked = std::mem::take(&mut self.metadata.wanted);
-        let names = asked.iter().map(|name| name.to_string()).collect();
+        self.metadata.is_in_flight = true;
+        let requested = std::mem::take(&mut self.metadata.wanted);
+        let names = requested.iter().map(|name| name.to_string()).collect();
         let cluster = self.cluster.clone();
-        let answered = async move {
+        let refresh = async move {
             let deadline = Instant::now() + cluster.settings().request_timeout;
-            let create = true;
             cluster
-                .learn(Topics::Named { names, create }, deadline)
+                .learn(
+                    Topics::Named {
+                        names,
+                        create: true,
+                    },
+                    deadline,
+                )
                 .await
         };
-        ctx.spawn(answered.into_actor(self).map(|answer, actor, ctx| {
-            actor.learnt(asked, answer);
+        ctx.spawn(refresh.into_actor(self).map(|result, actor, ctx| {
+            actor.handle_refreshed(requested, result);
             actor.run(ctx);
         }));
     }
 
-    fn learnt(&mut self, asked: BTreeSet<Arc<str>>, answer: Result<(), ClientError>) {
-        let pause = self.cluster.settings().retry_backoff;
-        self.metadata.is_asking = false;
-        self.metadata.not_before = Some(Instant::now() + pause);
-        self.metadata.last_error = answer.err();
+    fn handle_refreshed(&mut self, requested: BTreeSet<Arc<str>>, result: Result<(), ClientError>) {
+        let backoff = self.cluster.settings().retry_backoff;
+        self.metadata.is_in_flight = false;
+        self.metadata.not_before = Some(Instant::now() + backoff);
+        self.metadata.last_error = result.err();
         if self.metadata.last_error.is_some() {
-            return self.metadata.want(asked);
+            return self.metadata.want(requested);
         }
-        let (topics, view) = (self.accumulator.topics(), self.cluster.view());
-        for name in asked {
-            let (topic, known) = (topics.get(&name), view.topics.get(&*name));
+        let topics = self.accumulator.topics();
+        let view = self.cluster.view();
+        for name in requested {
+            let topic = topics.get(&name);
+            let known = view.topics.get(&*name);
             if let (Some(topic), Some(known)) = (topic, known) {
                 self.accumulator.learn(topic, &leaders(known));
             }
@@ -121,13 +132,14 @@ impl ProducerActor {
     }
 }
 
-/// Which partitions have leaders, from the first on.
+/// Returns, for each partition in index order, whether it has a leader.
 fn leaders(topic: &TopicView) -> Vec<bool> {
     let partitions = topic.partitions.iter().zip(0..);
-    // A gap would be a fault of the broker's; what is behind it is not known.
-    let partitions = partitions.take_while(|((index, _), expected)| *index == expected);
-    let leaders = partitions.map(|((_, partition), _)| partition.leader.is_some());
-    leaders.collect()
+    // A gap in the indexes would be a broker bug. Treat the partitions after it as unknown.
+    partitions
+        .take_while(|((index, _), expected)| *index == expected)
+        .map(|((_, partition), _)| partition.leader.is_some())
+        .collect()
 }
 
 fn refusal(name: &str, topic: &TopicView) -> Option<ClientError> {

@@ -1,9 +1,11 @@
-//! The producer: records go into batches on the sender's thread, batches to the leaders of their partitions.
+//! The producer, created by [`Client::producer`].
 //!
-//! Made by [`Client::producer`]. Machines decide: [`accumulator`] has the batches that are open, [`queue`]
-//! the order and the sequences of a partition, [`sender`] which batches go to which broker, [`verdict`] what
-//! follows from an answer. [`actor`] is the shell around them. Invariant: a record whose outcome is given as
-//! stored is stored once, and those of one thread for one partition are in their order.
+//! The [`accumulator`] batches records on the caller's thread. [`sender`] decides which batches go
+//! to which broker, [`queue`] keeps each partition's order and sequence numbers, and [`verdict`]
+//! classifies responses. The [`actor`] performs the I/O for these state machines.
+//!
+//! With idempotence, an acknowledged record is stored exactly once, and records from one thread to
+//! one partition keep their order.
 
 mod accumulator;
 mod actor;
@@ -41,7 +43,8 @@ use super::{Client, ClientError, Place};
 use milena_wire::model::Timestamp;
 use milena_wire::record::ProducerRecord;
 
-/// Kafka's producer. Clones are the same; they may be used on any thread and any runtime.
+/// A client that writes records, equivalent to Kafka's `Producer`. Clones refer to the same
+/// producer and can be used from any thread and any runtime.
 ///
 /// ```
 /// # use milena::broker::{Broker, Environment};
@@ -61,13 +64,14 @@ use milena_wire::record::ProducerRecord;
 /// # }
 /// ```
 ///
-/// Who drops the last clone without [`close`](Producer::close) waits for nothing; what was sent goes on.
+/// Dropping the last clone without calling [`close`](Producer::close) does not wait: buffered
+/// records are delivered in the background.
 #[derive(Clone)]
 pub struct Producer(Arc<Shared>);
 
 struct Shared {
     accumulator: Arc<Accumulator>,
-    /// If it has a `transactional.id`.
+    /// Set if the producer has a `transactional.id`.
     transactions: Option<Arc<Transactions>>,
     actor: Addr<ProducerActor>,
 }
@@ -84,7 +88,8 @@ impl std::fmt::Debug for Producer {
     }
 }
 
-/// Where a record goes: `"letters"`, or `("letters", 3)` for a partition of one's own choice.
+/// The destination of a record: a topic (`"letters"`), or a topic and an explicit partition
+/// (`("letters", 3)`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Destination<'a> {
     topic: &'a str,
@@ -93,38 +98,42 @@ pub struct Destination<'a> {
 
 impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Destination<'a> {
     fn from(topic: &'a T) -> Destination<'a> {
-        let (topic, partition) = (topic.as_ref(), None);
-        Destination { topic, partition }
+        Destination {
+            topic: topic.as_ref(),
+            partition: None,
+        }
     }
 }
 
 impl<'a, T: AsRef<str> + ?Sized> From<(&'a T, i32)> for Destination<'a> {
     fn from((topic, partition): (&'a T, i32)) -> Destination<'a> {
-        let (topic, partition) = (topic.as_ref(), Some(partition));
-        Destination { topic, partition }
+        Destination {
+            topic: topic.as_ref(),
+            partition: Some(partition),
+        }
     }
 }
 
 impl Client {
-    /// A producer with connections of its own. The settings are keys of Kafka's producers, on top of those
-    /// of the client.
+    /// Creates a producer with its own connections. `settings` are Kafka producer properties and
+    /// override those of the client.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] for a setting that cannot be.
+    /// Returns [`ClientError::Invalid`] if a setting is invalid.
     pub fn producer(&self, settings: &[(&str, &str)]) -> Result<Producer, ClientError> {
         self.start_producer(settings, None)
     }
 
-    /// The same with a partitioner of one's own.
+    /// Like [`Client::producer`], with a custom partitioner.
     ///
     /// # Errors
-    /// As [`Client::producer`].
+    /// The same as for [`Client::producer`].
     pub fn producer_with(
         &self,
         settings: &[(&str, &str)],
         partitioner: impl Partitioner,
     ) -> Result<Producer, ClientError> {
-        let own = Partitioning::Own(Arc::new(partitioner));
+        let own = Partitioning::Custom(Arc::new(partitioner));
         self.start_producer(settings, Some(own))
     }
 
@@ -144,11 +153,12 @@ impl Client {
         let transactions = Transactions::new(&own).map(Arc::new);
         let accumulator = Arc::new(Accumulator::new(own, partitioning, random));
         if transactions.is_some() {
-            let first = ClientError::Invalid("init_transactions first".to_owned());
+            let first = ClientError::Invalid("call init_transactions first".to_owned());
             accumulator.refuse(Some(first));
         }
         let actor = start(&self.place, {
-            let (accumulator, transactions) = (Arc::clone(&accumulator), transactions.clone());
+            let accumulator = Arc::clone(&accumulator);
+            let transactions = transactions.clone();
             move |place| ProducerActor::new(accumulator, transactions, Cluster::new(place, common))
         });
         Ok(Producer(Arc::new(Shared {
@@ -163,12 +173,13 @@ fn start(
     place: &Place,
     begin: impl FnOnce(Place) -> ProducerActor + Send + 'static,
 ) -> Addr<ProducerActor> {
-    let there = place.clone();
-    let begin = move |_: &mut Context<ProducerActor>| begin(there);
+    let actor_context = place.clone();
+    let begin = move |_: &mut Context<ProducerActor>| begin(actor_context);
     ProducerActor::start_in_arbiter(place.thread.arbiter(), begin)
 }
 
-/// All requests that may be in flight fit, and what is asked between them.
+/// Returns a connection's queue limit: room for all in-flight Produce requests and the other
+/// requests between them.
 fn request_bytes_max(settings: &ProducerSettings) -> usize {
     let largest = settings.max_request_size.max(settings.batch_size);
     (settings.in_flight_max + 2).saturating_mul(largest + (64 << 10))
@@ -181,11 +192,12 @@ impl Producer {
         self.0.accumulator.settings.max_request_size
     }
 
-    /// Sends a record; gives a future of where it is stored. A text or bytes alone are a record with this
-    /// value. The topic may be one that the cluster makes on first use.
+    /// Sends a record and returns a future for its offset. A string or bytes can be passed as a
+    /// record with only a value. The topic may be auto-created.
     ///
-    /// Nothing waits here: the record is copied into a batch and sent with others (`linger.ms`,
-    /// `batch.size`). While `buffer.memory` is full it waits in the future, for `max.block.ms` at the most.
+    /// This method never blocks: the record is copied into a batch, which is sent according to
+    /// `linger.ms` and `batch.size`. While `buffer.memory` is full, the record waits in the
+    /// returned future for up to `max.block.ms`.
     pub fn send<'a>(
         &self,
         to: impl Into<Destination<'a>>,
@@ -194,8 +206,11 @@ impl Producer {
         self.take(to.into(), &record.into(), None)
     }
 
-    /// Sends a record and calls back with its outcome, on the producer's thread, which waits for that. While
-    /// `buffer.memory` is full the record is refused at once; [`ready`](Producer::ready) waits for room.
+    /// Sends a record and passes its outcome to `callback`. The callback runs on the client thread
+    /// and should not block.
+    ///
+    /// While `buffer.memory` is full the record fails immediately. Use [`ready`](Producer::ready)
+    /// to wait for buffer space.
     pub fn send_with<'a>(
         &self,
         to: impl Into<Destination<'a>>,
@@ -212,9 +227,11 @@ impl Producer {
         record: &ProducerRecord<'_>,
         callback: Option<Callback>,
     ) -> Delivery {
-        let headers = record.headers.iter();
-        let headers = headers.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
-        let headers: Vec<_> = headers.collect();
+        let headers: Vec<_> = record
+            .headers
+            .iter()
+            .map(|(key, value)| (key.as_bytes(), value.as_bytes()))
+            .collect();
         let fields = Fields {
             timestamp: record.timestamp.unwrap_or_else(now),
             key: record.key.as_bytes(),
@@ -230,11 +247,11 @@ impl Producer {
         delivery
     }
 
-    /// Waits until there is room for more records, for `max.block.ms` at the most. For programs that send
-    /// and keep no [`Delivery`]; costs nothing while there is room.
+    /// Waits up to `max.block.ms` for buffer space, and returns immediately if there is some. This
+    /// provides backpressure for applications that do not await each [`Delivery`].
     ///
     /// # Errors
-    /// When there is none in time, or the producer is closed.
+    /// Fails if the wait times out or the producer is closed.
     pub async fn ready(&self) -> Result<(), ClientError> {
         if self.0.accumulator.has_room(0) {
             return Ok(());
@@ -242,11 +259,11 @@ impl Producer {
         self.ask(Order::AwaitRoom).await?
     }
 
-    /// Sends everything at once and waits until each record has its outcome.
+    /// Sends all buffered records immediately and waits for their outcomes.
     ///
     /// # Errors
-    /// The first failure of any record since this was called last, also one that was told already. Without
-    /// an error everything is stored.
+    /// Returns the first failure of any record since the previous flush, even if its [`Delivery`]
+    /// has already reported it. `Ok` means that all records were stored.
     pub async fn flush(&self) -> Result<(), ClientError> {
         self.ask(Order::Flush).await?;
         match self.0.accumulator.take_failure() {
@@ -255,10 +272,10 @@ impl Producer {
         }
     }
 
-    /// Takes no more records, from any clone, and waits as [`flush`](Producer::flush) does.
+    /// Rejects further records from all clones, then waits like [`flush`](Producer::flush).
     ///
     /// # Errors
-    /// As [`flush`](Producer::flush).
+    /// The same as for [`flush`](Producer::flush).
     pub async fn close(self) -> Result<(), ClientError> {
         self.0.accumulator.refuse(Some(ClientError::Closed));
         self.flush().await
@@ -268,16 +285,16 @@ impl Producer {
         &self,
         order: impl FnOnce(oneshot::Sender<T>) -> Order,
     ) -> Result<T, ClientError> {
-        let (tell, told) = oneshot::channel();
-        self.0.actor.do_send(order(tell));
-        told.await.map_err(|_| ClientError::Closed)
+        let (sender, receiver) = oneshot::channel();
+        self.0.actor.do_send(order(sender));
+        receiver.await.map_err(|_| ClientError::Closed)
     }
 }
 
-/// The time that records get which have none.
+/// Returns the default timestamp for a record.
 #[expect(
     clippy::disallowed_methods,
-    reason = "the wall's time, as Kafka's clients have it"
+    reason = "record timestamps are wall-clock time, as in Kafka's clients"
 )]
 fn now() -> Timestamp {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -285,7 +302,7 @@ fn now() -> Timestamp {
     Timestamp(i64::try_from(milliseconds).unwrap_or(i64::MAX))
 }
 
-/// What a panic of somebody else left behind is as good as before: nothing is changed in halves.
+/// Locks a mutex, ignoring poisoning: no critical section leaves its data partially updated.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

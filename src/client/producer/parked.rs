@@ -1,8 +1,9 @@
-//! Records that have no batch yet: nobody knows the topic's partitions, or there is no room.
+//! Parked records, which cannot join a batch yet because the topic's metadata is missing or the
+//! buffer is full.
 //!
-//! They wait with their topic, in their order, until the producer's actor finds a place for them.
-//! Invariant: what holds a part of `buffer.memory` goes out whoever waits for it; what does not is held by
-//! its sender's future and goes with it.
+//! They wait in order, per topic, until the actor places them. A record that has reserved part of
+//! `buffer.memory` is sent even if its future is dropped. A record without a reservation is
+//! cancelled when its future is dropped.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
@@ -16,7 +17,7 @@ use super::topic::Topic;
 use crate::ClientError;
 use milena_wire::model::Timestamp;
 
-/// A copy of a record.
+/// An owned copy of a record.
 pub(super) struct OwnedRecord {
     timestamp: Timestamp,
     key: Option<Vec<u8>>,
@@ -27,8 +28,10 @@ pub(super) struct OwnedRecord {
 impl OwnedRecord {
     pub(super) fn new(record: &Fields<'_>) -> OwnedRecord {
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
-        let headers = record.headers.iter();
-        let headers = headers.map(|(key, value)| (key.to_vec(), owned(*value)));
+        let headers = record
+            .headers
+            .iter()
+            .map(|(key, value)| (key.to_vec(), owned(*value)));
         OwnedRecord {
             timestamp: record.timestamp,
             key: owned(record.key),
@@ -38,9 +41,11 @@ impl OwnedRecord {
     }
 
     pub(super) fn lend<T>(&self, take: impl FnOnce(&Fields<'_>) -> T) -> T {
-        let headers = self.headers.iter();
-        let headers = headers.map(|(key, value)| (key.as_slice(), value.as_deref()));
-        let headers: Vec<_> = headers.collect();
+        let headers: Vec<_> = self
+            .headers
+            .iter()
+            .map(|(key, value)| (key.as_slice(), value.as_deref()))
+            .collect();
         take(&Fields {
             timestamp: self.timestamp,
             key: self.key.as_deref(),
@@ -50,15 +55,15 @@ impl OwnedRecord {
     }
 }
 
-/// See the module.
+/// A record waiting for metadata or buffer space.
 pub(super) struct Parked {
-    /// Its place in the order of everything that was sent.
+    /// The record's position in the producer's overall send order.
     pub(super) number: u64,
-    /// The partition, if the sender said one.
+    /// The explicit partition, if the caller chose one.
     pub(super) partition: Option<i32>,
-    /// When it is given up.
+    /// The time at which the record fails (`max.block.ms`).
     pub(super) due: Instant,
-    /// What it holds of `buffer.memory`.
+    /// The bytes of `buffer.memory` that the record holds.
     pub(super) reserved: usize,
     topic: Weak<Topic>,
     state: Mutex<State>,
@@ -81,7 +86,6 @@ impl Parked {
         reserved: usize,
         (record, callback): (OwnedRecord, Option<Callback>),
     ) -> Parked {
-        let waker = None;
         Parked {
             number,
             partition,
@@ -91,12 +95,13 @@ impl Parked {
             state: Mutex::new(State::Waiting {
                 record,
                 callback,
-                waker,
+                waker: None,
             }),
         }
     }
 
-    /// Offers the record to somebody who may have a place for it, or an error; None if it still waits.
+    /// Offers the record to `place`, which appends or fails it. Returns `None` if the record must
+    /// keep waiting.
     pub(super) fn place(
         &self,
         place: impl FnOnce(&Fields<'_>, &mut Option<Callback>) -> Option<Result<Ticket, ClientError>>,
@@ -121,14 +126,14 @@ impl Parked {
         Some(told)
     }
 
-    /// Whether the sender has given it up.
+    /// Returns whether the caller has cancelled the record.
     fn is_withdrawn(&self) -> bool {
         matches!(&*lock(&self.state), State::Done(None))
     }
 }
 
-/// Who is to hear that a record waits no more. They may send others at once, so that nothing may be
-/// locked.
+/// The waker and callback of a record that is no longer parked. They must run with no lock held,
+/// because they may send more records.
 #[derive(Default)]
 pub(super) struct Told {
     waker: Option<Waker>,
@@ -137,7 +142,7 @@ pub(super) struct Told {
 }
 
 impl Told {
-    /// Why the record has no place, if it has none.
+    /// Returns the error if the record failed.
     pub(super) fn error(&self) -> Option<&ClientError> {
         self.error.as_ref()
     }
@@ -152,7 +157,7 @@ impl Told {
     }
 }
 
-/// The sender's end. See the module for what its end means.
+/// The caller's handle to a parked record. Dropping it cancels a record that has no reservation.
 pub(super) struct ParkedDelivery(pub(super) Arc<Parked>);
 
 impl ParkedDelivery {
@@ -181,7 +186,8 @@ impl Drop for ParkedDelivery {
     }
 }
 
-/// Forgets what was withdrawn last, so that a program that keeps nothing makes nothing grow.
+/// Removes cancelled records from the back of the queue, so that it does not grow if the
+/// application drops every future.
 pub(super) fn forget_withdrawn(parked: &mut std::collections::VecDeque<Arc<Parked>>) {
     while parked.back().is_some_and(|last| last.is_withdrawn()) {
         parked.pop_back();

@@ -1,20 +1,19 @@
-//! Which partition a record goes to.
+//! Chooses the partition for records that do not specify one. Runs on the caller's thread.
 //!
-//! Asked on the caller's thread for each record without a partition of its own. The default is that of
-//! Kafka's Java client: the key decides, and records without one fill a batch before they go on to
-//! another partition (KIP-480, KIP-794). Invariant: a key has the same partition here and there.
+//! The default matches the Java client: a key maps to the same partition in both, and records
+//! without a key fill one batch before switching partitions (KIP-480, KIP-794).
 
 use std::fmt;
 use std::sync::Arc;
 
 use super::settings::ProducerSettings;
 
-/// A partitioner of one's own, for [`Client::producer_with`](crate::Client::producer_with).
+/// A custom partitioner for [`Client::producer_with`](crate::Client::producer_with).
 ///
 /// ```
 /// use milena::client::Partitioner;
 ///
-/// /// Letters to Prague go first.
+/// /// Sends the key `prague` to partition 0.
 /// struct PragueFirst;
 ///
 /// impl Partitioner for PragueFirst {
@@ -24,8 +23,8 @@ use super::settings::ProducerSettings;
 /// }
 /// ```
 pub trait Partitioner: Send + Sync + 'static {
-    /// The partition, from 0 to below `partitions`, of a record with this key and value; `None` leaves it
-    /// to the default.
+    /// Returns the partition for a record, in `0..partitions`, or `None` to use the default
+    /// partitioner.
     fn partition(
         &self,
         topic: &str,
@@ -35,17 +34,17 @@ pub trait Partitioner: Send + Sync + 'static {
     ) -> Option<i32>;
 }
 
-/// How partitions are chosen.
+/// The partitioning strategy of a producer.
 #[derive(Clone)]
 pub(super) enum Partitioning {
-    /// By the key, if there is one.
+    /// Hashes the key. Records without a key use the sticky partitioner.
     ByKey,
-    /// One batch after the other, whatever the keys.
+    /// Uses the sticky partitioner for all records.
     IgnoringKeys,
-    /// One record after the other.
+    /// Switches partitions for every record.
     RoundRobin,
-    /// As the program says.
-    Own(Arc<dyn Partitioner>),
+    /// Uses the application's partitioner.
+    Custom(Arc<dyn Partitioner>),
 }
 
 impl Partitioning {
@@ -64,22 +63,22 @@ impl fmt::Debug for Partitioning {
             Partitioning::ByKey => "ByKey",
             Partitioning::IgnoringKeys => "IgnoringKeys",
             Partitioning::RoundRobin => "RoundRobin",
-            Partitioning::Own(_) => "Own",
+            Partitioning::Custom(_) => "Custom",
         })
     }
 }
 
-/// The partition of a key among so many, at least one.
+/// Returns the partition for a key. `partitions` must be at least 1.
 pub(super) fn of_key(key: &[u8], partitions: usize) -> usize {
     let positive = murmur2(key) & 0x7fff_ffff;
     positive as usize % partitions
 }
 
-/// The hash of Kafka's clients (`Utils.murmur2`).
+/// The hash function of the Java client (`Utils.murmur2`).
 fn murmur2(bytes: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const MULTIPLIER: u32 = 0x5bd1_e995;
-    // Longer keys than a record can have are not there.
+    // A key's length always fits in 32 bits.
     let mut hash = SEED ^ bytes.len() as u32;
     let (words, rest) = bytes.as_chunks::<4>();
     for word in words {
@@ -88,8 +87,8 @@ fn murmur2(bytes: &[u8]) -> u32 {
         hash = hash.wrapping_mul(MULTIPLIER) ^ word.wrapping_mul(MULTIPLIER);
     }
     if !rest.is_empty() {
-        for (place, byte) in rest.iter().enumerate() {
-            hash ^= u32::from(*byte) << (8 * place);
+        for (index, byte) in rest.iter().enumerate() {
+            hash ^= u32::from(*byte) << (8 * index);
         }
         hash = hash.wrapping_mul(MULTIPLIER);
     }
@@ -103,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_have_the_hash_that_java_gives_them() {
+    fn murmur2_matches_the_java_client() {
         for (key, hash) in [
             ("", 275_646_681),
             ("a", -1_563_381_124),
@@ -123,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_whose_hash_is_negative_has_a_partition() {
+    fn negative_hash_maps_to_a_valid_partition() {
         // (-2099841136 & 0x7fffffff) % 7
         assert_eq!(of_key(b"prague", 7), 47_642_512 % 7);
     }

@@ -1,10 +1,9 @@
-//! The batches of one partition: what waits, what was sent, and under which sequence.
+//! The send queue of one partition: ordering, retries and sequence numbers.
 //!
-//! Decides only; `sender` asks it for batches and tells it answers. With idempotence each batch carries
-//! the producer's id, its epoch and the sequence of its first record, by which the broker knows what it has
-//! and what is missing (KIP-98). Where a sequence is broken for good, the partition begins a new one in the
-//! next epoch (KIP-360). Invariants: batches are stored in their order, and none twice; what has to be sent
-//! again is sent alone.
+//! A state machine driven by `sender`. With idempotence, each batch carries the producer id, the
+//! epoch and a base sequence, from which the broker detects duplicates and gaps (KIP-98). After a
+//! permanent gap, the partition bumps the epoch and restarts at sequence 0 (KIP-360). Batches are
+//! then stored in order and at most once. A retried batch is the only one in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,25 +18,25 @@ use crate::ClientError;
 use milena_wire::model::{ProducerEpoch, ProducerId};
 use milena_wire::record::{next_sequence, produced_again};
 
-/// As many batches of a producer a broker remembers for each partition.
-const REMEMBERED_BATCHES: usize = 5;
+/// The number of batches that a broker retains per producer and partition for deduplication.
+const RETAINED_BATCHES: usize = 5;
 
-/// What all partitions go by.
+/// The retry and idempotence settings shared by all partitions.
 #[derive(Debug, Clone)]
 pub(super) struct Rules {
-    /// How often a batch is sent again.
+    /// The maximum number of retries per batch.
     pub(super) retries: u32,
-    /// The pause before the first time.
+    /// The backoff before the first retry.
     pub(super) backoff: Duration,
-    /// The longest one.
+    /// The maximum backoff.
     pub(super) backoff_max: Duration,
-    /// Whether batches have sequences.
+    /// Whether batches carry sequence numbers.
     pub(super) is_idempotent: bool,
-    /// Whether they belong to transactions, whose coordinator alone gives epochs.
+    /// Whether batches are transactional, in which case only the coordinator may bump the epoch.
     pub(super) is_transactional: bool,
 }
 
-/// Who the producer is.
+/// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) id: ProducerId,
@@ -51,14 +50,14 @@ impl Identity {
     };
 }
 
-/// A batch that is done.
+/// A batch with its final result.
 pub(super) struct Finished {
     pub(super) number: u64,
     pub(super) reports: Reports,
     pub(super) result: Result<Written, ClientError>,
 }
 
-/// A batch that is to be sent now.
+/// An encoded batch to send now.
 #[derive(Debug, Clone)]
 pub(super) struct Sending {
     pub(super) number: u64,
@@ -74,29 +73,30 @@ struct Sent {
     attempts: u32,
     is_in_flight: bool,
     not_before: Instant,
-    /// An attempt may have been stored without our knowing.
+    /// An earlier attempt had an unknown outcome and may have been stored.
     may_be_written: bool,
-    /// Why it has to be sent again.
+    /// The error that caused the pending retry.
     last_error: Option<ClientError>,
 }
 
-/// See the module.
+/// The unsent and unacknowledged batches of one partition.
 pub(super) struct Queue {
     ready: VecDeque<Batch>,
     sent: VecDeque<Sent>,
     in_flight: usize,
     identity: Identity,
     next_sequence: i32,
-    begins_anew: bool,
-    /// Whether the first batch of each identity is alone in flight until one is stored. A leader that knows
-    /// nothing of a producer takes any sequence for its first, so that the second batch could overtake.
+    needs_epoch_bump: bool,
+    /// Whether only one batch may be in flight until the first of a new epoch is stored. A leader
+    /// with no state for the producer accepts any sequence, so the second batch could otherwise
+    /// overtake the first.
     begins_alone: bool,
     is_alone: bool,
 }
 
 impl Queue {
     pub(super) fn new(rules: &Rules) -> Queue {
-        // A transaction in which a sequence is missing is aborted.
+        // Transactions need no such protection: one with a sequence gap is aborted.
         let begins_alone = rules.is_idempotent && !rules.is_transactional;
         Queue {
             ready: VecDeque::new(),
@@ -104,7 +104,7 @@ impl Queue {
             in_flight: 0,
             identity: Identity::NONE,
             next_sequence: 0,
-            begins_anew: false,
+            needs_epoch_bump: false,
             begins_alone,
             is_alone: begins_alone,
         }
@@ -114,21 +114,21 @@ impl Queue {
         self.ready.push_back(batch);
     }
 
-    /// Whether an open batch would have to wait for others.
+    /// Returns whether closed batches are waiting for their first attempt.
     pub(super) fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    /// Whether something is to be sent, now or after a pause.
+    /// Returns whether any batch needs to be sent, now or after a backoff.
     pub(super) fn has_to_send(&self) -> bool {
-        self.has_ready() || self.has_to_repeat()
+        self.has_ready() || self.has_retries()
     }
 
-    fn has_to_repeat(&self) -> bool {
+    fn has_retries(&self) -> bool {
         self.sent.len() > self.in_flight
     }
 
-    /// Bytes of the batch that is sent next.
+    /// Returns the size of the next batch to send.
     pub(super) fn next_bytes(&self) -> usize {
         let repeated = self.sent.front().filter(|first| !first.is_in_flight);
         let fresh = self
@@ -141,36 +141,38 @@ impl Queue {
         }
     }
 
-    /// When a pause ends that keeps everything back.
+    /// Returns the end of the retry backoff that is blocking the queue, if any.
     pub(super) fn paused_until(&self) -> Option<Instant> {
         let first = self.sent.front().filter(|first| !first.is_in_flight)?;
         (self.in_flight == 0).then_some(first.not_before)
     }
 
-    /// Whether the epochs of its producer id are used up, so that it waits for another one.
+    /// Returns whether the epoch is exhausted, so that the queue needs a new producer id.
     pub(super) fn needs_another_id(&self, newest: Identity) -> bool {
         let is_last = self.identity.epoch.0 == i16::MAX && self.identity.id == newest.id;
-        self.begins_anew && is_last
+        self.needs_epoch_bump && is_last
     }
 
-    /// The next batch to be sent, if one may be.
+    /// Returns the next batch if it may be sent now.
     pub(super) fn next(&mut self, now: Instant, newest: Identity) -> Option<Sending> {
-        if self.begins_anew && (self.in_flight > 0 || !self.begin_anew(newest)) {
+        if self.needs_epoch_bump && (self.in_flight > 0 || !self.bump_epoch(newest)) {
             return None;
         }
-        if self.has_to_repeat() {
-            return self.repeat(now);
+        if self.has_retries() {
+            return self.retry(now);
         }
-        let in_flight_max = if self.is_alone { 1 } else { REMEMBERED_BATCHES };
+        let in_flight_max = if self.is_alone { 1 } else { RETAINED_BATCHES };
         if self.in_flight >= in_flight_max {
             return None;
         }
         if self.is_outdated(newest) {
-            // What was sent before would come too late.
+            // Batches of the old epoch must complete first, or the broker would reject their
+            // retries.
             if !self.sent.is_empty() {
                 return None;
             }
-            (self.identity, self.next_sequence) = (newest, 0);
+            self.identity = newest;
+            self.next_sequence = 0;
             self.is_alone = self.begins_alone;
         }
         let batch = self.ready.pop_front()?;
@@ -183,10 +185,11 @@ impl Queue {
     }
 
     fn send(&mut self, batch: Batch, now: Instant) -> Option<Sending> {
-        // Others were told at once, and are not here.
+        // Batches that failed to build were completed earlier and are never queued.
         let records = batch.records.ok()?;
         let count = records.records();
-        let (id, epoch) = (self.identity.id, self.identity.epoch);
+        let id = self.identity.id;
+        let epoch = self.identity.epoch;
         let base_sequence = match id {
             ProducerId::NONE => -1,
             _ => self.next_sequence,
@@ -212,8 +215,9 @@ impl Queue {
         Some(sending)
     }
 
-    /// The first that failed, once all others are answered.
-    fn repeat(&mut self, now: Instant) -> Option<Sending> {
+    /// Returns the oldest failed batch for a retry, once nothing is in flight and its backoff has
+    /// ended.
+    fn retry(&mut self, now: Instant) -> Option<Sending> {
         let first = self.sent.front_mut()?;
         if self.in_flight > 0 || first.not_before > now {
             return None;
@@ -223,19 +227,22 @@ impl Queue {
         Some(first.sending.clone())
     }
 
-    /// Numbers what was sent and is not stored from 0 on, in the next epoch; false if there is none.
-    fn begin_anew(&mut self, newest: Identity) -> bool {
+    /// Bumps the epoch and renumbers the unacknowledged batches from sequence 0. Returns `false` if
+    /// the epoch is exhausted.
+    fn bump_epoch(&mut self, newest: Identity) -> bool {
         if self.needs_another_id(newest) {
             return false;
         }
-        self.identity = match self.identity.id == newest.id {
-            true => Identity {
+        self.identity = if self.identity.id == newest.id {
+            Identity {
                 epoch: ProducerEpoch(self.identity.epoch.0 + 1),
                 ..newest
-            },
-            false => newest,
+            }
+        } else {
+            newest
         };
-        (self.next_sequence, self.begins_anew) = (0, false);
+        self.next_sequence = 0;
+        self.needs_epoch_bump = false;
         self.is_alone = self.begins_alone;
         for sent in &mut self.sent {
             let Identity { id, epoch } = self.identity;
@@ -244,14 +251,15 @@ impl Queue {
             if let Some(again) = again {
                 sent.sending.bytes = again;
             }
-            // Each attempt of the first was refused, and none behind it is taken without it.
+            // Every attempt of the first batch was rejected, and the broker accepts no later batch
+            // without it.
             sent.may_be_written = false;
             self.next_sequence = next_sequence(self.next_sequence, sent.records);
         }
         true
     }
 
-    /// What a broker said to a batch, or why it said nothing.
+    /// Handles the result of one attempt. Returns the batch if the result is final.
     pub(super) fn answered(
         &mut self,
         number: u64,
@@ -259,29 +267,30 @@ impl Queue {
         now: Instant,
         rules: &Rules,
     ) -> Option<Finished> {
-        let is_it = |sent: &Sent| sent.sending.number == number;
-        let place = self.sent.iter().position(is_it)?;
-        let sent = &mut self.sent[place];
+        let is_match = |sent: &Sent| sent.sending.number == number;
+        let index = self.sent.iter().position(is_match)?;
+        let sent = &mut self.sent[index];
         sent.is_in_flight = false;
         self.in_flight -= 1;
-        let at_once = answer.knows_leader();
-        let (error, is_uncertain) = match judge(answer, place == 0, rules) {
+        let skips_backoff = answer.knows_leader();
+        let (error, is_uncertain) = match judge(answer, index == 0, rules) {
             Verdict::Done(result) => {
                 self.is_alone &= result.is_err();
-                return self.finish(place, result);
+                return self.finish(index, result);
             }
             Verdict::AfterOthers => {
                 sent.not_before = now;
                 return None;
             }
-            // An earlier attempt may still arrive, behind the batch that is missing: sent in another
-            // epoch, the records could be there twice.
+            // An earlier attempt may still reach the broker after the missing batch. Resending in a
+            // new epoch could then duplicate the records.
             Verdict::Anew if sent.may_be_written => {
-                let why = "the broker misses the records before them";
-                return self.finish(place, Err(ClientError::Undecided(why.to_owned())));
+                let why = "the broker reported a sequence gap before these records";
+                return self.finish(index, Err(ClientError::Undecided(why.to_owned())));
             }
             Verdict::Anew => {
-                (sent.not_before, self.begins_anew) = (now, true);
+                sent.not_before = now;
+                self.needs_epoch_bump = true;
                 return None;
             }
             Verdict::Again(error) => (error, false),
@@ -289,24 +298,28 @@ impl Queue {
         };
         sent.may_be_written |= is_uncertain;
         sent.attempts += 1;
-        let pause = match at_once {
-            true => Duration::ZERO,
-            false => pause(sent.attempts, rules),
+        let backoff = if skips_backoff {
+            Duration::ZERO
+        } else {
+            backoff(sent.attempts, rules)
         };
-        sent.not_before = now + pause;
+        sent.not_before = now + backoff;
         if sent.attempts > rules.retries || now >= sent.sending.expires {
-            return self.finish(place, Err(error));
+            return self.finish(index, Err(error));
         }
         sent.last_error = Some(error);
         None
     }
 
-    /// Ends a batch. What may have been stored by an earlier attempt is no definite failure.
-    fn finish(&mut self, place: usize, result: Result<Written, ClientError>) -> Option<Finished> {
-        let sent = self.sent.remove(place)?;
-        let result = result.map_err(|error| match sent.may_be_written {
-            true => ClientError::Undecided(error.to_string()),
-            false => error,
+    /// Completes a batch. A failure becomes `Undecided` if an earlier attempt may have been stored.
+    fn finish(&mut self, index: usize, result: Result<Written, ClientError>) -> Option<Finished> {
+        let sent = self.sent.remove(index)?;
+        let result = result.map_err(|error| {
+            if sent.may_be_written {
+                ClientError::Undecided(error.to_string())
+            } else {
+                error
+            }
         });
         Some(Finished {
             number: sent.sending.number,
@@ -315,21 +328,24 @@ impl Queue {
         })
     }
 
-    /// The time of a batch is over. None while it is in flight, which ends soon.
+    /// Fails a batch whose delivery timeout has expired. Returns `None` if it is in flight, because
+    /// its request is about to time out.
     pub(super) fn expire(&mut self, number: u64) -> Option<Finished> {
         let why = |error: Option<&ClientError>| {
-            let error = error.map(|error| format!(": {error}"));
-            let error = error.unwrap_or_default();
-            ClientError::Unreachable(format!("delivery.timeout.ms is over{error}"))
+            let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+            ClientError::Unreachable(format!("delivery.timeout.ms expired{error}"))
         };
-        let sent = self.sent.iter();
-        let place = sent.clone().position(|sent| sent.sending.number == number);
-        if let Some(place) = place {
-            let sent = &self.sent[place];
+        let index = self
+            .sent
+            .iter()
+            .position(|sent| sent.sending.number == number);
+        if let Some(index) = index {
+            let sent = &self.sent[index];
             let error = why(sent.last_error.as_ref());
-            return match sent.is_in_flight {
-                true => None,
-                false => self.finish(place, Err(error)),
+            return if sent.is_in_flight {
+                None
+            } else {
+                self.finish(index, Err(error))
             };
         }
         let first = self
@@ -337,21 +353,21 @@ impl Queue {
             .front()
             .and_then(|first| first.last_error.as_ref());
         let error = why(first);
-        let is_it = |batch: &Batch| batch.number == number;
-        let place = self.ready.iter().position(is_it)?;
-        self.ready.remove(place).map(|batch| Finished {
+        let is_match = |batch: &Batch| batch.number == number;
+        let index = self.ready.iter().position(is_match)?;
+        self.ready.remove(index).map(|batch| Finished {
             number,
             reports: batch.reports,
             result: Err(error),
         })
     }
 
-    /// Gives up everything that is not in flight.
+    /// Fails every batch that is not in flight.
     pub(super) fn abandon(&mut self, error: &ClientError) -> Vec<Finished> {
         let mut finished = Vec::new();
-        for place in (0..self.sent.len()).rev() {
-            if !self.sent[place].is_in_flight {
-                finished.extend(self.finish(place, Err(error.clone())));
+        for index in (0..self.sent.len()).rev() {
+            if !self.sent[index].is_in_flight {
+                finished.extend(self.finish(index, Err(error.clone())));
             }
         }
         finished.reverse();
@@ -364,8 +380,8 @@ impl Queue {
     }
 }
 
-/// Twice as long after each attempt.
-fn pause(attempts: u32, rules: &Rules) -> Duration {
+/// Returns the exponential backoff after `attempts` attempts.
+fn backoff(attempts: u32, rules: &Rules) -> Duration {
     let doubled = 2u32.saturating_pow(attempts.saturating_sub(1));
     rules.backoff.saturating_mul(doubled).min(rules.backoff_max)
 }

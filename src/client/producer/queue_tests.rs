@@ -1,4 +1,5 @@
-//! The batches of a partition, an answer at a time; and under a broker that loses requests and answers.
+//! Tests of a partition's send queue: step by step, and against a simulated leader that loses
+//! requests and responses.
 
 use std::sync::Arc;
 
@@ -27,8 +28,8 @@ fn rules() -> Rules {
 /// A batch of two records.
 fn batch(number: u64, now: Instant) -> Batch {
     let outcome = Outcome::new(Arc::from("t"), 0);
-    let room = (BatchBuilder::new(), 1_000);
-    let mut open = OpenBatch::new(number, room, now + TIMEOUT, outcome);
+    let builder = (BatchBuilder::new(), 1_000);
+    let mut open = OpenBatch::new(number, builder, now + TIMEOUT, outcome);
     for _ in 0..2 {
         let record = Fields {
             timestamp: Timestamp(1),
@@ -41,15 +42,16 @@ fn batch(number: u64, now: Instant) -> Batch {
     open.close()
 }
 
-/// As after a first batch.
+/// Returns a queue in the state that follows a first acknowledged batch.
 fn queue(batches: u64, now: Instant) -> Queue {
     let mut queue = Queue::new(&rules());
-    (queue.identity, queue.is_alone) = (PRODUCER, false);
+    queue.identity = PRODUCER;
+    queue.is_alone = false;
     (0..batches).for_each(|number| queue.push(batch(number, now)));
     queue
 }
 
-/// Number, epoch and first sequence of the next batch.
+/// Returns the number, epoch and base sequence of the next batch.
 fn next(queue: &mut Queue, now: Instant) -> Option<(u64, i16, i32)> {
     let sending = queue.next(now, PRODUCER)?;
     assert!(verify_crc(&sending.bytes));
@@ -82,7 +84,7 @@ fn lost() -> Answer {
 }
 
 #[test]
-fn what_failed_is_sent_again_alone_and_before_everything_else() {
+fn failed_batch_is_retried_alone_before_later_batches() {
     let now = Instant::now();
     let mut queue = queue(4, now);
     let sent: Vec<_> = (0..3).filter_map(|_| next(&mut queue, now)).collect();
@@ -94,7 +96,7 @@ fn what_failed_is_sent_again_alone_and_before_everything_else() {
         let missing = refused(ErrorCode::OutOfOrderSequenceNumber);
         assert!(queue.answered(number, missing, now, &rules()).is_none());
     }
-    assert_eq!(next(&mut queue, now), None, "after a pause");
+    assert_eq!(next(&mut queue, now), None, "the backoff has not ended");
     let now = queue.paused_until().expect("a pause");
     assert_eq!(next(&mut queue, now), Some((0, 0, 0)));
     assert_eq!(next(&mut queue, now), None, "alone");
@@ -104,7 +106,7 @@ fn what_failed_is_sent_again_alone_and_before_everything_else() {
 }
 
 #[test]
-fn the_first_batch_is_alone_until_one_is_stored() {
+fn only_one_batch_is_in_flight_until_the_first_is_stored() {
     let now = Instant::now();
     let mut queue = Queue::new(&rules());
     (0..4).for_each(|number| queue.push(batch(number, now)));
@@ -120,7 +122,7 @@ fn the_first_batch_is_alone_until_one_is_stored() {
 }
 
 #[test]
-fn a_sequence_that_is_broken_for_good_begins_anew_in_the_next_epoch() {
+fn permanent_sequence_gap_bumps_the_epoch() {
     let now = Instant::now();
     let mut queue = queue(3, now);
     for _ in 0..2 {
@@ -138,7 +140,7 @@ fn a_sequence_that_is_broken_for_good_begins_anew_in_the_next_epoch() {
 }
 
 #[test]
-fn a_refusal_after_an_attempt_that_may_have_worked_is_no_definite_failure() {
+fn rejection_after_an_unknown_outcome_is_undecided() {
     let now = Instant::now();
     let mut queue = queue(1, now);
     next(&mut queue, now).expect("a batch");
@@ -147,31 +149,31 @@ fn a_refusal_after_an_attempt_that_may_have_worked_is_no_definite_failure() {
     next(&mut queue, now).expect("again");
     let too_large = refused(ErrorCode::MessageTooLarge);
     let failed = queue.answered(0, too_large, now, &rules()).expect("done");
-    let error = failed.result.expect_err("nobody knows");
+    let error = failed.result.expect_err("the outcome is unknown");
     assert!(matches!(error, ClientError::Undecided(_)), "{error}");
 }
 
 #[test]
-fn a_batch_whose_time_is_over_is_told_what_is_known() {
+fn expired_batch_reports_whether_it_may_have_been_stored() {
     let now = Instant::now();
     let mut queue = queue(3, now);
     next(&mut queue, now).expect("a batch");
     next(&mut queue, now).expect("a batch");
-    assert!(queue.expire(0).is_none(), "its request ends soon");
+    assert!(queue.expire(0).is_none(), "the batch is in flight");
     assert!(queue.answered(0, lost(), now, &rules()).is_none());
     let not_sent = Answer::NotSent("no route".to_owned());
     assert!(queue.answered(1, not_sent, now, &rules()).is_none());
     let mut end = |number| {
-        let finished = queue.expire(number).expect("it is over");
-        finished.result.expect_err("it is over")
+        let finished = queue.expire(number).expect("the batch has expired");
+        finished.result.expect_err("the batch has expired")
     };
     assert!(matches!(end(0), ClientError::Undecided(_)));
     assert!(matches!(end(1), ClientError::Unreachable(_)));
-    assert!(end(2).to_string().ends_with("delivery.timeout.ms is over"));
+    assert!(end(2).to_string().ends_with("delivery.timeout.ms expired"));
 }
 
 #[test]
-fn another_producer_id_is_taken_when_nothing_is_left_of_the_one_before() {
+fn new_producer_id_is_used_after_earlier_batches_complete() {
     let now = Instant::now();
     let mut queue = queue(2, now);
     next(&mut queue, now).expect("a batch");
@@ -186,7 +188,7 @@ fn another_producer_id_is_taken_when_nothing_is_left_of_the_one_before() {
     assert_eq!((header.producer_id, header.base_sequence), (other.id, 0));
 }
 
-/// A partition's leader as far as producers see it: one epoch, the next sequence, and the last batches. The
+/// A model of a leader's producer state: the epoch, the next sequence and the last batches. The
 /// first batch may have any sequence.
 #[derive(Default)]
 struct Leader {
@@ -199,7 +201,8 @@ struct Leader {
 impl Leader {
     fn take(&mut self, sending: &Sending) -> Answer {
         let header = BatchHeader::parse(&sending.bytes).expect("a batch");
-        let (epoch, sequence) = (header.producer_epoch.0, header.base_sequence);
+        let epoch = header.producer_epoch.0;
+        let sequence = header.base_sequence;
         if epoch < self.epoch {
             return refused(ErrorCode::InvalidProducerEpoch);
         }
@@ -218,19 +221,20 @@ impl Leader {
         }
         let offset = self.log.len() as i64;
         self.log.push(sending.number as u8);
-        (self.epoch, self.next) = (epoch, next_sequence(sequence, header.records_count));
+        self.epoch = epoch;
+        self.next = next_sequence(sequence, header.records_count);
         self.remembered.push((sequence, offset));
-        if self.remembered.len() > REMEMBERED_BATCHES {
+        if self.remembered.len() > RETAINED_BATCHES {
             self.remembered.remove(0);
         }
         written(offset)
     }
 }
 
-/// Whatever is lost, refused or given up: what was told as stored is stored once and in its order, and what
-/// was told as not stored is not there.
+/// Under lost, rejected and expired requests, acknowledged batches are stored once and in order,
+/// and batches reported as failed are not stored.
 #[test]
-fn nothing_is_stored_twice_or_out_of_order_by_a_broker_that_fails() {
+fn faults_cause_no_duplicates_or_reordering() {
     for seed in 1..=3_000u64 {
         let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut below = |limit: u64| {
@@ -240,11 +244,13 @@ fn nothing_is_stored_twice_or_out_of_order_by_a_broker_that_fails() {
             (random >> 16) % limit
         };
         let mut now = Instant::now();
-        let (mut queue, mut leader) = (queue(12, now), Leader::default());
+        let mut queue = queue(12, now);
+        let mut leader = Leader::default();
         queue.is_alone = true;
-        let (mut wire, mut told) = (VecDeque::new(), Vec::new());
+        let mut wire = VecDeque::new();
+        let mut completed = Vec::new();
         let mut late: Vec<Sending> = Vec::new();
-        while told.len() < 12 {
+        while completed.len() < 12 {
             now += Duration::from_millis(below(60));
             while let Some(sending) = queue.next(now, PRODUCER) {
                 wire.push_back(sending);
@@ -252,7 +258,7 @@ fn nothing_is_stored_twice_or_out_of_order_by_a_broker_that_fails() {
                     break;
                 }
             }
-            // Something that was given up arrives all the same.
+            // A request that timed out reaches the leader late.
             if below(8) == 0 && !late.is_empty() {
                 leader.take(&late.remove(0));
             }
@@ -271,25 +277,25 @@ fn nothing_is_stored_twice_or_out_of_order_by_a_broker_that_fails() {
                     4 if below(3) == 0 => refused(ErrorCode::InvalidRecord),
                     _ => leader.take(&sending),
                 };
-                told.extend(queue.answered(sending.number, answer, now, &rules()));
+                completed.extend(queue.answered(sending.number, answer, now, &rules()));
             } else if below(10) == 0 {
                 let number = below(12);
-                told.extend(queue.expire(number));
+                completed.extend(queue.expire(number));
             }
         }
         let mut sorted = leader.log.clone();
         sorted.sort_unstable();
         sorted.dedup();
         assert_eq!(leader.log, sorted, "seed {seed}");
-        for finished in told {
-            let place = leader
+        for finished in completed {
+            let index = leader
                 .log
                 .iter()
                 .position(|it| *it == finished.number as u8);
             match finished.result {
-                Ok(written) => assert_eq!(place, Some(written.base_offset.0 as usize)),
+                Ok(written) => assert_eq!(index, Some(written.base_offset.0 as usize)),
                 Err(ClientError::Undecided(_)) => {}
-                Err(error) => assert_eq!(place, None, "seed {seed}: {error}"),
+                Err(error) => assert_eq!(index, None, "seed {seed}: {error}"),
             }
         }
     }

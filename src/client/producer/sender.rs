@@ -1,8 +1,8 @@
-//! Which batches go to which broker, and when.
+//! The state machine that groups batches into Produce requests and decides when to send them.
 //!
-//! Decides only: the actor tells it news, answers and the time, and sends what it says. One request has a
-//! batch of each partition at the most, and a broker has so many requests at once. While it has all of
-//! them, open batches go on growing. Invariant: every batch it was told of is finished exactly once.
+//! The actor passes in accumulator events, responses and the time. A request has at most one batch
+//! per partition, and the requests in flight per broker are limited. While a broker is at that
+//! limit, its open batches keep growing. Every batch is completed exactly once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use super::verdict::Answer;
 use crate::ClientError;
 use milena_wire::model::BrokerId;
 
-/// What a request says besides its batches, for each of them at the most.
+/// An upper bound on a request's overhead per batch.
 const PARTITION_BYTES: usize = 300;
 
-/// The limits of requests.
+/// The limits on Produce requests.
 #[derive(Debug, Clone)]
 pub(super) struct Limits {
     /// `max.in.flight.requests.per.connection`.
@@ -35,58 +35,60 @@ pub(super) struct Limits {
     pub(super) request_timeout: Duration,
 }
 
-/// A request to be sent.
+/// A Produce request to send.
 pub(super) struct Outgoing {
     pub(super) broker: BrokerId,
     pub(super) batches: Vec<(BatchKey, Bytes)>,
     pub(super) timeout: Duration,
 }
 
-/// A batch in a request, by which its answer is known.
+/// Identifies a batch, so that its result can be matched to it.
 #[derive(Clone)]
 pub(super) struct BatchKey {
     pub(super) partition: Arc<Partition>,
     pub(super) number: u64,
 }
 
-/// What follows from a look at everything.
+/// The actions that [`Sender::next`] returns.
 #[derive(Default)]
 pub(super) struct Next {
-    /// In this order.
+    /// The requests, in the order in which they must be sent.
     pub(super) requests: Vec<Outgoing>,
-    /// Topics of whose partitions one has no leader.
+    /// The topics that have batches for a partition without a known leader.
     pub(super) leaderless: BTreeSet<Arc<str>>,
-    /// Partitions that have to be named to the transaction's coordinator first.
+    /// The partitions that must first be added to the transaction.
     pub(super) to_be_added: Vec<Arc<Partition>>,
-    /// Whether batches wait for a producer id.
+    /// Whether batches are waiting for a producer id.
     pub(super) needs_identity: bool,
 }
 
-struct Lane {
+/// The send state of one partition.
+struct PartitionState {
     partition: Arc<Partition>,
     queue: Queue,
-    /// The open batch, once it has waited long enough for more records.
+    /// The number of the open batch, once its linger time has ended.
     due: Option<u64>,
-    is_in_turn: bool,
-    /// Whether the coordinator knows that it takes part in the transaction.
+    is_sendable: bool,
+    /// Whether the partition has been added to the current transaction.
     is_added: bool,
 }
 
-/// See the module.
+/// The send state of all partitions of a producer.
 pub(super) struct Sender {
     rules: Rules,
     limits: Limits,
     identity: Option<Identity>,
-    /// The rules of transactions, once they are known.
+    /// The transaction protocol, once it is known.
     protocol: Option<Protocol>,
-    /// Why nothing is sent again, while a transaction is aborted.
+    /// Set while a transaction is being aborted: batches fail with this error instead of being
+    /// retried.
     abandoned: Option<ClientError>,
-    lanes: BTreeMap<usize, Lane>,
-    /// Partitions with something to send, the next one first.
-    turn: VecDeque<usize>,
-    /// Open batches, by when they are due.
+    states: BTreeMap<usize, PartitionState>,
+    /// The partitions that have batches to send, in round-robin order.
+    sendable: VecDeque<usize>,
+    /// The open batches, ordered by the end of their linger time.
     lingering: BTreeMap<(Instant, u64), usize>,
-    /// Everything that is not finished, by its number.
+    /// The deadline and partition of every incomplete batch, by batch number.
     unfinished: BTreeMap<u64, (Instant, usize)>,
     in_flight: BTreeMap<BrokerId, usize>,
     finished: Vec<Finished>,
@@ -100,8 +102,8 @@ impl Sender {
             abandoned: None,
             rules,
             limits,
-            lanes: BTreeMap::new(),
-            turn: VecDeque::new(),
+            states: BTreeMap::new(),
+            sendable: VecDeque::new(),
             lingering: BTreeMap::new(),
             unfinished: BTreeMap::new(),
             in_flight: BTreeMap::new(),
@@ -109,33 +111,34 @@ impl Sender {
         }
     }
 
-    /// Who the producer is from now on.
+    /// Sets the producer id and epoch for subsequent batches.
     pub(super) fn set_identity(&mut self, identity: Identity) {
         self.identity = Some(identity);
     }
 
-    /// The next transaction begins, in which nothing is known of the one before.
+    /// Resets the per-transaction state and sets the identity for the next transaction.
     pub(super) fn go_on_as(&mut self, identity: Identity, protocol: Protocol) {
-        (self.identity, self.protocol) = (Some(identity), Some(protocol));
+        self.identity = Some(identity);
+        self.protocol = Some(protocol);
         self.abandoned = None;
-        self.lanes
-            .values_mut()
-            .for_each(|lane| lane.is_added = false);
+        for state in self.states.values_mut() {
+            state.is_added = false;
+        }
     }
 
-    /// The rules of transactions, if the producer has any.
+    /// Returns the transaction protocol, or `None` for a non-transactional producer.
     pub(super) fn protocol(&self) -> Option<Protocol> {
         self.protocol
     }
 
-    /// The coordinator knows these partitions.
+    /// Marks `partitions` as added to the transaction.
     pub(super) fn added(&mut self, partitions: &[Arc<Partition>]) {
         for partition in partitions {
-            self.lane(partition).is_added = true;
+            self.state(partition).is_added = true;
         }
     }
 
-    /// Hears what happened where records come in.
+    /// Handles an event from the accumulator.
     pub(super) fn note(&mut self, news: News) {
         match news {
             News::Opened {
@@ -145,7 +148,7 @@ impl Sender {
                 expires,
             } => {
                 let place = partition.place;
-                self.lane(&partition);
+                self.state(&partition);
                 self.lingering.insert((due, number), place);
                 self.unfinished.insert(number, (expires, place));
             }
@@ -154,15 +157,17 @@ impl Sender {
         }
     }
 
-    fn lane(&mut self, partition: &Arc<Partition>) -> &mut Lane {
-        let (rules, lane) = (&self.rules, self.lanes.entry(partition.place));
-        lane.or_insert_with(|| Lane {
-            partition: Arc::clone(partition),
-            queue: Queue::new(rules),
-            due: None,
-            is_in_turn: false,
-            is_added: false,
-        })
+    fn state(&mut self, partition: &Arc<Partition>) -> &mut PartitionState {
+        let rules = &self.rules;
+        self.states
+            .entry(partition.place)
+            .or_insert_with(|| PartitionState {
+                partition: Arc::clone(partition),
+                queue: Queue::new(rules),
+                due: None,
+                is_sendable: false,
+                is_added: false,
+            })
     }
 
     fn push(&mut self, partition: &Arc<Partition>, batch: Batch) {
@@ -173,63 +178,66 @@ impl Sender {
                 result: Err(error),
             });
         }
-        self.lane(partition).queue.push(batch);
-        self.take_turn(partition.place);
+        self.state(partition).queue.push(batch);
+        self.mark_sendable(partition.place);
     }
 
-    fn take_turn(&mut self, place: usize) {
-        if let Some(lane) = self.lanes.get_mut(&place)
-            && !std::mem::replace(&mut lane.is_in_turn, true)
+    fn mark_sendable(&mut self, place: usize) {
+        if let Some(state) = self.states.get_mut(&place)
+            && !std::mem::replace(&mut state.is_sendable, true)
         {
-            self.turn.push_back(place);
+            self.sendable.push_back(place);
         }
     }
 
     fn finish(&mut self, finished: Finished) {
         if let Some((_, place)) = self.unfinished.remove(&finished.number)
-            && let Some(lane) = self.lanes.get(&place)
+            && let Some(state) = self.states.get(&place)
         {
-            lane.partition.backlog.fetch_sub(1, Ordering::Relaxed);
+            state.partition.backlog.fetch_sub(1, Ordering::Relaxed);
         }
         self.finished.push(finished);
     }
 
-    /// Batches that are done since this was asked last.
+    /// Takes the batches that have completed since the last call.
     pub(super) fn take_finished(&mut self) -> Vec<Finished> {
         std::mem::take(&mut self.finished)
     }
 
-    /// Whether there are any.
     pub(super) fn has_finished(&self) -> bool {
         !self.finished.is_empty()
     }
 
-    /// The lowest number of a batch that is not done.
+    /// Returns the lowest number of any incomplete batch.
     pub(super) fn first_unfinished(&self) -> Option<u64> {
         self.unfinished.keys().next().copied()
     }
 
-    /// Open batches wait for no more records if their number is below this.
+    /// Ends the linger time of all open batches with a number less than `below`.
     pub(super) fn hurry(&mut self, below: u64) {
-        let open = self.lingering.keys();
-        let open = open.filter(|(_, number)| *number < below);
-        for key in open.copied().collect::<Vec<_>>() {
-            self.come_due(key);
+        for key in self
+            .lingering
+            .keys()
+            .filter(|(_, number)| *number < below)
+            .copied()
+            .collect::<Vec<_>>()
+        {
+            self.end_linger(key);
         }
     }
 
-    fn come_due(&mut self, key: (Instant, u64)) {
+    fn end_linger(&mut self, key: (Instant, u64)) {
         if let Some(place) = self.lingering.remove(&key)
             && self.unfinished.contains_key(&key.1)
         {
-            if let Some(lane) = self.lanes.get_mut(&place) {
-                lane.due = Some(key.1);
+            if let Some(state) = self.states.get_mut(&place) {
+                state.due = Some(key.1);
             }
-            self.take_turn(place);
+            self.mark_sendable(place);
         }
     }
 
-    /// What is to be sent now. `leader` knows who leads a partition.
+    /// Returns the requests to send now. `leader` looks up a partition's leader.
     pub(super) fn next(
         &mut self,
         now: Instant,
@@ -238,19 +246,20 @@ impl Sender {
         while let Some((&key, _)) = self.lingering.first_key_value()
             && key.0 <= now
         {
-            self.come_due(key);
+            self.end_linger(key);
         }
         self.expire(now);
         let mut next = Next::default();
         let Some(identity) = self.identity else {
-            next.needs_identity = !self.turn.is_empty();
+            next.needs_identity = !self.sendable.is_empty();
             return next;
         };
         while self.round(now, identity, leader, &mut next) {}
         next
     }
 
-    /// A batch of each partition, as far as brokers take them; whether there was any.
+    /// Builds at most one request per broker, with one batch per partition. Returns whether another
+    /// round may produce more.
     fn round(
         &mut self,
         now: Instant,
@@ -260,40 +269,42 @@ impl Sender {
     ) -> bool {
         let mut drafts: BTreeMap<BrokerId, Draft> = BTreeMap::new();
         let mut failed = Vec::new();
-        for _ in 0..self.turn.len() {
-            let Some(place) = self.turn.pop_front() else {
+        for _ in 0..self.sendable.len() {
+            let Some(place) = self.sendable.pop_front() else {
                 break;
             };
-            let Some(lane) = self.lanes.get_mut(&place) else {
+            let Some(state) = self.states.get_mut(&place) else {
                 continue;
             };
-            match leader(&lane.partition) {
+            match leader(&state.partition) {
                 None => {
-                    next.leaderless.insert(Arc::clone(&lane.partition.topic));
+                    next.leaderless.insert(Arc::clone(&state.partition.topic));
                 }
-                Some(_) if self.protocol == Some(Protocol::V1) && !lane.is_added => {
-                    next.to_be_added.push(Arc::clone(&lane.partition));
+                Some(_) if self.protocol == Some(Protocol::V1) && !state.is_added => {
+                    next.to_be_added.push(Arc::clone(&state.partition));
                 }
                 Some(broker) => {
                     let in_flight = self.in_flight.get(&broker).copied().unwrap_or_default();
                     let draft = drafts.entry(broker).or_default();
                     if in_flight < self.limits.in_flight_max {
-                        failed.extend(lane.close_due());
-                        lane.add_to(draft, now, identity, self.limits.request_bytes_max);
+                        failed.extend(state.close_due());
+                        state.add_to(draft, now, identity, self.limits.request_bytes_max);
                     }
                 }
             }
-            if lane.queue.needs_another_id(identity) {
-                (self.identity, next.needs_identity) = (None, true);
+            if state.queue.needs_another_id(identity) {
+                self.identity = None;
+                next.needs_identity = true;
             }
-            lane.is_in_turn = lane.due.is_some() || lane.queue.has_to_send();
-            if lane.is_in_turn {
-                self.turn.push_back(place);
+            state.is_sendable = state.due.is_some() || state.queue.has_to_send();
+            if state.is_sendable {
+                self.sendable.push_back(place);
             }
         }
         failed.into_iter().for_each(|failed| self.finish(failed));
-        let drafts = drafts.into_iter();
-        let drafts = drafts.filter(|(_, draft)| !draft.batches.is_empty());
+        let drafts = drafts
+            .into_iter()
+            .filter(|(_, draft)| !draft.batches.is_empty());
         let before = next.requests.len();
         for (broker, draft) in drafts {
             *self.in_flight.entry(broker).or_default() += 1;
@@ -308,7 +319,7 @@ impl Sender {
         next.requests.len() > before && self.identity.is_some()
     }
 
-    /// A request is answered: what was said to each batch.
+    /// Handles the per-batch results of a request.
     pub(super) fn answered(
         &mut self,
         broker: BrokerId,
@@ -320,15 +331,15 @@ impl Sender {
         }
         for (key, answer) in answers {
             let place = key.partition.place;
-            let Some(lane) = self.lanes.get_mut(&place) else {
+            let Some(state) = self.states.get_mut(&place) else {
                 continue;
             };
-            let finished = lane.queue.answered(key.number, answer, now, &self.rules);
+            let finished = state.queue.answered(key.number, answer, now, &self.rules);
             if let Some(error) = &self.abandoned {
-                let others = lane.queue.abandon(error);
+                let others = state.queue.abandon(error);
                 others.into_iter().for_each(|other| self.finish(other));
-            } else if lane.queue.has_to_send() {
-                self.take_turn(place);
+            } else if state.queue.has_to_send() {
+                self.mark_sendable(place);
             }
             if let Some(finished) = finished {
                 self.finish(finished);
@@ -337,71 +348,77 @@ impl Sender {
     }
 
     fn expire(&mut self, now: Instant) {
-        let unfinished = self.unfinished.iter();
-        let expired = unfinished.take_while(|(_, (expires, _))| *expires <= now);
-        let expired = expired.map(|(number, (_, place))| (*number, *place));
-        for (number, place) in expired.collect::<Vec<_>>() {
-            let Some(lane) = self.lanes.get_mut(&place) else {
+        for (number, place) in self
+            .unfinished
+            .iter()
+            .take_while(|(_, (expires, _))| *expires <= now)
+            .map(|(number, (_, place))| (*number, *place))
+            .collect::<Vec<_>>()
+        {
+            let Some(state) = self.states.get_mut(&place) else {
                 continue;
             };
-            if let Some(batch) = lane.partition.close(number) {
-                lane.queue.push(batch);
+            if let Some(batch) = state.partition.close(number) {
+                state.queue.push(batch);
             }
-            if let Some(finished) = lane.queue.expire(number) {
+            if let Some(finished) = state.queue.expire(number) {
                 self.finish(finished);
             }
         }
     }
 
-    /// Gives up everything that is not in flight, and in a transaction what is, unless it is stored.
+    /// Fails every batch that is not in flight. In a transaction, in-flight batches that fail are
+    /// not retried either.
     pub(super) fn abandon(&mut self, error: &ClientError) {
         self.abandoned = self.protocol.map(|_| error.clone());
         self.hurry(u64::MAX);
-        let places: Vec<usize> = self.lanes.keys().copied().collect();
+        let places: Vec<usize> = self.states.keys().copied().collect();
         for place in places {
-            let Some(lane) = self.lanes.get_mut(&place) else {
+            let Some(state) = self.states.get_mut(&place) else {
                 continue;
             };
-            if let Some(number) = lane.due.take()
-                && let Some(batch) = lane.partition.close(number)
+            if let Some(number) = state.due.take()
+                && let Some(batch) = state.partition.close(number)
             {
-                lane.queue.push(batch);
+                state.queue.push(batch);
             }
-            // With nothing to send it asks for nothing, neither a producer id nor a place in a transaction.
-            lane.is_in_turn = false;
-            for finished in lane.queue.abandon(error) {
+            // With nothing to send, the partition needs neither a producer id nor to be added to a
+            // transaction.
+            state.is_sendable = false;
+            for finished in state.queue.abandon(error) {
                 self.finish(finished);
             }
         }
-        self.turn.clear();
+        self.sendable.clear();
     }
 
-    /// When it has to be asked again, if nothing happens before.
+    /// Returns the time at which `next` must be called again if no other event occurs.
     pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let lingering = self.lingering.keys().next().map(|(due, _)| *due);
-        // What has expired and is in flight ends with its request.
-        let mut expiring = self.unfinished.values().map(|(expires, _)| *expires);
-        let expiring = expiring.find(|expires| *expires > now);
-        let paused = self.turn.iter().filter_map(|place| {
-            let until = self.lanes.get(place)?.queue.paused_until()?;
+        // An expired batch that is in flight completes with its request.
+        let expiring = self
+            .unfinished
+            .values()
+            .map(|(expires, _)| *expires)
+            .find(|expires| *expires > now);
+        let paused = self.sendable.iter().filter_map(|place| {
+            let until = self.states.get(place)?.queue.paused_until()?;
             (until > now).then_some(until)
         });
-        let first = lingering.into_iter().chain(expiring);
-        first.chain(paused).min()
+        lingering.into_iter().chain(expiring).chain(paused).min()
     }
 
-    /// Whether none of these brokers takes another request now.
+    /// Returns whether all `brokers` are at their limit of in-flight requests.
     pub(super) fn is_saturated(&self, brokers: impl Iterator<Item = BrokerId>) -> bool {
         let is_full = |broker: BrokerId| {
-            let in_flight = self.in_flight.get(&broker).copied();
-            in_flight.unwrap_or_default() >= self.limits.in_flight_max
+            self.in_flight.get(&broker).copied().unwrap_or_default() >= self.limits.in_flight_max
         };
         let mut brokers = brokers.peekable();
         brokers.peek().is_some() && brokers.all(is_full)
     }
 }
 
-/// A request while it is put together.
+/// A request under construction.
 #[derive(Default)]
 struct Draft {
     batches: Vec<(BatchKey, Bytes)>,
@@ -409,9 +426,9 @@ struct Draft {
     expires: Option<Instant>,
 }
 
-impl Lane {
-    /// Closes the open batch if it has waited long enough, and all before it are on their way. Gives it
-    /// back if it cannot be a batch.
+impl PartitionState {
+    /// Closes the open batch if its linger time has ended and all earlier batches have been sent.
+    /// Returns it as failed if it cannot be built.
     fn close_due(&mut self) -> Option<Finished> {
         if self.queue.has_to_send() {
             return None;
@@ -430,7 +447,7 @@ impl Lane {
         }
     }
 
-    /// Adds the next batch of the partition to a request, unless that is full.
+    /// Adds the partition's next batch to a request unless that would exceed `bytes_max`.
     fn add_to(&mut self, draft: &mut Draft, now: Instant, identity: Identity, bytes_max: usize) {
         let bytes = draft.bytes + self.queue.next_bytes() + PARTITION_BYTES;
         if bytes > bytes_max && !draft.batches.is_empty() {

@@ -1,4 +1,4 @@
-//! Batches on their way to brokers, a step at a time: records really come in, brokers are the test.
+//! Step-by-step tests of the sender with a real accumulator. The tests play the brokers.
 
 use super::*;
 use crate::producer::accumulator::Accumulator;
@@ -13,18 +13,18 @@ const PRODUCER: Identity = Identity {
     id: ProducerId(9),
     epoch: ProducerEpoch(0),
 };
-/// Three of the records below fill a batch.
+/// Three test records fill a batch.
 const BATCH_SIZE: (&str, &str) = ("batch.size", "400");
 
-struct Driven {
+struct Fixture {
     accumulator: Accumulator,
     sender: Sender,
     now: Instant,
 }
 
-impl Driven {
-    /// A producer to topic `t`, of which partition 0 is led by broker 0, 1 by 1 and so on.
-    fn new(partitions: usize) -> Driven {
+impl Fixture {
+    /// Creates a producer for topic `t`, whose partition N is led by broker N.
+    fn new(partitions: usize) -> Fixture {
         let settings = [("bootstrap.servers", "a:1"), BATCH_SIZE];
         let settings = Settings::new(&settings);
         let common = settings.common().unwrap();
@@ -34,7 +34,7 @@ impl Driven {
             backoff: common.retry_backoff,
             backoff_max: common.retry_backoff_max,
             is_idempotent: true,
-            // So that the first batch is not alone.
+            // Lets several batches be in flight from the start.
             is_transactional: true,
         };
         let limits = Limits {
@@ -42,22 +42,22 @@ impl Driven {
             request_bytes_max: own.max_request_size,
             request_timeout: common.request_timeout,
         };
-        let mut driven = Driven {
+        let mut fixture = Fixture {
             accumulator: Accumulator::new(own, Partitioning::ByKey, 7),
             sender: Sender::new(rules, limits),
             now: Instant::now(),
         };
-        // The first record makes the topic known, and waits for its partitions.
-        driven.send(0);
-        let topics = driven.accumulator.topics();
+        // The first record registers the topic and is parked until its metadata arrives.
+        fixture.send(0);
+        let topics = fixture.accumulator.topics();
         let leaders = vec![true; partitions];
-        driven.accumulator.learn(&topics["t"], &leaders);
-        let now = driven.now;
-        driven
+        fixture.accumulator.learn(&topics["t"], &leaders);
+        let now = fixture.now;
+        fixture
             .accumulator
             .place_parked(&topics["t"], now, None, None);
-        driven.sender.set_identity(PRODUCER);
-        driven
+        fixture.sender.set_identity(PRODUCER);
+        fixture
     }
 
     fn send(&mut self, partition: i32) {
@@ -71,7 +71,7 @@ impl Driven {
         drop(self.accumulator.send(to, &record, None));
     }
 
-    /// What is sent now: the broker of each request, and its partitions.
+    /// Returns the requests that are due.
     fn next(&mut self) -> Vec<Outgoing> {
         for news in self.accumulator.take_news() {
             self.sender.note(news);
@@ -89,60 +89,66 @@ impl Driven {
             base_offset: Offset(0),
             log_append_time: Timestamp::NONE,
         });
-        let answers = request.batches.into_iter();
-        let answers = answers.map(|(key, _)| (key, written.clone())).collect();
+        let answers = request
+            .batches
+            .into_iter()
+            .map(|(key, _)| (key, written.clone()))
+            .collect();
         self.sender.answered(request.broker, answers, self.now);
     }
 }
 
 fn sizes(requests: &[Outgoing]) -> Vec<usize> {
-    let batches = requests.iter().flat_map(|request| &request.batches);
-    batches.map(|(_, bytes)| bytes.len()).collect()
+    requests
+        .iter()
+        .flat_map(|request| &request.batches)
+        .map(|(_, bytes)| bytes.len())
+        .collect()
 }
 
 #[test]
-fn a_batch_is_sent_when_it_is_full_or_has_lingered() {
-    let mut driven = Driven::new(1);
-    assert!(driven.next().is_empty(), "more may come");
-    driven.linger();
-    assert_eq!(driven.next().len(), 1);
-    (0..4).for_each(|_| driven.send(0));
-    let full = driven.next();
-    assert_eq!(full.len(), 1, "and the fourth record is in the next");
-    driven.answer(full.into_iter().next().unwrap());
+fn batch_is_sent_when_full_or_after_linger() {
+    let mut fixture = Fixture::new(1);
+    assert!(fixture.next().is_empty(), "the batch is lingering");
+    fixture.linger();
+    assert_eq!(fixture.next().len(), 1);
+    (0..4).for_each(|_| fixture.send(0));
+    let full = fixture.next();
+    assert_eq!(full.len(), 1, "the fourth record is in the next batch");
+    fixture.answer(full.into_iter().next().unwrap());
 }
 
 #[test]
-fn a_batch_goes_on_growing_while_its_broker_has_enough_to_do() {
-    let mut driven = Driven::new(1);
+fn batch_keeps_growing_while_the_broker_is_at_its_in_flight_limit() {
+    let mut fixture = Fixture::new(1);
     let mut busy = Vec::new();
     for _ in 0..2 {
-        driven.linger();
-        busy.extend(driven.next());
-        driven.send(0);
+        fixture.linger();
+        busy.extend(fixture.next());
+        fixture.send(0);
     }
     assert_eq!(busy.len(), 2);
-    driven.linger();
-    assert!(driven.next().is_empty(), "two are in flight");
-    driven.send(0);
-    driven.answer(busy.remove(0));
-    let grown = driven.next();
+    fixture.linger();
+    assert!(fixture.next().is_empty(), "two are in flight");
+    fixture.send(0);
+    fixture.answer(busy.remove(0));
+    let grown = fixture.next();
     assert!(sizes(&grown) > sizes(&busy), "it has two records");
 }
 
 #[test]
-fn brokers_wait_neither_for_each_other_nor_for_a_partition_without_a_leader() {
-    let mut driven = Driven::new(3);
-    (1..3).for_each(|partition| driven.send(partition));
-    driven.linger();
-    for news in driven.accumulator.take_news() {
-        driven.sender.note(news);
+fn leaderless_partition_does_not_block_other_brokers() {
+    let mut fixture = Fixture::new(3);
+    (1..3).for_each(|partition| fixture.send(partition));
+    fixture.linger();
+    for news in fixture.accumulator.take_news() {
+        fixture.sender.note(news);
     }
     let leader = |partition: &Partition| match partition.index {
         1 => None,
         index => Some(BrokerId(index)),
     };
-    let next = driven.sender.next(driven.now, &leader);
+    let next = fixture.sender.next(fixture.now, &leader);
     let brokers: Vec<_> = next
         .requests
         .iter()
@@ -150,59 +156,59 @@ fn brokers_wait_neither_for_each_other_nor_for_a_partition_without_a_leader() {
         .collect();
     assert_eq!(brokers, [0, 2]);
     assert_eq!(next.leaderless.len(), 1);
-    assert_eq!(driven.next().len(), 1, "once it has one");
+    assert_eq!(fixture.next().len(), 1, "the partition has a leader now");
 }
 
 #[test]
-fn one_request_has_a_batch_of_each_partition_that_a_broker_leads() {
-    let mut driven = Driven::new(3);
-    (0..3).for_each(|partition| (0..4).for_each(|_| driven.send(partition)));
-    driven.linger();
-    for news in driven.accumulator.take_news() {
-        driven.sender.note(news);
+fn request_has_one_batch_for_each_partition_of_the_broker() {
+    let mut fixture = Fixture::new(3);
+    (0..3).for_each(|partition| (0..4).for_each(|_| fixture.send(partition)));
+    fixture.linger();
+    for news in fixture.accumulator.take_news() {
+        fixture.sender.note(news);
     }
-    let next = driven.sender.next(driven.now, &|_| Some(BrokerId(7)));
+    let next = fixture.sender.next(fixture.now, &|_| Some(BrokerId(7)));
     let batches = next.requests.iter().map(|request| request.batches.len());
     assert_eq!(batches.collect::<Vec<_>>(), [3, 3]);
 }
 
 #[test]
-fn after_a_lasting_refusal_a_producer_id_is_asked_for_only_when_there_are_batches() {
-    let mut driven = Driven::new(1);
-    driven.sender.identity = None;
-    driven.linger();
-    let needs_identity = |driven: &mut Driven| {
-        for news in driven.accumulator.take_news() {
-            driven.sender.note(news);
+fn producer_id_is_requested_after_a_fatal_error_only_for_new_batches() {
+    let mut fixture = Fixture::new(1);
+    fixture.sender.identity = None;
+    fixture.linger();
+    let needs_identity = |fixture: &mut Fixture| {
+        for news in fixture.accumulator.take_news() {
+            fixture.sender.note(news);
         }
-        let next = driven.sender.next(driven.now, &|_| Some(BrokerId(0)));
+        let next = fixture.sender.next(fixture.now, &|_| Some(BrokerId(0)));
         next.needs_identity
     };
-    assert!(needs_identity(&mut driven));
-    driven.sender.abandon(&ClientError::Closed);
-    assert!(!needs_identity(&mut driven));
-    driven.send(0);
-    driven.linger();
-    assert!(needs_identity(&mut driven));
+    assert!(needs_identity(&mut fixture));
+    fixture.sender.abandon(&ClientError::Closed);
+    assert!(!needs_identity(&mut fixture));
+    fixture.send(0);
+    fixture.linger();
+    assert!(needs_identity(&mut fixture));
 }
 
 #[test]
-fn everything_is_told_once_and_nothing_is_left() {
-    let mut driven = Driven::new(2);
-    (0..9).for_each(|number| driven.send(number % 2));
-    driven.linger();
-    let mut told = 0;
+fn every_batch_completes_exactly_once() {
+    let mut fixture = Fixture::new(2);
+    (0..9).for_each(|number| fixture.send(number % 2));
+    fixture.linger();
+    let mut completed = 0;
     loop {
-        let requests = driven.next();
+        let requests = fixture.next();
         if requests.is_empty() {
             break;
         }
         requests
             .into_iter()
-            .for_each(|request| driven.answer(request));
-        told += driven.sender.take_finished().len();
+            .for_each(|request| fixture.answer(request));
+        completed += fixture.sender.take_finished().len();
     }
-    assert_eq!(driven.sender.first_unfinished(), None);
-    assert_eq!(told, 4);
-    assert_eq!(driven.sender.next_deadline(driven.now), None);
+    assert_eq!(fixture.sender.first_unfinished(), None);
+    assert_eq!(completed, 4);
+    assert_eq!(fixture.sender.next_deadline(fixture.now), None);
 }

@@ -1,7 +1,7 @@
-//! What the keys of a producer say.
+//! Parses the producer properties, which have the names and defaults of Kafka's `ProducerConfig`.
 //!
-//! Read once, when it is made. The names and defaults are those of Kafka's `ProducerConfig`. Invariant:
-//! settings that contradict each other are refused, unless Kafka's default gives way.
+//! Explicit settings that conflict are rejected. A default that conflicts with an explicit setting
+//! is adjusted, as in Kafka.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,17 +10,18 @@ use crate::ClientError;
 use crate::settings::{CommonSettings, Settings};
 use milena_wire::record::Codec;
 
-/// As many requests may be in flight with idempotence: so many batches a broker remembers.
+/// The limit on in-flight requests with idempotence, equal to the number of batches that a broker
+/// retains for deduplication.
 const IDEMPOTENT_IN_FLIGHT_MAX: u64 = 5;
-/// What a setting of bytes may be.
+/// The maximum value of a size setting.
 const BYTES_MAX: u64 = i32::MAX as u64;
 
-/// See the module.
+/// The validated settings of a producer.
 #[derive(Debug, Clone)]
 pub(super) struct ProducerSettings {
     /// `acks`: 0, 1, or -1 for all.
     pub(super) acks: i16,
-    /// `batch.size`, uncompressed, and not above `buffer.memory`.
+    /// `batch.size` before compression, capped at `buffer.memory`.
     pub(super) batch_size: usize,
     /// `linger.ms`.
     pub(super) linger: Duration,
@@ -42,7 +43,7 @@ pub(super) struct ProducerSettings {
     pub(super) delivery_timeout: Duration,
     /// `retries`.
     pub(super) retries: u32,
-    /// `partitioner.class`, of those that are there.
+    /// Whether `partitioner.class` is `RoundRobinPartitioner`.
     pub(super) is_round_robin: bool,
     /// `partitioner.ignore.keys`.
     pub(super) ignores_keys: bool,
@@ -55,7 +56,6 @@ pub(super) struct ProducerSettings {
 }
 
 impl ProducerSettings {
-    /// Reads them.
     pub(super) fn new(
         settings: &Settings,
         common: &CommonSettings,
@@ -74,12 +74,12 @@ impl ProducerSettings {
         let transactional_id = settings
             .text("transactional.id")
             .filter(|id| !id.is_empty());
-        let why_not = [
+        let conflicts = [
             (acks != -1, "acks=all"),
             (retries == 0, "retries above 0"),
             (
                 in_flight > IDEMPOTENT_IN_FLIGHT_MAX,
-                "max.in.flight.requests.per.connection of 5 at the most",
+                "max.in.flight.requests.per.connection of at most 5",
             ),
         ];
         let buffer_memory = bytes("buffer.memory", 32 << 20)?;
@@ -93,7 +93,7 @@ impl ProducerSettings {
             level: level(settings, codec)?,
             max_request_size: bytes("max.request.size", 1 << 20)?,
             in_flight_max: usize::try_from(in_flight).unwrap_or(1),
-            is_idempotent: is_idempotent(settings, transactional_id, &why_not)?,
+            is_idempotent: is_idempotent(settings, transactional_id, &conflicts)?,
             delivery_timeout: delivery_timeout(settings, linger + common.request_timeout)?,
             retries: u32::try_from(retries).unwrap_or(u32::MAX),
             is_round_robin: is_round_robin(settings)?,
@@ -118,30 +118,32 @@ fn level(settings: &Settings, codec: Codec) -> Result<Option<i32>, ClientError> 
     if (lowest..=highest).contains(&level) && (codec, level) != (Codec::Gzip, 0) {
         return Ok(Some(level));
     }
-    let wrong = format!("{key}={level} lies outside {lowest} to {highest}");
-    Err(ClientError::Invalid(wrong))
+    Err(ClientError::Invalid(format!(
+        "{key}={level} is out of range: expected {lowest} to {highest}"
+    )))
 }
 
-/// On, unless it is turned off or another setting that somebody made has no place for it.
+/// Returns whether idempotence is enabled. It is on by default, and turned off by a conflicting
+/// setting unless it was requested explicitly.
 fn is_idempotent(
     settings: &Settings,
     transactional_id: Option<&str>,
-    why_not: &[(bool, &str)],
+    conflicts: &[(bool, &str)],
 ) -> Result<bool, ClientError> {
-    let asked = settings.text("enable.idempotence").is_some();
+    let is_explicit = settings.text("enable.idempotence").is_some();
     let is_on = settings.value("enable.idempotence", true)?;
     let needs = |needed: &str| {
-        let what = match transactional_id {
+        let key = match transactional_id {
             Some(_) => "transactional.id",
             None => "enable.idempotence",
         };
-        Err(ClientError::Invalid(format!("{what} needs {needed}")))
+        Err(ClientError::Invalid(format!("{key} requires {needed}")))
     };
     if transactional_id.is_some() && !is_on {
         return needs("enable.idempotence=true");
     }
-    match why_not.iter().find(|(is_so, _)| *is_so) {
-        Some((_, needed)) if is_on && (asked || transactional_id.is_some()) => needs(needed),
+    match conflicts.iter().find(|(applies, _)| *applies) {
+        Some((_, needed)) if is_on && (is_explicit || transactional_id.is_some()) => needs(needed),
         Some(_) => Ok(false),
         None => Ok(is_on),
     }
@@ -156,7 +158,7 @@ fn delivery_timeout(settings: &Settings, least: Duration) -> Result<Duration, Cl
     match settings.text(key) {
         None => Ok(least),
         Some(_) => Err(ClientError::Invalid(format!(
-            "{key}={} is less than linger.ms and request.timeout.ms together",
+            "{key}={} must be at least the sum of linger.ms and request.timeout.ms",
             timeout.as_millis()
         ))),
     }
@@ -168,8 +170,8 @@ fn is_round_robin(settings: &Settings) -> Result<bool, ClientError> {
         None | Some("") => Ok(false),
         Some("RoundRobinPartitioner") => Ok(true),
         Some(_) => Err(ClientError::Invalid(format!(
-            "partitioner.class={class} is not here: there is RoundRobinPartitioner, and \
-             Client::producer_with for one of your own"
+            "partitioner.class={class} is not supported: use RoundRobinPartitioner, or pass a \
+             custom partitioner to Client::producer_with"
         ))),
     }
 }
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn idempotence_is_on_and_gives_way_only_if_nobody_asked_for_it() {
+    fn conflicting_setting_disables_idempotence_unless_it_was_requested() {
         assert!(read(&[]).unwrap().is_idempotent);
         for (key, value) in [
             ("acks", "1"),
@@ -193,9 +195,9 @@ mod tests {
             ("max.in.flight.requests.per.connection", "6"),
         ] {
             assert!(!read(&[(key, value)]).unwrap().is_idempotent);
-            for asked in [("enable.idempotence", "true"), ("transactional.id", "t")] {
-                let error = read(&[(key, value), asked]).unwrap_err();
-                assert!(error.starts_with(asked.0), "{error}");
+            for is_explicit in [("enable.idempotence", "true"), ("transactional.id", "t")] {
+                let error = read(&[(key, value), is_explicit]).unwrap_err();
+                assert!(error.starts_with(is_explicit.0), "{error}");
                 assert!(error.contains(key), "{error}");
             }
         }
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_has_time_for_one_request_at_least() {
+    fn delivery_timeout_covers_at_least_one_request() {
         let request = ("request.timeout.ms", "200000");
         let timeout = read(&[request]).unwrap().delivery_timeout;
         assert_eq!(timeout, Duration::from_millis(200_005));
@@ -213,13 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_no_larger_than_the_buffer() {
+    fn batch_size_is_capped_at_buffer_memory() {
         let settings = [("batch.size", "50000"), ("buffer.memory", "40000")];
         assert_eq!(read(&settings).unwrap().batch_size, 40_000);
     }
 
     #[test]
-    fn values_that_cannot_be_are_refused() {
+    fn invalid_values_are_rejected() {
         for (key, value) in [
             ("acks", "2"),
             ("compression.type", "rar"),

@@ -1,7 +1,7 @@
-//! A topic and its partitions, as the threads that send see them.
+//! The per-topic and per-partition state shared by the sending threads and the producer's actor.
 //!
-//! Shared by callers and the producer's actor, which fills in what the cluster says. Invariant: a
-//! partition is never replaced, so that its open batch is in one place.
+//! The actor fills it in from the cluster metadata. A [`Partition`] is never replaced, so each
+//! partition has at most one open batch.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,16 +15,15 @@ use super::lock;
 use super::parked::{Parked, forget_withdrawn};
 use crate::ClientError;
 
-/// A partition with the batch that takes records now.
+/// A partition and its open batch.
 pub(super) struct Partition {
     pub(super) topic: Arc<str>,
     pub(super) index: i32,
-    /// Its number among all partitions of the producer.
+    /// A key that is unique among all partitions of the producer.
     pub(super) place: usize,
     pub(super) open: Mutex<Option<OpenBatch>>,
-    /// Batches that are closed and not done.
+    /// The number of closed batches that have not completed.
     pub(super) backlog: AtomicUsize,
-    /// Whether somebody leads it.
     pub(super) has_leader: AtomicBool,
 }
 
@@ -40,7 +39,7 @@ impl Partition {
         }
     }
 
-    /// Closes the open batch, if it is this one still.
+    /// Closes the open batch if it is still the one with this number.
     pub(super) fn close(&self, number: u64) -> Option<Batch> {
         let mut open = lock(&self.open);
         let batch = open.take_if(|open| open.number == number)?;
@@ -49,19 +48,19 @@ impl Partition {
     }
 }
 
-/// See the module.
+/// A topic with its partitions and parked records.
 pub(super) struct Topic {
     pub(super) name: Arc<str>,
-    /// None while they are not known.
+    /// Empty until the topic's metadata arrives.
     pub(super) partitions: ArcSwap<Vec<Arc<Partition>>>,
-    /// Where records without a key go now.
+    /// The current partition for records without a key.
     pub(super) sticky: Sticky,
-    /// Whose turn it is, with a round robin.
+    /// The counter of the round-robin partitioner.
     pub(super) turn: AtomicUsize,
-    /// Records that wait for a place.
+    /// The records waiting for metadata or buffer space.
     pub(super) parked: Mutex<VecDeque<Arc<Parked>>>,
     pub(super) has_parked: AtomicBool,
-    /// Those of all topics.
+    /// Shared by all topics of the producer.
     failures: Arc<Mutex<Failures>>,
 }
 
@@ -78,27 +77,28 @@ impl Topic {
         }
     }
 
-    /// Whether a record waits whose number is below this.
+    /// Returns whether a record with a number less than `number` is parked.
     pub(super) fn has_parked_below(&self, number: u64) -> bool {
         let parked = lock(&self.parked);
         parked.front().is_some_and(|first| first.number < number)
     }
 
-    /// When the first record that waits is given up, if any waits.
+    /// Returns the deadline of the oldest parked record.
     pub(super) fn parked_due(&self) -> Option<tokio::time::Instant> {
         lock(&self.parked).front().map(|first| first.due)
     }
 
-    /// A sender has given up a record that found no room.
+    /// Records the failure of a record that was cancelled while waiting for buffer space.
     pub(super) fn withdrew(&self) {
         forget_withdrawn(&mut lock(&self.parked));
-        let error = "a record found no room in buffer.memory, and nobody waited for it";
+        let error = "a record was discarded: buffer.memory was full and its Delivery was dropped";
         let error = ClientError::Unreachable(error.to_owned());
         lock(&self.failures).note(&error, true);
     }
 }
 
-/// Records without a key fill a batch, then go on to a partition that has less to do (KIP-794).
+/// The sticky partitioner: records without a key fill one batch, then switch to a less loaded
+/// partition (KIP-794).
 #[derive(Default)]
 pub(super) struct Sticky {
     partition: AtomicUsize,
@@ -106,27 +106,27 @@ pub(super) struct Sticky {
 }
 
 impl Sticky {
-    /// The partition of now, among so many.
+    /// Returns the index of the current partition.
     pub(super) fn current(&self, partitions: usize) -> usize {
         self.partition.load(Ordering::Relaxed) % partitions
     }
 
-    /// Counts what went there.
+    /// Counts bytes appended to the current partition.
     pub(super) fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Whether the partition has had its share before a record of so many bytes.
+    /// Returns whether `bytes` more would exceed the current partition's share.
     pub(super) fn is_used_up(&self, bytes: usize, share: usize) -> bool {
         let had = self.bytes.load(Ordering::Relaxed);
         had > 0 && had.saturating_add(bytes) > share
     }
 
-    /// Goes on to one of two that a random number names: the one with less to do.
+    /// Switches to the less loaded of two randomly chosen partitions.
     pub(super) fn go_on(&self, partitions: &[Arc<Partition>], random: u64) {
         let others = partitions.len().saturating_sub(1).max(1);
         let now = self.current(partitions.len());
-        // Never the one of now, if there is another.
+        // Exclude the current partition unless it is the only one.
         let other = |random: u64| (now + 1 + random as usize % others) % partitions.len();
         let two = [other(random), other(random >> 32)];
         let burden = |place: &usize| {
@@ -145,18 +145,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_without_a_key_go_on_to_the_partition_with_less_to_do() {
+    fn sticky_partitioner_switches_to_the_less_loaded_partition() {
         let topic: Arc<str> = Arc::from("t");
         let partition = |index| Arc::new(Partition::new(Arc::clone(&topic), index, 0));
         let partitions: Vec<_> = (0..3).map(partition).collect();
         let sticky = Sticky::default();
-        // Both the second and the third.
+        // Makes partitions 1 and 2 the candidates.
         let random = 1 << 32;
         partitions[1].backlog.store(5, Ordering::Relaxed);
         sticky.go_on(&partitions, random);
         assert_eq!(sticky.current(3), 2);
         sticky.go_on(&partitions, 0);
-        assert_eq!(sticky.current(3), 0, "whatever it has to do");
+        assert_eq!(
+            sticky.current(3),
+            0,
+            "the only candidate wins regardless of load"
+        );
         partitions[2].has_leader.store(false, Ordering::Relaxed);
         sticky.go_on(&partitions, random);
         assert_eq!(sticky.current(3), 1);

@@ -1,7 +1,6 @@
-//! What follows from a broker's answer to a batch.
+//! Classifies the result of a Produce attempt as final, retriable or uncertain.
 //!
-//! Decides only. Invariant: an error that says "nothing has changed" is given only where the broker has
-//! said so, or the batch has never left.
+//! An error claims that a batch was not stored only if the broker rejected it or it was never sent.
 
 use super::delivery::Written;
 use super::queue::Rules;
@@ -9,21 +8,21 @@ use crate::ClientError;
 use crate::error::is_retriable;
 use milena_wire::model::{ErrorCode, Offset, Timestamp};
 
-/// What became of one attempt.
+/// The result of one attempt to send a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// It is stored.
+    /// The batch was stored.
     Written(Written),
-    /// The broker gave an error.
+    /// The broker returned an error.
     Refused {
         code: ErrorCode,
         message: Option<String>,
-        /// Whether another leader is known already.
+        /// Whether the response named a new leader, so that the retry needs no backoff.
         knows_leader: bool,
     },
-    /// It did not leave.
+    /// The request was not sent.
     NotSent(String),
-    /// Nobody knows.
+    /// The request was sent, but no usable response arrived.
     Unknown(String),
 }
 
@@ -39,21 +38,23 @@ impl Answer {
     }
 }
 
-/// See the module.
+/// What the queue does with a batch after an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Done(Result<Written, ClientError>),
-    /// It was not stored: to be sent again.
+    /// Retry: the batch was not stored.
     Again(ClientError),
-    /// It may have been stored: the same, and the broker knows the sequence if there is one.
+    /// Retry: the batch may have been stored. With idempotence, the broker deduplicates it.
     AgainUncertain(ClientError),
-    /// A batch before it is missing, which is sent first.
+    /// Retry after an earlier batch, which the broker is missing.
     AfterOthers,
-    /// The broker misses batches that are done: a new sequence begins.
+    /// Bump the epoch and restart the sequence, because the broker is missing a batch that has
+    /// already completed.
     Anew,
 }
 
-/// Judges an answer. `is_first` says that no batch before it waits for an answer or for being sent again.
+/// Classifies the result of an attempt. `is_first` means that no earlier batch is in flight or
+/// waiting for a retry.
 pub(super) fn judge(answer: Answer, is_first: bool, rules: &Rules) -> Verdict {
     use ErrorCode::*;
     let (code, message) = match answer {
@@ -67,7 +68,7 @@ pub(super) fn judge(answer: Answer, is_first: bool, rules: &Rules) -> Verdict {
         message: message.clone(),
     };
     match code {
-        // It was stored by an earlier attempt, longer ago than the broker remembers where.
+        // An earlier attempt was stored, but the broker no longer has its offset.
         DuplicateSequenceNumber if rules.is_idempotent => Verdict::Done(Ok(Written {
             base_offset: Offset::NONE,
             log_append_time: Timestamp::NONE,
@@ -82,7 +83,7 @@ pub(super) fn judge(answer: Answer, is_first: bool, rules: &Rules) -> Verdict {
         {
             Verdict::Anew
         }
-        // The records are in the leader's log; whether they stay there is not known.
+        // The records may be in the leader's log, but it is unknown whether they will be committed.
         RequestTimedOut | NotEnoughReplicasAfterAppend | KafkaStorageError | NetworkException => {
             Verdict::AgainUncertain(uncertain(code, message))
         }

@@ -1,4 +1,5 @@
-//! Fetches: one under way for each broker, the next as soon as the program has room for it.
+//! Sends Fetch requests and handles their responses. At most one fetch is in flight per broker, and
+//! the next is sent as soon as the fetch buffer has room.
 
 use std::time::Duration;
 
@@ -20,31 +21,32 @@ use milena_wire::protocol::messages::{FetchRequest, wire_uuid};
 use milena_wire::protocol::{CurrentLeader, NodeEndpoint, api_key, encode_body};
 use milena_wire::record::ConsumerRecords;
 
-/// From the first version that names topics by their ids, Kafka 3.1's.
+/// Version 13 (Kafka 3.1) is the first that identifies topics by id.
 const FETCH_VERSIONS: (i16, i16) = (13, 18);
-/// About how many bytes of a request a partition has.
+/// The approximate size of one partition entry in a request.
 const PARTITION_BYTES: usize = 64;
-/// What the records of one batch may decompress to.
+/// The maximum decompressed size of one batch.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
-/// The conversation with one broker.
+/// The fetch state for one broker.
 #[derive(Default)]
 pub(super) struct Reader {
     session: FetchSession,
     is_fetching: bool,
-    /// There was nothing to fetch beside what waits for the program.
+    /// The last fetch skipped partitions whose buffer was full, and returned no records for the
+    /// others. The next fetch waits until the application drains a buffer.
     pub(super) is_held_up: bool,
     not_before: Option<Instant>,
 }
 
 impl ConsumerActor {
-    /// Fetches from each broker that has something for the program.
+    /// Sends a fetch to each idle broker that has fetchable partitions.
     pub(super) fn fetch(&mut self, now: Instant, ctx: &mut Ctx) {
         let (fetches, lacks_leader) = self.partitions.fetches(&self.cluster.view(), now);
         if lacks_leader {
             self.metadata.is_stale = true;
         } else if !self.metadata.is_stale {
-            self.metadata.pause = self.cluster.settings().retry_backoff;
+            self.metadata.backoff = self.cluster.settings().retry_backoff;
         }
         if !self.is_polled {
             return;
@@ -62,60 +64,69 @@ impl ConsumerActor {
             let connector = self.cluster.connector_for(broker, Purpose::Fetch);
             let timeout = self.settings.fetch.wait_max + self.cluster.settings().request_timeout;
             let work = async move { connector?.send_encoded(request, timeout).await };
-            let then = move |actor: &mut ConsumerActor, answer, ctx: &mut Ctx| {
-                actor.handle_answer(broker, &fetch, answer, ctx);
+            let then = move |actor: &mut ConsumerActor, result, ctx: &mut Ctx| {
+                actor.handle_fetch_result(broker, &fetch, result, ctx);
             };
             self.after(work, then, ctx);
         }
     }
 
-    /// When a broker may be asked again that did not answer.
+    /// Returns the earliest time at which the backoff after a failed fetch ends.
     pub(super) fn next_fetch(&self, now: Instant) -> Option<Instant> {
-        let readers = self.readers.values().filter(|reader| !reader.is_fetching);
-        let early = readers.filter_map(|reader| reader.not_before);
-        early.filter(|not_before| *not_before > now).min()
+        self.readers
+            .values()
+            .filter(|reader| !reader.is_fetching)
+            .filter_map(|reader| reader.not_before)
+            .filter(|not_before| *not_before > now)
+            .min()
     }
 
-    /// With `is_held_up` the broker is not to wait for records: those of others may be wanted before.
-    fn request(&self, said: SessionFetch, is_held_up: bool) -> EncodedRequest {
+    /// Builds a Fetch request. With `is_held_up` the broker must not wait for records, because the
+    /// skipped partitions may become fetchable sooner.
+    fn request(&self, session: SessionFetch, is_held_up: bool) -> EncodedRequest {
         let settings = &self.settings.fetch;
-        let bytes = PARTITION_BYTES * (said.partitions.len() + said.forgotten.len());
-        let topics = said.partitions.chunk_by(|(a, _), (b, _)| a.0 == b.0);
-        let topics = topics.filter_map(|partitions| {
-            let ((topic, _), _) = partitions.first()?;
-            let partitions = partitions.iter().map(|((_, index), from)| {
-                message!(FetchPartition {
-                    partition: *index,
-                    current_leader_epoch: from.leader_epoch.0,
-                    fetch_offset: from.offset.0,
-                    last_fetched_epoch: from.last_epoch.0,
-                    partition_max_bytes: settings.partition_bytes_max,
-                })
+        let bytes = PARTITION_BYTES * (session.partitions.len() + session.forgotten.len());
+        let topics = session
+            .partitions
+            .chunk_by(|(a, _), (b, _)| a.0 == b.0)
+            .filter_map(|partitions| {
+                let ((topic, _), _) = partitions.first()?;
+                let partitions = partitions.iter().map(|((_, index), from)| {
+                    message!(FetchPartition {
+                        partition: *index,
+                        current_leader_epoch: from.leader_epoch.0,
+                        fetch_offset: from.offset.0,
+                        last_fetched_epoch: from.last_epoch.0,
+                        partition_max_bytes: settings.partition_bytes_max,
+                    })
+                });
+                Some(message!(FetchTopic {
+                    topic_id: wire_uuid(*topic),
+                    partitions: partitions.collect(),
+                }))
             });
-            Some(message!(FetchTopic {
-                topic_id: wire_uuid(*topic),
-                partitions: partitions.collect(),
-            }))
-        });
-        let forgotten = said.forgotten.chunk_by(|(a, _), (b, _)| a == b);
-        let forgotten = forgotten.filter_map(|partitions| {
-            let (topic, _) = partitions.first()?;
-            Some(message!(ForgottenTopic {
-                topic_id: wire_uuid(*topic),
-                partitions: partitions.iter().map(|(_, index)| *index).collect(),
-            }))
-        });
-        let wait = match is_held_up {
-            true => Duration::ZERO,
-            false => settings.wait_max,
+        let forgotten = session
+            .forgotten
+            .chunk_by(|(a, _), (b, _)| a == b)
+            .filter_map(|partitions| {
+                let (topic, _) = partitions.first()?;
+                Some(message!(ForgottenTopic {
+                    topic_id: wire_uuid(*topic),
+                    partitions: partitions.iter().map(|(_, index)| *index).collect(),
+                }))
+            });
+        let wait = if is_held_up {
+            Duration::ZERO
+        } else {
+            settings.wait_max
         };
         let request = message!(FetchRequest {
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: settings.bytes_min,
             max_bytes: settings.bytes_max,
             isolation_level: i8::from(self.settings.committed_only),
-            session_id: said.id,
-            session_epoch: said.epoch,
+            session_id: session.id,
+            session_epoch: session.epoch,
             topics: topics.collect(),
             forgotten_topics_data: forgotten.collect(),
             rack_id: self.cluster.settings().client_rack.as_str().into(),
@@ -128,27 +139,28 @@ impl ConsumerActor {
         }
     }
 
-    fn handle_answer(
+    fn handle_fetch_result(
         &mut self,
         broker: BrokerId,
         fetch: &Fetch,
-        answer: Result<EncodedAnswer, CallError>,
+        result: Result<EncodedAnswer, CallError>,
         ctx: &mut Ctx,
     ) {
         let now = Instant::now();
-        let pause = self.cluster.settings().retry_backoff;
+        let backoff = self.cluster.settings().retry_backoff;
         let Some(reader) = self.readers.get_mut(&broker) else {
             return;
         };
-        (reader.is_fetching, reader.not_before) = (false, None);
-        let is_unsupported = matches!(answer, Err(CallError::UnsupportedVersion { .. }));
-        let answer = answer
+        reader.is_fetching = false;
+        reader.not_before = None;
+        let is_unsupported = matches!(result, Err(CallError::UnsupportedVersion { .. }));
+        let result = result
             .map_err(|error| error.to_string())
-            .and_then(|answer| {
-                let response = FetchResponse::decode(answer.body, answer.version);
+            .and_then(|result| {
+                let response = FetchResponse::decode(result.body, result.version);
                 response.map_err(|error| error.to_string())
             });
-        let failure = match answer {
+        let failure = match result {
             Ok(response) if response.error_code == ErrorCode::None => {
                 reader.session.answered(response.session_id);
                 let has_any = response
@@ -161,7 +173,7 @@ impl ConsumerActor {
             Ok(response) => {
                 reader.session.lost();
                 match response.error_code {
-                    // The next fetch begins another one.
+                    // The next fetch creates a new session.
                     ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch => {
                         return;
                     }
@@ -173,13 +185,13 @@ impl ConsumerActor {
                 why
             }
         };
-        reader.not_before = Some(now + pause);
+        reader.not_before = Some(now + backoff);
         self.metadata.is_stale = true;
         if is_unsupported {
             let reason = format!("broker {broker} is older than Kafka 3.1: {failure}");
             self.fail(ClientError::Invalid(reason));
         } else {
-            log::info!("broker {broker} answers no fetch: {failure}");
+            log::info!("fetch from broker {broker} failed, retrying: {failure}");
         }
     }
 
@@ -191,20 +203,22 @@ impl ConsumerActor {
         ctx: &mut Ctx,
     ) {
         let endpoints = response.endpoints;
-        for answer in response.partitions {
-            let Some(asked) = fetch.asked.get(&(answer.topic_id, answer.index)) else {
+        for result in response.partitions {
+            let Some(asked) = fetch.asked.get(&(result.topic_id, result.index)) else {
                 continue;
             };
-            match self.partitions.handle_fetched(asked, answer, now) {
+            match self.partitions.handle_fetched(asked, result, now) {
                 Outcome::Nothing => {}
-                Outcome::Records(records) => self.hand_out(records, ctx),
+                Outcome::Records(records) => self.deliver(records, ctx),
                 Outcome::Tell(error) => self.fail(error),
-                Outcome::Moved(partition, leader) => self.follow(&partition, leader, &endpoints),
+                Outcome::Moved(partition, leader) => {
+                    self.handle_leader_change(&partition, leader, &endpoints)
+                }
             }
         }
     }
 
-    fn hand_out(&self, fetched: FetchedRecords, ctx: &mut Ctx) {
+    fn deliver(&self, fetched: FetchedRecords, ctx: &mut Ctx) {
         let FetchedRecords {
             progress,
             bytes,
@@ -223,7 +237,7 @@ impl ConsumerActor {
         let records = ConsumerRecords::new(partition, bytes, offsets, DECOMPRESSED_BYTES_MAX);
         let aborted = aborted
             .iter()
-            .map(|one| (one.producer_id, one.first_offset));
+            .map(|item| (item.producer_id, item.first_offset));
         let mut records = records.without_aborted(aborted.collect());
         if !self.settings.fetch.checks_crcs {
             records = records.trusting_checksums();
@@ -235,8 +249,9 @@ impl ConsumerActor {
         })));
     }
 
-    /// The broker does not lead it: goes to the one it named (KIP-951), or asks who does.
-    fn follow(
+    /// Handles a leader change: uses the leader hint of the response (KIP-951), or schedules a
+    /// metadata refresh.
+    fn handle_leader_change(
         &mut self,
         partition: &TopicPartition,
         leader: Option<CurrentLeader>,
@@ -246,9 +261,10 @@ impl ConsumerActor {
             topic,
             partition: index,
         } = partition;
-        let is_news = leader.is_some_and(|leader| {
-            let mut endpoints = endpoints.iter();
-            let node = endpoints.find(|one| one.node_id == leader.leader_id);
+        let is_newer = leader.is_some_and(|leader| {
+            let node = endpoints
+                .iter()
+                .find(|item| item.node_id == leader.leader_id);
             let node = node.and_then(|node| {
                 Some(Node {
                     host: node.host.clone(),
@@ -260,7 +276,7 @@ impl ConsumerActor {
             self.cluster
                 .change_view(|view| view.note_leader(topic, *index, leader, node))
         });
-        if is_news {
+        if is_newer {
             self.partitions.release(partition);
         } else {
             self.cluster

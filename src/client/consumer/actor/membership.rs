@@ -1,4 +1,5 @@
-//! The consumer as a member of its group: carries out what the member decides, and commits.
+//! Group membership and offset commits: executes the steps that the [`Member`] state machine
+//! returns.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use milena_wire::model::topic_pattern::TopicPattern;
 use milena_wire::model::{TopicPartition, Uuid, is_internal};
 
 impl ConsumerActor {
-    /// Subscribes to these, and to nothing else.
+    /// Replaces the subscription.
     pub(in crate::consumer) fn subscribe(
         &mut self,
         subscribed: Subscribed,
@@ -31,14 +32,15 @@ impl ConsumerActor {
     ) -> Result<(), ClientError> {
         let now = Instant::now();
         let Some(group) = self.settings.group.clone() else {
-            let reason = "a subscription needs a group.id; without one, assign partitions";
+            let reason = "subscribing requires group.id; set it, or assign partitions manually";
             return Err(ClientError::Invalid(reason.to_owned()));
         };
         if self.member.is_none() && self.partitions.names().next().is_some() {
-            let reason = "partitions are assigned; unsubscribe before you subscribe";
+            let reason =
+                "cannot subscribe while partitions are assigned manually; unsubscribe first";
             return Err(ClientError::Invalid(reason.to_owned()));
         }
-        // The coordinator of a classic group knows no patterns.
+        // The classic protocol has no server-side patterns, so the client does the matching.
         self.pattern = match &subscribed {
             Subscribed::Pattern(pattern) if group.protocol == GroupProtocol::Classic => {
                 let compiled = TopicPattern::new(pattern);
@@ -48,14 +50,14 @@ impl ConsumerActor {
             _ => None,
         };
         let is_new = self.member.is_none();
-        let pause = self.cluster.settings().retry_backoff;
+        let backoff = self.cluster.settings().retry_backoff;
         let member = self.member.get_or_insert_with(|| match group.protocol {
             GroupProtocol::Classic => {
-                Box::new(ClassicMember::new(Rc::new(group), pause, now)) as Box<dyn Member>
+                Box::new(ClassicMember::new(Rc::new(group), backoff, now)) as Box<dyn Member>
             }
             GroupProtocol::Consumer => {
                 let id = Uuid(self.cluster.random()).to_string();
-                Box::new(ReconciledMember::new(&Rc::new(group), id, pause, now))
+                Box::new(ReconciledMember::new(&Rc::new(group), id, backoff, now))
             }
         });
         match &subscribed {
@@ -73,7 +75,7 @@ impl ConsumerActor {
         Ok(())
     }
 
-    /// Topics have come or changed.
+    /// Updates the subscription and the member after a metadata refresh.
     pub(super) fn handle_topics(&mut self, now: Instant) {
         let view = self.cluster.view();
         if let Some(pattern) = &self.pattern {
@@ -87,19 +89,21 @@ impl ConsumerActor {
         }
         let refusals = self.topics.iter().filter_map(|name| {
             let error = view.topics.get(&**name)?.error;
-            let is_lasting = error.is_error() && !crate::error::is_retriable(error);
-            is_lasting.then(|| ClientError::Refused {
+            let is_fatal = error.is_error() && !crate::error::is_retriable(error);
+            is_fatal.then(|| ClientError::Refused {
                 code: error,
                 message: Some(format!("{name}: {}", error.message())),
             })
         });
-        refusals.for_each(|refusal| self.fail(refusal));
-        // One that is not there yet is looked for again soon.
-        let is_there = |name: &Arc<str>| {
+        for refusal in refusals {
+            self.fail(refusal);
+        }
+        // Refresh again soon if a subscribed topic does not exist yet.
+        let exists = |name: &Arc<str>| {
             let topic = view.topics.get(&**name);
             topic.is_some_and(|topic| !crate::error::is_retriable(topic.error))
         };
-        self.metadata.is_stale |= !self.topics.iter().all(is_there);
+        self.metadata.is_stale |= !self.topics.iter().all(exists);
         if let Some(member) = &mut self.member {
             let partitions = |name: &str| {
                 let topic = view.topics.get(name)?;
@@ -109,9 +113,9 @@ impl ConsumerActor {
         }
     }
 
-    /// Does what the member has to do now.
+    /// Executes the member's pending steps.
     pub(super) fn be_member(&mut self, now: Instant, ctx: &mut Ctx) {
-        self.miss_polls(now, ctx);
+        self.check_poll_timeout(now, ctx);
         let (Some(member), Some(coordinator)) = (&mut self.member, self.coordinator.clone()) else {
             return;
         };
@@ -120,14 +124,14 @@ impl ConsumerActor {
         let left = self.left;
         for step in steps {
             match step {
-                Step::Ask(question) => {
+                Step::Ask(request) => {
                     let coordinator = coordinator.clone();
-                    let work = async move { coordinator.put(question).await };
-                    let then = move |actor: &mut ConsumerActor, answer, _: &mut Ctx| {
+                    let work = async move { coordinator.put(request).await };
+                    let then = move |actor: &mut ConsumerActor, response, _: &mut Ctx| {
                         if let Some(member) = &mut actor.member
                             && actor.left == left
                         {
-                            member.handle_answer(answer, Instant::now());
+                            member.handle_answer(response, Instant::now());
                         }
                     };
                     self.after(work, then, ctx);
@@ -150,15 +154,17 @@ impl ConsumerActor {
         }
     }
 
-    /// Has the program give up partitions, which it does in its next poll.
+    /// Revokes partitions. The application sees the revocation in its next poll.
     fn release(&self, partitions: Vec<TopicPartition>, is_lost: bool, ctx: &mut Ctx) {
         let (told, done) = oneshot::channel();
-        let ended = partitions.iter();
-        let ended = ended.filter_map(|partition| self.partitions.progress_of(partition).cloned());
+        let ended = partitions
+            .iter()
+            .filter_map(|partition| self.partitions.progress_of(partition).cloned());
         self.tell(Event::Rebalance(Rebalance {
-            change: match is_lost {
-                true => Change::Lost,
-                false => Change::Revoked,
+            change: if is_lost {
+                Change::Lost
+            } else {
+                Change::Revoked
             },
             partitions: partitions.clone(),
             ended: ended.collect(),
@@ -166,7 +172,7 @@ impl ConsumerActor {
         }));
         let left = self.left;
         let then = move |actor: &mut ConsumerActor, _, _: &mut Ctx| {
-            // The partitions of today are not those of an earlier membership.
+            // Ignore the completion of a revocation from an earlier membership.
             if actor.left != left {
                 return;
             }
@@ -178,7 +184,7 @@ impl ConsumerActor {
         self.after(done, then, ctx);
     }
 
-    /// When a program that does not poll is to be given up (`max.poll.interval.ms`).
+    /// Returns the time at which `max.poll.interval.ms` expires.
     pub(super) fn next_missed_poll(&self, now: Instant) -> Option<Instant> {
         let group = self.settings.group.as_ref()?;
         self.member.as_ref().filter(|_| !self.pulse.is_missed())?;
@@ -186,8 +192,8 @@ impl ConsumerActor {
         since.checked_add(group.poll_interval_max)
     }
 
-    fn miss_polls(&mut self, now: Instant, ctx: &mut Ctx) {
-        // A poll began just when the group was to do without the program.
+    fn check_poll_timeout(&mut self, now: Instant, ctx: &mut Ctx) {
+        // A poll started just as the interval expired.
         if self.pulse.is_missed() && self.pulse.rests_since().is_none() {
             self.come_back();
         }
@@ -200,17 +206,18 @@ impl ConsumerActor {
         }
         let metadata = member.metadata().clone();
         log::warn!(
-            "group {} goes on without a consumer that has not polled for max.poll.interval.ms",
+            "consumer is leaving group {}: no poll within max.poll.interval.ms; increase it or reduce max.poll.records",
             metadata.group_id
         );
         self.pulse.set_missed(true);
         member.step_out();
-        let (coordinator, timeout) = (coordinator.clone(), self.cluster.settings().request_timeout);
+        let coordinator = coordinator.clone();
+        let timeout = self.cluster.settings().request_timeout;
         let work = async move { coordinator.leave(metadata, timeout).await };
         self.after(work, |_, (), _| {}, ctx);
     }
 
-    /// The program polls again.
+    /// Rejoins the group when the application polls again after exceeding `max.poll.interval.ms`.
     pub(in crate::consumer) fn come_back(&mut self) {
         self.pulse.set_missed(false);
         if let Some(member) = &mut self.member {
@@ -218,30 +225,33 @@ impl ConsumerActor {
         }
     }
 
-    /// Asks where the group was.
-    pub(super) fn find_committed(&mut self, asked: Vec<Ticket>, now: Instant, ctx: &mut Ctx) {
-        if asked.is_empty() {
+    /// Fetches the group's committed offsets for partitions that need a position.
+    pub(super) fn find_committed(&mut self, tickets: Vec<Ticket>, now: Instant, ctx: &mut Ctx) {
+        if tickets.is_empty() {
             return;
         }
         let Some(coordinator) = self.coordinator.clone() else {
-            for ticket in &asked {
+            for ticket in &tickets {
                 self.partitions.handle_committed(ticket, None);
             }
             return;
         };
-        let partitions = asked.iter().map(|ticket| ticket.partition.clone());
-        let (partitions, deadline) = (partitions.collect(), self.deadline(now));
+        let partitions = tickets
+            .iter()
+            .map(|ticket| ticket.partition.clone())
+            .collect();
+        let deadline = self.deadline(now);
         let work = async move { coordinator.committed(partitions, deadline).await };
         let then = move |actor: &mut ConsumerActor, found, _: &mut Ctx| {
-            actor.handle_committed(&asked, found);
+            actor.handle_committed(&tickets, found);
         };
         self.after(work, then, ctx);
     }
 
-    fn handle_committed(&mut self, asked: &[Ticket], found: Result<Committed, ClientError>) {
-        for ticket in asked {
-            let said = found.as_ref().ok();
-            let Some(committed) = said.and_then(|found| found.get(&ticket.partition)) else {
+    fn handle_committed(&mut self, tickets: &[Ticket], found: Result<Committed, ClientError>) {
+        for ticket in tickets {
+            let offsets = found.as_ref().ok();
+            let Some(committed) = offsets.and_then(|found| found.get(&ticket.partition)) else {
                 self.partitions.handle_unanswered(ticket, Instant::now());
                 continue;
             };
@@ -258,15 +268,15 @@ impl ConsumerActor {
         }
     }
 
-    /// Commits what is done, if its time has come (`auto.commit.interval.ms`).
+    /// Commits the processed offsets if `auto.commit.interval.ms` has elapsed.
     pub(super) fn commit_done(&mut self, now: Instant, ctx: &mut Ctx) {
         let is_due = self.commit_at.is_some_and(|at| at <= now);
-        let (Some(interval), true) = (self.settings.auto_commit, is_due) else {
+        let Some(interval) = self.settings.auto_commit.filter(|_| is_due) else {
             return;
         };
         self.commit_at = now.checked_add(interval);
-        let (news, offsets) = self.take_news();
-        let Some(coordinator) = self.coordinator.clone().filter(|_| !news.is_empty()) else {
+        let (uncommitted, offsets) = self.take_news();
+        let Some(coordinator) = self.coordinator.clone().filter(|_| !uncommitted.is_empty()) else {
             return;
         };
         let deadline = now + interval.max(self.cluster.settings().retry_backoff_max);
@@ -274,25 +284,29 @@ impl ConsumerActor {
         let work = async move { coordinator.commit(committer, offsets, deadline).await };
         let then = move |_: &mut ConsumerActor, committed: Result<(), ClientError>, _: &mut Ctx| {
             if let Err(error) = committed {
-                log::warn!("offsets are committed later: {error}");
-                news.iter().for_each(|progress| progress.forget_committed());
+                log::warn!("automatic offset commit failed and will be retried: {error}");
+                uncommitted
+                    .iter()
+                    .for_each(|progress| progress.forget_committed());
             }
         };
         self.after(work, then, ctx);
     }
 
-    /// What is done and not committed.
+    /// Returns the offsets that are processed but not yet committed, and marks them as committed.
     pub(super) fn take_news(
         &self,
     ) -> (Vec<Arc<Progress>>, Vec<(TopicPartition, OffsetAndMetadata)>) {
-        let news = self.partitions.progress().filter_map(|progress| {
-            let next = progress.take_news()?.into();
-            Some((Arc::clone(progress), (progress.partition().clone(), next)))
-        });
-        news.unzip()
+        self.partitions
+            .progress()
+            .filter_map(|progress| {
+                let next = progress.take_news()?.into();
+                Some((Arc::clone(progress), (progress.partition().clone(), next)))
+            })
+            .unzip()
     }
 
-    /// Commits these offsets, or everything the program was given.
+    /// Commits `offsets`, or the positions of all assigned partitions if `None`.
     pub(in crate::consumer) fn commit(
         &mut self,
         offsets: Option<Vec<(TopicPartition, OffsetAndMetadata)>>,
@@ -305,9 +319,9 @@ impl ConsumerActor {
         };
         let offsets = offsets.unwrap_or_else(|| {
             let progress = self.partitions.progress();
-            let next =
-                progress.map(|progress| (progress.partition().clone(), progress.taken().into()));
-            next.collect()
+            progress
+                .map(|progress| (progress.partition().clone(), progress.taken().into()))
+                .collect()
         });
         let deadline = self.deadline(Instant::now());
         let committer = coordinator.committer();

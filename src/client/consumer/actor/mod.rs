@@ -1,8 +1,9 @@
-//! The consumer's actor: a shell with timers around what decides.
+//! The consumer's actor, which performs the I/O and runs the timers on the client thread.
 //!
-//! Lives on the client's thread. `partitions` says what is to be fetched and `group` what a member does; here
-//! it is asked of brokers, and what comes of it is told to them and to the program ([`Event`]). Invariant:
-//! after everything that happens, whatever can be begun is begun, and one timer wakes it for the rest.
+//! `Partitions` decides what to fetch and the `Member` decides how to take part in the group. The
+//! actor sends their requests, feeds the responses back, and passes records, rebalances and errors
+//! to the application as [`Event`]s. After every message it starts all work that is due and sets a
+//! single timer for the rest.
 
 mod fetching;
 mod membership;
@@ -29,22 +30,23 @@ use crate::cluster::{Cluster, FoundOffsets, OffsetSpec, Topics, list_offsets};
 use milena_wire::model::topic_pattern::TopicPattern;
 use milena_wire::model::{BrokerId, Offset, Timestamp, TopicPartition};
 
-/// So many errors wait for the program; what comes meanwhile is only logged.
+/// The maximum number of errors queued for the application. Further errors are only logged.
 const ERRORS_WAITING_MAX: usize = 16;
-/// A timer that is due already waits so long, so that nothing can keep the thread busy.
+/// The minimum timer delay, which keeps an overdue deadline from causing a busy loop.
 const TIMER_MIN: Duration = Duration::from_millis(1);
 
-/// Where whoever asked is told.
+/// The reply channel of a command.
 pub(super) type Told<T> = oneshot::Sender<Result<T, ClientError>>;
 
-/// Something that the program wants.
+/// A command from the application, executed on the actor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Order(pub(super) Work);
 
 type Work = Box<dyn FnOnce(&mut ConsumerActor, &mut Ctx) + Send>;
 
-/// A poll waits for records: it is to be told of its number when so much time is over.
+/// Sent by a poll that starts waiting for records. The actor responds with `Event::Woken(number)`
+/// when the poll times out.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Wake {
@@ -54,45 +56,45 @@ pub(super) struct Wake {
 
 pub(super) type Ctx = Context<ConsumerActor>;
 
-/// Which topics the consumer knows of, and when it has to ask again.
+/// The schedule of metadata refreshes.
 struct Metadata {
-    is_asking: bool,
-    /// Something was not as it was known.
+    is_in_flight: bool,
+    /// A response or a missing leader showed that the cached metadata is out of date.
     is_stale: bool,
     not_before: Instant,
-    pause: Duration,
+    backoff: Duration,
     refresh_at: Instant,
 }
 
-/// Somebody who waits for a position.
+/// A pending call of `Consumer::position`.
 struct AskedPosition {
     partition: TopicPartition,
     deadline: Instant,
     told: Told<Offset>,
 }
 
-/// See the module.
+/// The background half of a `Consumer`.
 pub(super) struct ConsumerActor {
     cluster: Cluster,
     settings: Rc<ConsumerSettings>,
     events: mpsc::UnboundedSender<Event>,
-    /// Held by each error that waits for the program.
-    error_places: Arc<()>,
+    /// Each queued error holds a clone, so the reference count is the queue length.
+    error_permits: Arc<()>,
     pulse: Arc<Pulse>,
     partitions: Partitions,
     readers: BTreeMap<BrokerId, Reader>,
     metadata: Metadata,
     coordinator: Option<Coordinator>,
     member: Option<Box<dyn Member>>,
-    /// How often it has left its group: what a member asked before is not answered to the next.
+    /// The number of times the consumer has left the group. Used to discard responses that belong
+    /// to an earlier membership.
     left: u64,
-    /// The topics that are subscribed to, by name.
+    /// The subscribed topics.
     topics: Vec<Arc<str>>,
-    /// Where the consumer looks for them itself.
+    /// The subscription pattern, if it is matched on the client (classic protocol).
     pattern: Option<TopicPattern>,
-    /// Nothing is fetched before the first poll, which may come after a seek.
+    /// Fetching starts only with the first poll, so that the application can seek first.
     is_polled: bool,
-    /// Who waits until a position is known.
     asked_positions: Vec<AskedPosition>,
     commit_at: Option<Instant>,
     wake: Option<SpawnHandle>,
@@ -100,7 +102,7 @@ pub(super) struct ConsumerActor {
 }
 
 impl ConsumerActor {
-    /// One that reads nothing yet.
+    /// Creates an actor with no subscription and no assignment.
     pub(super) fn new(
         cluster: Cluster,
         settings: ConsumerSettings,
@@ -109,26 +111,30 @@ impl ConsumerActor {
     ) -> ConsumerActor {
         let now = Instant::now();
         let common = cluster.settings();
-        let (pause, age_max) = (common.retry_backoff, common.metadata_max_age);
-        // Whatever the limit, one piece is fetched.
+        let backoff = common.retry_backoff;
+        let age_max = common.metadata_max_age;
+        // Always allow one fetch, even if the limit is zero.
         let bytes_max = usize::try_from(settings.fetch.bytes_max).unwrap_or(0);
         let bytes_max = bytes_max.max(1);
-        let partitions = Partitions::new(settings.reset, pause, age_max, bytes_max);
+        let partitions = Partitions::new(settings.reset, backoff, age_max, bytes_max);
         let metadata = Metadata {
-            is_asking: false,
+            is_in_flight: false,
             is_stale: false,
             not_before: now,
-            pause,
+            backoff,
             refresh_at: now + age_max,
         };
-        let coordinator = settings.group.clone().map(Rc::new);
-        let coordinator = coordinator.map(|group| Coordinator::new(cluster.clone(), group));
+        let coordinator = settings
+            .group
+            .clone()
+            .map(Rc::new)
+            .map(|group| Coordinator::new(cluster.clone(), group));
         ConsumerActor {
             cluster,
             commit_at: settings.auto_commit.map(|interval| now + interval),
             settings: Rc::new(settings),
             events,
-            error_places: Arc::default(),
+            error_permits: Arc::default(),
             pulse,
             partitions,
             readers: BTreeMap::new(),
@@ -145,24 +151,24 @@ impl ConsumerActor {
         }
     }
 
-    /// Tells the program; one that is gone hears nothing.
+    /// Sends an event to the application. It is dropped if the consumer handle is gone.
     fn tell(&self, event: Event) {
         let _ = self.events.send(event);
     }
 
-    /// Has the next poll say something.
+    /// Queues an error for the next poll.
     fn fail(&self, error: ClientError) {
-        if Arc::strong_count(&self.error_places) > ERRORS_WAITING_MAX {
-            log::warn!("a consumer that is not polled: {error}");
+        if Arc::strong_count(&self.error_permits) > ERRORS_WAITING_MAX {
+            log::warn!("consumer dropped an error because it is not being polled: {error}");
             return;
         }
         self.tell(Event::Failed(Failure {
             error,
-            _place: Arc::clone(&self.error_places),
+            _place: Arc::clone(&self.error_permits),
         }));
     }
 
-    /// Waits for something, and goes on with what came of it.
+    /// Spawns `work`, passes its output to `then`, and then advances the actor.
     fn after<T: 'static>(
         &self,
         work: impl Future<Output = T> + 'static,
@@ -176,13 +182,13 @@ impl ConsumerActor {
         ctx.spawn(work);
     }
 
-    /// When a question that begins now has to be over.
+    /// Returns the deadline of an operation that starts now (`default.api.timeout.ms`).
     fn deadline(&self, now: Instant) -> Instant {
         let timeout = self.cluster.settings().api_timeout;
         now.checked_add(timeout).unwrap_or(now)
     }
 
-    /// Begins whatever can be begun now.
+    /// Starts all work that is due and resets the timer.
     fn go_on(&mut self, ctx: &mut Ctx) {
         let now = Instant::now();
         self.be_member(now, ctx);
@@ -190,21 +196,22 @@ impl ConsumerActor {
         self.fetch(now, ctx);
         self.learn(now, ctx);
         self.commit_done(now, ctx);
-        self.answer_positions(now);
-        self.rearm(now, ctx);
+        self.complete_position_queries(now);
+        self.reset_timer(now, ctx);
     }
 
-    /// Asks where partitions are to be read from.
+    /// Starts the offset lookups for partitions that have no position.
     fn find_positions(&mut self, now: Instant, ctx: &mut Ctx) {
         let questions = {
             let view = self.cluster.view();
-            self.partitions.questions(&view, today(), now)
+            self.partitions.questions(&view, wall_clock(), now)
         };
         self.search(questions.searched, now, ctx);
         self.find_committed(questions.committed, now, ctx);
     }
 
-    /// Asks each leader by itself, so that one that is not reached keeps back nobody else's partitions.
+    /// Runs a separate lookup per leader, so that an unreachable leader does not delay other
+    /// partitions.
     fn search(&self, searched: Vec<(Ticket, OffsetSpec)>, now: Instant, ctx: &mut Ctx) {
         let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (ticket, spec) in searched {
@@ -222,21 +229,26 @@ impl ConsumerActor {
         let cluster = self.cluster.clone();
         let committed_only = self.settings.committed_only;
         let deadline = now + cluster.settings().request_timeout;
-        let asked = searched.iter();
-        let asked = asked.map(|(ticket, spec)| (ticket.partition.clone(), *spec));
-        let asked = asked.collect();
-        let work = async move { list_offsets(&cluster, asked, committed_only, deadline).await };
+        let query = searched
+            .iter()
+            .map(|(ticket, spec)| (ticket.partition.clone(), *spec))
+            .collect();
+        let work = async move { list_offsets(&cluster, query, committed_only, deadline).await };
         let then =
             move |actor: &mut ConsumerActor, found: Result<_, ClientError>, ctx: &mut Ctx| {
-                let refusal = found.as_ref().err().filter(|error| error.code().is_some());
-                let is_lasting = refusal.is_some_and(|error| !error.is_retriable());
-                if !is_lasting || searched.len() == 1 {
+                let is_fatal = found
+                    .as_ref()
+                    .err()
+                    .filter(|error| error.code().is_some())
+                    .is_some_and(|error| !error.is_retriable());
+                if !is_fatal || searched.len() == 1 {
                     actor.handle_found(&searched, found);
                     return;
                 }
-                // It may be about one of them, and the others can begin.
-                for one in searched {
-                    actor.search_together(vec![one], Instant::now(), ctx);
+                // The error may concern only one partition. Look them up separately so that the
+                // others can start.
+                for lookup in searched {
+                    actor.search_together(vec![lookup], Instant::now(), ctx);
                 }
             };
         self.after(work, then, ctx);
@@ -263,19 +275,19 @@ impl ConsumerActor {
         }
     }
 
-    /// Says what does not pass by itself; the rest is tried again, and only noted.
+    /// Logs a retriable error, and passes any other error to the application.
     fn report(&self, error: ClientError) {
         if error.is_retriable() || matches!(error, ClientError::Undecided(_)) {
-            log::info!("a consumer tries again: {error}");
+            log::info!("consumer request failed, retrying: {error}");
         } else {
             self.fail(error);
         }
     }
 
-    /// Asks who leads what, if that is not known or was long ago.
+    /// Refreshes the metadata if it is stale or older than `metadata.max.age.ms`.
     fn learn(&mut self, now: Instant, ctx: &mut Ctx) {
-        let is_wanted = self.metadata.is_stale || now >= self.metadata.refresh_at;
-        if self.metadata.is_asking || !is_wanted || now < self.metadata.not_before {
+        let is_due = self.metadata.is_stale || now >= self.metadata.refresh_at;
+        if self.metadata.is_in_flight || !is_due || now < self.metadata.not_before {
             return;
         }
         let Some(topics) = self.topics_of_interest() else {
@@ -283,10 +295,15 @@ impl ConsumerActor {
             self.metadata.refresh_at = now + self.cluster.settings().metadata_max_age;
             return;
         };
-        self.metadata.is_asking = true;
-        let (cluster, deadline) = (self.cluster.clone(), self.deadline(now));
+        self.metadata.is_in_flight = true;
+        let cluster = self.cluster.clone();
+        let deadline = self.deadline(now);
         let work = async move { cluster.learn(topics, deadline).await };
-        self.after(work, |actor, learnt, _| actor.handle_learnt(learnt), ctx);
+        self.after(
+            work,
+            |actor, refreshed, _| actor.handle_refreshed(refreshed),
+            ctx,
+        );
     }
 
     fn topics_of_interest(&self) -> Option<Topics> {
@@ -294,32 +311,34 @@ impl ConsumerActor {
             return Some(Topics::All);
         }
         let partitions = self.partitions.names().map(|partition| &partition.topic);
-        let led = self.member.as_ref().map(|member| member.led_topics());
-        let led = led.unwrap_or_default();
-        let names = partitions.chain(&self.topics).chain(&led);
-        let mut names: Vec<_> = names.map(ToString::to_string).collect();
+        let led = self
+            .member
+            .as_ref()
+            .map(|member| member.led_topics())
+            .unwrap_or_default();
+        let mut names: Vec<_> = partitions
+            .chain(&self.topics)
+            .chain(&led)
+            .map(ToString::to_string)
+            .collect();
         names.sort_unstable();
         names.dedup();
         let create = self.settings.creates_topics;
         (!names.is_empty()).then_some(Topics::Named { names, create })
     }
 
-    fn handle_learnt(&mut self, learnt: Result<(), ClientError>) {
+    fn handle_refreshed(&mut self, refreshed: Result<(), ClientError>) {
         let now = Instant::now();
-        let (pause_min, pause_max, age_max) = {
-            let common = self.cluster.settings();
-            (
-                common.retry_backoff,
-                common.retry_backoff_max,
-                common.metadata_max_age,
-            )
-        };
+        let common = self.cluster.settings();
+        let backoff_min = common.retry_backoff;
+        let backoff_max = common.retry_backoff_max;
+        let age_max = common.metadata_max_age;
         let metadata = &mut self.metadata;
-        metadata.is_asking = false;
+        metadata.is_in_flight = false;
         metadata.refresh_at = now + age_max;
-        metadata.not_before = now + metadata.pause;
-        metadata.pause = (metadata.pause * 2).min(pause_max.max(pause_min));
-        match learnt {
+        metadata.not_before = now + metadata.backoff;
+        metadata.backoff = (metadata.backoff * 2).min(backoff_max.max(backoff_min));
+        match refreshed {
             Ok(()) => {
                 metadata.is_stale = false;
                 self.handle_topics(now);
@@ -328,35 +347,36 @@ impl ConsumerActor {
         }
     }
 
-    /// Tells whoever waits for a position that is known now, or has waited long enough.
-    fn answer_positions(&mut self, now: Instant) {
-        for asked in std::mem::take(&mut self.asked_positions) {
-            let partition = &asked.partition;
+    /// Completes the position queries whose position is known or whose deadline has passed.
+    fn complete_position_queries(&mut self, now: Instant) {
+        for query in std::mem::take(&mut self.asked_positions) {
+            let partition = &query.partition;
             let position = match self.partitions.progress_of(partition) {
                 Some(progress) => Ok(progress.taken().offset),
-                None if now >= asked.deadline => {
-                    let reason = format!("the position of {partition} was not found in time");
+                None if now >= query.deadline => {
+                    let reason = format!("timed out looking up the position of {partition}");
                     Err(ClientError::Unreachable(reason))
                 }
                 None => {
-                    self.asked_positions.push(asked);
+                    self.asked_positions.push(query);
                     continue;
                 }
             };
-            // Who does not wait any more hears nothing.
-            let _ = asked.told.send(position);
+            // The caller may have stopped waiting.
+            let _ = query.told.send(position);
         }
     }
 
-    /// Sees to it that the timer fires when something is due.
-    fn rearm(&mut self, now: Instant, ctx: &mut Ctx) {
+    /// Sets the timer to the earliest deadline.
+    fn reset_timer(&mut self, now: Instant, ctx: &mut Ctx) {
         let metadata = &self.metadata;
-        let refresh_at = match metadata.is_stale {
-            true => metadata.not_before,
-            false => metadata.refresh_at,
+        let refresh_at = if metadata.is_stale {
+            metadata.not_before
+        } else {
+            metadata.refresh_at
         };
         let due = [
-            (!metadata.is_asking).then_some(refresh_at),
+            (!metadata.is_in_flight).then_some(refresh_at),
             self.partitions.next_timeout(now),
             self.member
                 .as_ref()
@@ -366,7 +386,7 @@ impl ConsumerActor {
             self.commit_at,
             self.asked_positions
                 .iter()
-                .map(|asked| asked.deadline)
+                .map(|query| query.deadline)
                 .min(),
         ];
         let Some(at) = due.into_iter().flatten().min() else {
@@ -438,9 +458,12 @@ impl Handler<Wake> for ConsumerActor {
     }
 }
 
-/// The wall's time, for `auto.offset.reset=by_duration`.
-#[expect(clippy::disallowed_methods, reason = "records carry the wall's time")]
-fn today() -> Timestamp {
+/// Returns the wall-clock time, for `auto.offset.reset=by_duration`.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "record timestamps are wall-clock time"
+)]
+fn wall_clock() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let since = since.map_or(0, |since| since.as_millis());
     Timestamp(i64::try_from(since).unwrap_or(i64::MAX))

@@ -1,4 +1,5 @@
-//! What the program tells its consumer to do.
+//! The actor's side of the `Consumer` methods: assign, seek, pause, position, unsubscribe and
+//! close.
 
 use actix::prelude::*;
 use tokio::time::Instant;
@@ -12,33 +13,36 @@ use crate::{ClientError, ConsumerGroupMetadata};
 use milena_wire::model::{Offset, TopicPartition};
 
 impl ConsumerActor {
-    /// Reads these and no others.
+    /// Replaces the manual assignment.
     pub(in crate::consumer) fn assign(
         &mut self,
         partitions: &[TopicPartition],
     ) -> Result<(), ClientError> {
         if self.member.is_some() {
-            let reason = "topics are subscribed to; unsubscribe before you assign partitions";
+            let reason = "cannot assign partitions while subscribed to topics; unsubscribe first";
             return Err(ClientError::Invalid(reason.to_owned()));
         }
-        let gone = self
+        let removed: Vec<_> = self
             .partitions
             .names()
-            .filter(|one| !partitions.contains(one));
-        let gone: Vec<_> = gone.cloned().collect();
-        self.partitions.remove(&gone);
+            .filter(|partition| !partitions.contains(partition))
+            .cloned()
+            .collect();
+        self.partitions.remove(&removed);
         self.partitions.add(partitions, Start::Committed);
         Ok(())
     }
 
-    /// What is read.
+    /// Returns the assigned partitions.
     pub(in crate::consumer) fn assignment(&self) -> Vec<TopicPartition> {
         self.partitions.names().cloned().collect()
     }
 
-    fn missing(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
-        let mut missing = partitions.iter().filter(|one| !self.partitions.has(one));
-        match missing.next() {
+    fn check_assigned(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
+        match partitions
+            .iter()
+            .find(|partition| !self.partitions.has(partition))
+        {
             None => Ok(()),
             Some(partition) => {
                 let reason = format!("{partition} is not assigned to this consumer");
@@ -47,35 +51,35 @@ impl ConsumerActor {
         }
     }
 
-    /// Reads them from there on.
+    /// Moves the position of `partitions` to `start`.
     pub(in crate::consumer) fn seek(
         &mut self,
         partitions: &[TopicPartition],
         start: Start,
     ) -> Result<(), ClientError> {
-        self.missing(partitions)?;
+        self.check_assigned(partitions)?;
         for partition in partitions {
             self.partitions.start(partition, start);
         }
         Ok(())
     }
 
-    /// Gives nothing of them for now, or again.
+    /// Pauses or resumes `partitions`.
     pub(in crate::consumer) fn pause(
         &mut self,
         partitions: &[TopicPartition],
         is_paused: bool,
     ) -> Result<(), ClientError> {
-        self.missing(partitions)?;
+        self.check_assigned(partitions)?;
         for partition in partitions {
             self.partitions.pause(partition, is_paused);
         }
         Ok(())
     }
 
-    /// Tells the next offset that the program gets, as soon as it is known.
+    /// Replies with the position of `partition` as soon as it is known.
     pub(in crate::consumer) fn position(&mut self, partition: TopicPartition, told: Told<Offset>) {
-        if let Err(error) = self.missing(std::slice::from_ref(&partition)) {
+        if let Err(error) = self.check_assigned(std::slice::from_ref(&partition)) {
             let _ = told.send(Err(error));
             return;
         }
@@ -87,12 +91,13 @@ impl ConsumerActor {
         });
     }
 
-    /// What questions need that change nothing here; and whether they are about decided transactions.
+    /// Returns the connections for an offset lookup, and whether the isolation level is
+    /// `read_committed`.
     pub(in crate::consumer) fn cluster(&self) -> (Cluster, bool) {
         (self.cluster.clone(), self.settings.committed_only)
     }
 
-    /// Tells what the group has committed.
+    /// Replies with the group's committed offsets.
     pub(in crate::consumer) fn tell_committed(
         &self,
         partitions: Vec<TopicPartition>,
@@ -104,23 +109,24 @@ impl ConsumerActor {
         };
         let deadline = self.deadline(Instant::now());
         actix_rt::spawn(async move {
-            // Who asked may not wait any more.
+            // The caller may have stopped waiting.
             let _ = told.send(coordinator.committed(partitions, deadline).await);
         });
     }
 
-    /// The group and who this is in it.
+    /// Returns the group id and this consumer's current member identity.
     pub(in crate::consumer) fn group_metadata(&self) -> Result<ConsumerGroupMetadata, ClientError> {
         let coordinator = self.coordinator.as_ref().ok_or_else(no_group)?;
         Ok(coordinator.member().clone())
     }
 
-    /// Whether the group gives the partitions, and takes them.
+    /// Returns whether the group manages the assignment, as opposed to a manual assignment.
     pub(in crate::consumer) fn is_member(&self) -> bool {
         self.member.is_some()
     }
 
-    /// Commits what is done, leaves the group and reads nothing any more.
+    /// Commits the processed offsets if auto-commit is enabled, leaves the group and clears the
+    /// assignment.
     pub(in crate::consumer) fn leave(
         &mut self,
         then: impl FnOnce(&mut Ctx) + 'static,
@@ -147,14 +153,14 @@ impl ConsumerActor {
             };
             let deadline = Instant::now() + timeout;
             if let Err(error) = coordinator.commit(committer, offsets, deadline).await {
-                log::warn!("what was read last is read again: {error}");
+                log::warn!("final offset commit failed; records may be redelivered: {error}");
             }
             if let Some(member) = member {
                 coordinator.leave(member, timeout).await;
             }
         };
         let then = |actor: &mut ConsumerActor, (), ctx: &mut Ctx| {
-            // Whoever assigns partitions now commits for the group without being in it.
+            // After a later manual assignment, offsets are committed without a member id.
             if let (None, Some(coordinator)) = (&actor.member, &actor.coordinator) {
                 coordinator.forget_member();
             }
@@ -163,7 +169,7 @@ impl ConsumerActor {
         self.after(work, then, ctx);
     }
 
-    /// Leaves, and ends.
+    /// Leaves the group and stops the actor.
     pub(in crate::consumer) fn close(&mut self, told: Option<Told<()>>, ctx: &mut Ctx) {
         let end = |ctx: &mut Ctx| {
             drop(told.map(|told| told.send(Ok(()))));
@@ -174,5 +180,5 @@ impl ConsumerActor {
 }
 
 pub(super) fn no_group() -> ClientError {
-    ClientError::Invalid("there is no group without a group.id".to_owned())
+    ClientError::Invalid("this operation requires group.id to be set".to_owned())
 }

@@ -1,4 +1,4 @@
-//! What a member asks to be one, and to stay one, as Kafka's requests.
+//! The group membership requests: JoinGroup, SyncGroup, Heartbeat and ConsumerGroupHeartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,21 +30,22 @@ const JOIN_VERSIONS: (i16, i16) = (5, 9);
 const SYNC_VERSIONS: (i16, i16) = (3, 5);
 const CLASSIC_HEARTBEAT_VERSIONS: (i16, i16) = (3, 4);
 const PROTOCOL_TYPE: &str = "consumer";
-/// How much longer than the slowest member the answer to a join may take; Kafka's number.
+/// The time added to the rebalance timeout for a JoinGroup request, as in the Java client.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 impl Coordinator {
-    /// Asks what a member wants to know.
-    pub(in crate::consumer) async fn put(&self, question: Question) -> Result<Answer, ClientError> {
-        match question {
+    /// Sends a membership request to the coordinator.
+    pub(in crate::consumer) async fn put(&self, request: Question) -> Result<Answer, ClientError> {
+        match request {
             Question::Join(protocols) => self.join(protocols).await,
             Question::Sync(strategy, assignments) => self.sync(strategy, assignments).await,
             Question::Heartbeat => self.heartbeat().await,
-            Question::Reconcile(said) => self.reconcile(said).await,
+            Question::Reconcile(changes) => self.reconcile(changes).await,
         }
     }
 
-    /// Others may have to join first, and the slowest has so long.
+    /// Returns the timeout for JoinGroup and SyncGroup. Other members may take up to
+    /// `max.poll.interval.ms` to rejoin.
     fn join_timeout(&self) -> Duration {
         let Shared {
             cluster, settings, ..
@@ -53,7 +54,8 @@ impl Coordinator {
         slowest.max(cluster.settings().request_timeout)
     }
 
-    /// A coordinator that is silent for longer has given the member up.
+    /// Returns the heartbeat timeout. Waiting longer than the session timeout is pointless, because
+    /// the coordinator has removed the member by then.
     fn heartbeat_timeout(&self) -> Duration {
         let Shared {
             cluster, settings, ..
@@ -64,7 +66,8 @@ impl Coordinator {
     }
 
     async fn join(&self, protocols: Vec<(Strategy, Bytes)>) -> Result<Answer, ClientError> {
-        let (member, settings) = (self.member().clone(), &self.0.settings);
+        let member = self.member().clone();
+        let settings = &self.0.settings;
         let protocols = protocols.into_iter().map(|(strategy, metadata)| {
             message!(JoinGroupRequestProtocol {
                 name: strategy.name().into(),
@@ -81,55 +84,70 @@ impl Coordinator {
             protocols: protocols.collect(),
         });
         let timeout = self.join_timeout();
-        let answer = self.ask(Purpose::Group, JOIN_VERSIONS, timeout, |_| request);
-        let answer: JoinGroupResponse = answer.await?;
-        if answer.error_code == ErrorCode::MemberIdRequired.code() {
-            return Ok(Answer::Named(answer.member_id.to_string()));
+        let response: JoinGroupResponse = self
+            .ask(Purpose::Group, JOIN_VERSIONS, timeout, |_| request)
+            .await?;
+        if response.error_code == ErrorCode::MemberIdRequired.code() {
+            return Ok(Answer::Named(response.member_id.to_string()));
         }
-        self.refusal(answer.error_code, None)?;
-        let name = answer.protocol_name.as_deref().unwrap_or_default();
-        let strategy = Strategy::ALL.into_iter().find(|one| one.name() == name);
+        self.check_error(response.error_code, None)?;
+        let name = response.protocol_name.as_deref().unwrap_or_default();
+        let strategy = Strategy::ALL.into_iter().find(|item| item.name() == name);
         let strategy = strategy.ok_or_else(|| {
-            let reason = format!("the group assigns by `{name}`, which this member did not offer");
+            let reason = format!(
+                "the group selected the assignor `{name}`, which this member did not offer"
+            );
             ClientError::Invalid(reason)
         })?;
-        let leads = answer.leader == answer.member_id && !answer.skip_assignment;
-        let led = match leads {
-            true => Some(self.led(&answer).await?),
-            false => None,
+        let leads = response.leader == response.member_id && !response.skip_assignment;
+        let led = if leads {
+            Some(self.led(&response).await?)
+        } else {
+            None
         };
         Ok(Answer::Joined(Joined {
-            member_id: answer.member_id.to_string(),
-            generation: answer.generation_id,
+            member_id: response.member_id.to_string(),
+            generation: response.generation_id,
             strategy,
             led,
         }))
     }
 
-    /// Everybody, and how many partitions there are of what they want.
-    async fn led(&self, answer: &JoinGroupResponse) -> Result<Led, ClientError> {
-        let members = answer.members.iter().map(|member| {
-            let subscription = Subscription::parse(&member.metadata);
-            let subscription =
-                subscription.map_err(|error| ClientError::Invalid(error.to_string()))?;
-            Ok(MemberOfGroup {
-                member_id: member.member_id.to_string(),
-                instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
-                subscription,
-            })
-        });
-        let members = members.collect::<Result<Vec<_>, ClientError>>()?;
-        let topics = members
+    /// Collects the group leader's input for the assignment: all members and the partition counts
+    /// of their topics.
+    async fn led(&self, response: &JoinGroupResponse) -> Result<Led, ClientError> {
+        let members = response
+            .members
             .iter()
-            .flat_map(|member| &member.subscription.topics);
-        let topics: BTreeSet<_> = topics.cloned().collect();
+            .map(|member| {
+                let subscription = Subscription::parse(&member.metadata);
+                let subscription =
+                    subscription.map_err(|error| ClientError::Invalid(error.to_string()))?;
+                Ok(MemberOfGroup {
+                    member_id: member.member_id.to_string(),
+                    instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
+                    subscription,
+                })
+            })
+            .collect::<Result<Vec<_>, ClientError>>()?;
+        let topics: BTreeSet<_> = members
+            .iter()
+            .flat_map(|member| &member.subscription.topics)
+            .cloned()
+            .collect();
         let names = topics.iter().map(ToString::to_string).collect();
-        let create = false;
         let cluster = &self.0.cluster;
-        let learnt = cluster.learn(Topics::Named { names, create }, self.soon());
-        learnt.await?;
+        cluster
+            .learn(
+                Topics::Named {
+                    names,
+                    create: false,
+                },
+                self.metadata_deadline(),
+            )
+            .await?;
         let view = cluster.view();
-        // One that is not there has none, and is noticed when it comes.
+        // A missing topic counts as zero partitions, so that its creation triggers a rebalance.
         let partitions = topics.into_iter().map(|topic| {
             let count = view
                 .topics
@@ -143,7 +161,7 @@ impl Coordinator {
         })
     }
 
-    fn soon(&self) -> Instant {
+    fn metadata_deadline(&self) -> Instant {
         let now = Instant::now();
         now.checked_add(self.heartbeat_timeout()).unwrap_or(now)
     }
@@ -170,10 +188,11 @@ impl Coordinator {
             assignments: assignments.collect(),
         });
         let timeout = self.join_timeout();
-        let answer = self.ask(Purpose::Group, SYNC_VERSIONS, timeout, |_| request);
-        let answer = answer.await?;
-        self.refusal(answer.error_code, None)?;
-        Ok(Answer::Synced(parse_assignment(&answer.assignment)?))
+        let response = self
+            .ask(Purpose::Group, SYNC_VERSIONS, timeout, |_| request)
+            .await?;
+        self.check_error(response.error_code, None)?;
+        Ok(Answer::Synced(parse_assignment(&response.assignment)?))
     }
 
     async fn heartbeat(&self) -> Result<Answer, ClientError> {
@@ -184,40 +203,47 @@ impl Coordinator {
             member_id: member.member_id.as_str().into(),
             group_instance_id: member.instance_id.as_deref().map(Into::into),
         });
-        let (versions, timeout) = (CLASSIC_HEARTBEAT_VERSIONS, self.heartbeat_timeout());
-        let answer = self.ask(Purpose::Group, versions, timeout, |_| request);
-        self.refusal(answer.await?.error_code, None)?;
+        let versions = CLASSIC_HEARTBEAT_VERSIONS;
+        let timeout = self.heartbeat_timeout();
+        let response = self.ask(Purpose::Group, versions, timeout, |_| request);
+        self.check_error(response.await?.error_code, None)?;
         Ok(Answer::Unchanged)
     }
 
-    async fn reconcile(&self, said: Reconcile) -> Result<Answer, ClientError> {
-        let request = self.reconcile_request(said);
-        let (versions, timeout) = (HEARTBEAT_VERSIONS, self.heartbeat_timeout());
-        let answer = self.ask(Purpose::Group, versions, timeout, |_| request);
-        let answer = answer.await?;
-        self.refusal(answer.error_code, answer.error_message.as_deref())?;
-        let (mut assigned, mut is_whole) = (None, true);
-        if let Some(assignment) = answer.assignment {
-            let topics = assignment.topic_partitions.into_iter();
-            let topics = topics.map(|topic| (model_uuid(topic.topic_id), topic.partitions));
-            let topics: Vec<_> = topics.collect();
+    async fn reconcile(&self, changes: Reconcile) -> Result<Answer, ClientError> {
+        let request = self.reconcile_request(changes);
+        let versions = HEARTBEAT_VERSIONS;
+        let timeout = self.heartbeat_timeout();
+        let response = self
+            .ask(Purpose::Group, versions, timeout, |_| request)
+            .await?;
+        self.check_error(response.error_code, response.error_message.as_deref())?;
+        let mut assigned = None;
+        let mut is_whole = true;
+        if let Some(assignment) = response.assignment {
+            let topics: Vec<_> = assignment
+                .topic_partitions
+                .into_iter()
+                .map(|topic| (model_uuid(topic.topic_id), topic.partitions))
+                .collect();
             let named = self.name(&topics).await?;
             is_whole = named.is_some();
             assigned = named;
         }
-        let interval = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0);
+        let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
         Ok(Answer::Reconciled(Reconciled {
-            member_id: answer.member_id.map(|id| id.to_string()),
-            epoch: answer.member_epoch,
+            member_id: response.member_id.map(|id| id.to_string()),
+            epoch: response.member_epoch,
             heartbeat_interval: Duration::from_millis(interval.max(1)),
             assigned,
             is_whole,
         }))
     }
 
-    fn reconcile_request(&self, said: Reconcile) -> ConsumerGroupHeartbeatRequest {
-        let (member, settings) = (self.member(), &self.0.settings);
-        let is_everything = said.subscribed.is_some() && said.owned.is_some();
+    fn reconcile_request(&self, changes: Reconcile) -> ConsumerGroupHeartbeatRequest {
+        let member = self.member();
+        let settings = &self.0.settings;
+        let is_everything = changes.subscribed.is_some() && changes.owned.is_some();
         let text = |text: &str| Some(StrBytes::from(text));
         let rack = Some(&*settings.rack).filter(|rack| !rack.is_empty());
         let mut request = message!(ConsumerGroupHeartbeatRequest {
@@ -231,7 +257,7 @@ impl Coordinator {
             request.rack_id = rack.and_then(text);
             request.server_assignor = settings.remote_assignor.as_deref().and_then(text);
         }
-        match said.subscribed {
+        match changes.subscribed {
             Some(Subscribed::Topics(topics)) => {
                 let topics = topics.iter().map(|topic| StrBytes::from(&**topic));
                 request.subscribed_topic_names = Some(topics.collect());
@@ -241,23 +267,26 @@ impl Coordinator {
             }
             None => {}
         }
-        request.topic_partitions = said.owned.map(|owned| {
+        request.topic_partitions = changes.owned.map(|owned| {
             let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
             for (id, partition) in owned {
                 topics.entry(id).or_default().push(partition);
             }
-            let topics = topics.into_iter().map(|(id, partitions)| {
-                message!(TopicPartitions {
-                    topic_id: wire_uuid(id),
-                    partitions: partitions,
+            topics
+                .into_iter()
+                .map(|(id, partitions)| {
+                    message!(TopicPartitions {
+                        topic_id: wire_uuid(id),
+                        partitions: partitions,
+                    })
                 })
-            });
-            topics.collect()
+                .collect()
         });
         request
     }
 
-    /// The same partitions by the names of their topics; `None` as long as one of them is not known.
+    /// Resolves topic ids to names, refreshing the metadata if needed. Returns `None` if any id is
+    /// still unknown.
     async fn name(
         &self,
         topics: &[(TopicId, Vec<i32>)],
@@ -265,7 +294,10 @@ impl Coordinator {
         if let Some(named) = self.known_names(topics) {
             return Ok(Some(named));
         }
-        self.0.cluster.learn(Topics::All, self.soon()).await?;
+        self.0
+            .cluster
+            .learn(Topics::All, self.metadata_deadline())
+            .await?;
         Ok(self.known_names(topics))
     }
 
@@ -274,13 +306,18 @@ impl Coordinator {
         topics: &[(TopicId, Vec<i32>)],
     ) -> Option<Vec<(TopicId, TopicPartition)>> {
         let view = self.0.cluster.view();
-        let names = view.topics.iter().map(|(name, topic)| (topic.id, name));
-        let names: BTreeMap<TopicId, &String> = names.collect();
+        let names: BTreeMap<TopicId, &String> = view
+            .topics
+            .iter()
+            .map(|(name, topic)| (topic.id, name))
+            .collect();
         let mut named = Vec::new();
         for (id, partitions) in topics {
             let name: Arc<str> = Arc::from(names.get(id)?.as_str());
             let partitions = partitions.iter();
-            named.extend(partitions.map(|one| (*id, TopicPartition::new(Arc::clone(&name), *one))));
+            named.extend(
+                partitions.map(|item| (*id, TopicPartition::new(Arc::clone(&name), *item))),
+            );
         }
         Some(named)
     }

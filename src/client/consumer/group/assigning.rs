@@ -1,7 +1,9 @@
-//! What a consumer assigns when it leads a classic group (`partition.assignment.strategy`).
+//! Client-side partition assignment, run by the leader of a classic group
+//! (`partition.assignment.strategy`).
 //!
-//! The coordinator's assignors decide, on what the members said when they joined. Invariant: a partition
-//! that another member still reads is given to nobody; who joins again after giving it up finds it free.
+//! Range and cooperative-sticky reuse the coordinator's assignors. With cooperative-sticky, a
+//! partition that another member still owns is left unassigned until that member has revoked it and
+//! rejoined.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,78 +20,88 @@ use milena_wire::protocol::ProtocolError;
 use milena_wire::protocol::consumer_offsets::Assignment;
 use milena_wire::protocol::consumer_protocol::{MemberAssignment, VERSION_MAX};
 
-/// What each member is told.
+/// Computes the encoded assignment of each member.
 pub(super) fn assign(
     strategy: Strategy,
     members: &[MemberOfGroup],
     partitions: &BTreeMap<Arc<str>, i32>,
 ) -> Result<Vec<(String, Bytes)>, ProtocolError> {
     let shares = match strategy {
-        Strategy::RoundRobin => in_turn(members, partitions),
+        Strategy::RoundRobin => round_robin(members, partitions),
         Strategy::Range => by_assignor(Assignor::Range, members, partitions),
         Strategy::CooperativeSticky => {
             let mut shares = by_assignor(Assignor::Uniform, members, partitions);
-            leave_out_what_others_have(members, &mut shares);
+            exclude_owned_by_others(members, &mut shares);
             shares
         }
     };
-    let told = members.iter().zip(&shares).map(|(member, share)| {
-        let assignment = MemberAssignment {
-            version: VERSION_MAX,
-            partitions: by_topic(share),
-            user_data: None,
-        };
-        Ok((member.member_id.clone(), assignment.encode()?))
-    });
-    told.collect()
+    members
+        .iter()
+        .zip(&shares)
+        .map(|(member, share)| {
+            let assignment = MemberAssignment {
+                version: VERSION_MAX,
+                partitions: by_topic(share),
+                user_data: None,
+            };
+            Ok((member.member_id.clone(), assignment.encode()?))
+        })
+        .collect()
 }
 
 type Share = BTreeSet<TopicPartition>;
 
-/// What a member really has: one that was away for a generation may say what others got since.
+/// Returns the partitions that each member owns. Claims from an older generation are ignored,
+/// because those partitions may have been reassigned since.
 fn owned(members: &[MemberOfGroup]) -> Vec<Share> {
-    let generations = members.iter().map(|member| member.subscription.generation);
-    let newest = generations.max().unwrap_or(-1);
-    let owned = members.iter().map(|member| {
-        let topics = member.subscription.owned.iter();
-        let is_newest = member.subscription.generation == newest;
-        let partitions = topics
-            .filter(|_| is_newest)
-            .flat_map(|(topic, partitions)| {
-                let partitions = partitions.iter();
-                partitions.map(|partition| TopicPartition::new(Arc::clone(topic), *partition))
-            });
-        partitions.collect()
-    });
-    owned.collect()
+    let newest = members
+        .iter()
+        .map(|member| member.subscription.generation)
+        .max()
+        .unwrap_or(-1);
+    members
+        .iter()
+        .map(|member| {
+            let topics = member.subscription.owned.iter();
+            let is_newest = member.subscription.generation == newest;
+            topics
+                .filter(|_| is_newest)
+                .flat_map(|(topic, partitions)| {
+                    partitions
+                        .iter()
+                        .map(|partition| TopicPartition::new(Arc::clone(topic), *partition))
+                })
+                .collect()
+        })
+        .collect()
 }
 
-fn leave_out_what_others_have(members: &[MemberOfGroup], shares: &mut [Share]) {
+fn exclude_owned_by_others(members: &[MemberOfGroup], shares: &mut [Share]) {
     let owned = owned(members);
-    for (place, share) in shares.iter_mut().enumerate() {
+    for (index, share) in shares.iter_mut().enumerate() {
         share.retain(|partition| {
             let mut others = owned.iter().enumerate();
-            !others.any(|(other, has)| other != place && has.contains(partition))
+            !others.any(|(other, has)| other != index && has.contains(partition))
         });
     }
 }
 
-/// One partition after the other to one member after the other.
-fn in_turn(members: &[MemberOfGroup], partitions: &BTreeMap<Arc<str>, i32>) -> Vec<Share> {
+/// Assigns partitions round-robin.
+fn round_robin(members: &[MemberOfGroup], partitions: &BTreeMap<Arc<str>, i32>) -> Vec<Share> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    order.sort_by_key(|place| {
+    order.sort_by_key(|index| {
         let MemberOfGroup {
             instance_id,
             member_id,
             ..
-        } = &members[*place];
+        } = &members[*index];
         let name = instance_id.as_ref().unwrap_or(member_id);
         (instance_id.is_none(), name)
     });
     let mut shares = vec![Share::new(); members.len()];
     let mut turn = 0;
     for (topic, count) in partitions {
-        let wants = |place: &usize| members[*place].subscription.topics.contains(topic);
+        let wants = |index: &usize| members[*index].subscription.topics.contains(topic);
         if !order.iter().any(wants) {
             continue;
         }
@@ -105,47 +117,50 @@ fn in_turn(members: &[MemberOfGroup], partitions: &BTreeMap<Arc<str>, i32>) -> V
     shares
 }
 
-/// The assignors know topics by their ids; here their places serve as such.
+/// Runs one of the coordinator's assignors. They identify topics by id, so each topic's index
+/// serves as its id.
 fn by_assignor(
     assignor: Assignor,
     members: &[MemberOfGroup],
     partitions: &BTreeMap<Arc<str>, i32>,
 ) -> Vec<Share> {
-    let id = |place: usize| Uuid((place as u128).to_be_bytes());
+    let id = |index: usize| Uuid((index as u128).to_be_bytes());
     let names: Vec<&Arc<str>> = partitions.keys().collect();
-    let topics = partitions.values().enumerate();
-    let topics = topics.map(|(place, partitions)| SubscribedTopic {
-        id: id(place),
-        partitions: *partitions,
-    });
+    let topics = partitions
+        .values()
+        .enumerate()
+        .map(|(index, partitions)| SubscribedTopic {
+            id: id(index),
+            partitions: *partitions,
+        });
     let mut order: Vec<usize> = (0..members.len()).collect();
-    order.sort_by_key(|place| &members[*place].member_id);
-    let place_of = |topic: &Arc<str>| names.binary_search(&topic).ok();
-    let had: Vec<Assignment> = owned(members)
+    order.sort_by_key(|index| &members[*index].member_id);
+    let index_of = |topic: &Arc<str>| names.binary_search(&topic).ok();
+    let previous: Vec<Assignment> = owned(members)
         .iter()
         .map(|owned| {
             let mut assignment = Assignment::new();
             for TopicPartition { topic, partition } in owned {
-                if let Some(place) = place_of(topic) {
-                    assignment.entry(id(place)).or_default().push(*partition);
+                if let Some(index) = index_of(topic) {
+                    assignment.entry(id(index)).or_default().push(*partition);
                 }
             }
             assignment
         })
         .collect();
-    let subscribers = order.iter().map(|place| {
-        let member = &members[*place];
+    let subscribers = order.iter().map(|index| {
+        let member = &members[*index];
         let topics: BTreeSet<usize> = member
             .subscription
             .topics
             .iter()
-            .filter_map(place_of)
+            .filter_map(index_of)
             .collect();
         Subscriber {
             member_id: &member.member_id,
             instance_id: member.instance_id.as_deref(),
             topics: Rc::from_iter(topics),
-            assigned: &had[*place],
+            assigned: &previous[*index],
         }
     });
     let subscriptions = Subscriptions {
@@ -153,16 +168,17 @@ fn by_assignor(
         members: subscribers.collect(),
     };
     let name = |id: &TopicId| {
-        let place = usize::try_from(u128::from_be_bytes(id.0)).unwrap_or(usize::MAX);
-        names.get(place).copied()
+        let index = usize::try_from(u128::from_be_bytes(id.0)).unwrap_or(usize::MAX);
+        names.get(index).copied()
     };
     let mut shares = vec![Share::new(); members.len()];
-    for (place, assignment) in order.iter().zip(assignor.assign(&subscriptions)) {
+    for (index, assignment) in order.iter().zip(assignor.assign(&subscriptions)) {
         for (id, partitions) in &assignment {
             let Some(topic) = name(id) else { continue };
-            let partitions = partitions.iter();
-            let partitions = partitions.map(|one| TopicPartition::new(Arc::clone(topic), *one));
-            shares[*place].extend(partitions);
+            let partitions = partitions
+                .iter()
+                .map(|number| TopicPartition::new(Arc::clone(topic), *number));
+            shares[*index].extend(partitions);
         }
     }
     shares
@@ -198,17 +214,19 @@ mod tests {
         let topics = topics
             .iter()
             .map(|(topic, count)| (Arc::from(*topic), *count));
-        let told = assign(strategy, members, &topics.collect()).unwrap();
-        let told = told.iter().map(|(member, bytes)| {
-            let partitions = parse_assignment(bytes).unwrap();
-            let partitions = partitions.iter().map(ToString::to_string);
-            format!("{member}: {}", partitions.collect::<Vec<_>>().join(" "))
-        });
-        told.collect()
+        let encoded = assign(strategy, members, &topics.collect()).unwrap();
+        encoded
+            .iter()
+            .map(|(member, bytes)| {
+                let partitions = parse_assignment(bytes).unwrap();
+                let partitions = partitions.iter().map(ToString::to_string);
+                format!("{member}: {}", partitions.collect::<Vec<_>>().join(" "))
+            })
+            .collect()
     }
 
     #[test]
-    fn each_strategy_gives_what_kafkas_gives() {
+    fn range_and_round_robin_match_kafka() {
         let members = [
             member("y", &["a", "b"], &[], -1),
             member("x", &["a", "b"], &[], -1),
@@ -225,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_want_a_topic_is_passed_over() {
+    fn members_get_only_subscribed_topics() {
         let members = [member("x", &["a"], &[], -1), member("y", &["b"], &[], -1)];
         let topics = [("a", 2), ("b", 1), ("c", 5)];
         for strategy in Strategy::ALL {
@@ -235,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_member_still_reads_is_given_in_the_next_round() {
+    fn cooperative_assignment_moves_owned_partitions_in_the_second_round() {
         let newcomer = member("y", &["a"], &[], -1);
         let before = [member("x", &["a"], &[0, 1, 2, 3], 5), newcomer.clone()];
         let strategy = Strategy::CooperativeSticky;

@@ -1,8 +1,8 @@
-//! A member of a classic group: joins, is given its share by the leader or assigns as the leader, and sends
-//! heartbeats.
+//! The member state machine of the classic group protocol: JoinGroup, SyncGroup and Heartbeat
+//! (KIP-62, KIP-345, KIP-429).
 //!
-//! Source: KIP-62, KIP-345 and KIP-429. With `cooperative-sticky` alone a member goes on reading while the
-//! group changes and gives up only what others get; else it gives up everything before it joins.
+//! If `cooperative-sticky` is the only strategy, the member keeps consuming during a rebalance and
+//! revokes only the partitions that move. Otherwise it revokes all partitions before it rejoins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -21,76 +21,82 @@ use milena_wire::protocol::consumer_protocol::{
     self, MemberAssignment, NamedPartitions, Subscription,
 };
 
-/// No generation.
+/// The generation of a consumer that is not in the group.
 const NONE: i32 = -1;
 
 #[derive(Debug)]
 enum Phase {
-    /// No member, and not about to be one.
-    Away,
-    /// To join, or joining.
+    /// Not in the group and not trying to join.
+    Inactive,
+    /// JoinGroup is due or in flight.
     Joining,
-    /// Has joined; this is to be said or was.
+    /// SyncGroup is due or in flight, with these assignments if this member is the leader.
     Syncing(Strategy, Vec<(String, Bytes)>),
-    /// The program is giving up partitions. Then these come, if there are any.
+    /// The application is handling a revocation. The listed partitions are assigned afterwards.
     Releasing(Vec<TopicPartition>),
-    /// Has its share.
+    /// The member has its assignment and sends heartbeats.
     Stable,
 }
 
-/// See the module.
+/// A member of a classic group.
 #[derive(Debug)]
 pub(crate) struct ClassicMember {
     settings: Rc<GroupSettings>,
     metadata: ConsumerGroupMetadata,
     topics: Vec<Arc<str>>,
-    /// Those it said when it joined last.
-    told: Vec<Arc<str>>,
+    /// The topics sent in the last JoinGroup.
+    joined_topics: Vec<Arc<str>>,
     owned: BTreeSet<TopicPartition>,
     phase: Phase,
     steps: Vec<Step>,
-    is_asking: bool,
-    /// How often it was told to give up partitions and has not yet.
+    is_in_flight: bool,
+    /// The number of revocations that the application has not completed.
     releasing: usize,
-    /// The program does not poll.
-    is_out: bool,
+    /// The application has exceeded `max.poll.interval.ms`.
+    is_poll_expired: bool,
     heartbeat_at: Instant,
     not_before: Instant,
-    pause: Duration,
-    /// How many partitions the topics had when this member assigned them.
+    backoff: Duration,
+    /// The partition counts on which this member, as leader, based the current assignment.
     led: BTreeMap<Arc<str>, i32>,
 }
 
 impl ClassicMember {
-    /// One that wants nothing yet. Asks again after `pause` where the coordinator is not there.
-    pub(crate) fn new(settings: Rc<GroupSettings>, pause: Duration, now: Instant) -> ClassicMember {
+    /// Creates a member with no subscription. `backoff` is the backoff after a coordinator error.
+    pub(crate) fn new(
+        settings: Rc<GroupSettings>,
+        backoff: Duration,
+        now: Instant,
+    ) -> ClassicMember {
         let mut metadata = ConsumerGroupMetadata::new(settings.id.clone());
         metadata.instance_id.clone_from(&settings.instance_id);
         ClassicMember {
             settings,
             metadata,
             topics: Vec::new(),
-            told: Vec::new(),
+            joined_topics: Vec::new(),
             owned: BTreeSet::new(),
-            phase: Phase::Away,
+            phase: Phase::Inactive,
             steps: Vec::new(),
-            is_asking: false,
+            is_in_flight: false,
             releasing: 0,
-            is_out: false,
+            is_poll_expired: false,
             heartbeat_at: now,
             not_before: now,
-            pause,
+            backoff,
             led: BTreeMap::new(),
         }
     }
 
-    /// Whether it keeps its partitions while the group changes.
+    /// Returns whether the member keeps its partitions during a rebalance.
     fn is_cooperative(&self) -> bool {
-        let mut strategies = self.settings.strategies.iter();
-        strategies.all(|strategy| *strategy == Strategy::CooperativeSticky)
+        self.settings
+            .strategies
+            .iter()
+            .all(|strategy| *strategy == Strategy::CooperativeSticky)
     }
 
-    /// What it tells the others when it joins.
+    /// Encodes the subscription for JoinGroup.
     fn subscription(&self) -> Result<Bytes, ClientError> {
         let subscription = Subscription {
             version: consumer_protocol::VERSION_MAX,
@@ -106,7 +112,7 @@ impl ClassicMember {
         encoded.map_err(|error| ClientError::Invalid(error.to_string()))
     }
 
-    /// The group changes: joins again, after what others may get is given up.
+    /// Rejoins for a rebalance. An eager member revokes all its partitions first.
     fn rejoin(&mut self) {
         if self.is_cooperative() {
             self.phase = Phase::Joining;
@@ -115,7 +121,7 @@ impl ClassicMember {
         }
     }
 
-    /// The group has gone on without this member.
+    /// Handles removal from the group: all partitions are lost.
     fn lose(&mut self, forgets_id: bool) {
         self.metadata.generation = NONE;
         if forgets_id {
@@ -124,7 +130,7 @@ impl ClassicMember {
         self.release(self.owned.clone(), true, Vec::new());
     }
 
-    /// Gives up partitions first, if there are any; then takes others, or joins.
+    /// Revokes `partitions`, if there are any. Afterwards the member takes `then` and rejoins.
     fn release(
         &mut self,
         partitions: BTreeSet<TopicPartition>,
@@ -154,10 +160,10 @@ impl ClassicMember {
         }
     }
 
-    fn question(&mut self, now: Instant) -> Option<Question> {
+    fn next_request(&mut self, now: Instant) -> Option<Question> {
         let is_member = self.metadata.generation != NONE;
         match &self.phase {
-            _ if self.is_asking || now < self.not_before => None,
+            _ if self.is_in_flight || now < self.not_before => None,
             Phase::Joining => self.join(),
             Phase::Syncing(strategy, assignments) => {
                 Some(Question::Sync(*strategy, assignments.clone()))
@@ -170,11 +176,14 @@ impl ClassicMember {
     }
 
     fn join(&mut self) -> Option<Question> {
-        self.told.clone_from(&self.topics);
+        self.joined_topics.clone_from(&self.topics);
         match self.subscription() {
             Ok(bytes) => {
-                let strategies = self.settings.strategies.iter();
-                let protocols = strategies.map(|strategy| (*strategy, bytes.clone()));
+                let protocols = self
+                    .settings
+                    .strategies
+                    .iter()
+                    .map(|strategy| (*strategy, bytes.clone()));
                 Some(Question::Join(protocols.collect()))
             }
             Err(error) => {
@@ -186,7 +195,7 @@ impl ClassicMember {
 
     fn fail(&mut self, error: ClientError) {
         self.topics.clear();
-        self.phase = Phase::Away;
+        self.phase = Phase::Inactive;
         self.steps.push(Step::Fail(error));
     }
 
@@ -214,17 +223,17 @@ impl ClassicMember {
     fn handle_synced(&mut self, assigned: Vec<TopicPartition>, now: Instant) {
         self.heartbeat_at = now + self.settings.heartbeat_interval;
         let assigned: BTreeSet<_> = assigned.into_iter().collect();
-        let gone: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect();
+        let revoked: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect();
         let new: Vec<_> = assigned.difference(&self.owned).cloned().collect();
-        if gone.is_empty() {
+        if revoked.is_empty() {
             self.phase = Phase::Stable;
             self.take(new);
-            if self.told != self.topics {
+            if self.joined_topics != self.topics {
                 self.rejoin();
             }
         } else {
-            // The others get what this one gives up when it joins again.
-            self.release(gone, false, new);
+            // The revoked partitions are reassigned when this member rejoins.
+            self.release(revoked, false, new);
         }
     }
 
@@ -233,11 +242,11 @@ impl ClassicMember {
             Some(ErrorCode::RebalanceInProgress) => match self.phase {
                 Phase::Stable => self.rejoin(),
                 Phase::Syncing(..) => self.phase = Phase::Joining,
-                _ => self.not_before = now + self.pause,
+                _ => self.not_before = now + self.backoff,
             },
             Some(ErrorCode::UnknownMemberId) => self.lose(true),
             Some(ErrorCode::IllegalGeneration) => self.lose(false),
-            _ if is_of_coordinator(&error) => self.not_before = now + self.pause,
+            _ if is_of_coordinator(&error) => self.not_before = now + self.backoff,
             _ => {
                 self.lose(true);
                 self.fail(error);
@@ -256,30 +265,30 @@ impl Member for ClassicMember {
         }
         self.topics = topics;
         match self.phase {
-            Phase::Away => self.phase = Phase::Joining,
+            Phase::Inactive => self.phase = Phase::Joining,
             Phase::Stable => self.rejoin(),
-            // It says so when it joins, or joins once more.
+            // The new topics are sent with the next JoinGroup, or trigger a rejoin after SyncGroup.
             Phase::Syncing(..) | Phase::Joining | Phase::Releasing(_) => {}
         }
     }
 
     fn steps(&mut self, now: Instant) -> Vec<Step> {
-        if let Some(question) = self.question(now) {
-            self.is_asking = true;
-            if question == Question::Heartbeat {
+        if let Some(next_request) = self.next_request(now) {
+            self.is_in_flight = true;
+            if next_request == Question::Heartbeat {
                 self.heartbeat_at = now + self.settings.heartbeat_interval;
             }
-            self.steps.push(Step::Ask(question));
+            self.steps.push(Step::Ask(next_request));
         }
         std::mem::take(&mut self.steps)
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        if self.is_asking {
+        if self.is_in_flight {
             return None;
         }
         match self.phase {
-            Phase::Away => None,
+            Phase::Inactive => None,
             Phase::Joining | Phase::Syncing(..) => Some(self.not_before),
             Phase::Stable | Phase::Releasing(_) => {
                 let is_member = self.metadata.generation != NONE;
@@ -288,12 +297,12 @@ impl Member for ClassicMember {
         }
     }
 
-    fn handle_answer(&mut self, answer: Result<Answer, ClientError>, now: Instant) {
-        self.is_asking = false;
-        if let Phase::Away = self.phase {
+    fn handle_answer(&mut self, response: Result<Answer, ClientError>, now: Instant) {
+        self.is_in_flight = false;
+        if let Phase::Inactive = self.phase {
             return;
         }
-        match (answer, &self.phase) {
+        match (response, &self.phase) {
             (Ok(Answer::Named(member_id)), _) => self.metadata.member_id = member_id,
             (Ok(Answer::Joined(joined)), Phase::Joining) => self.handle_joined(joined),
             (Ok(Answer::Synced(assigned)), Phase::Syncing(..)) => self.handle_synced(assigned, now),
@@ -312,9 +321,10 @@ impl Member for ClassicMember {
         }
         let then = std::mem::take(then);
         self.take(then);
-        self.phase = match self.is_out {
-            true => Phase::Away,
-            false => Phase::Joining,
+        self.phase = if self.is_poll_expired {
+            Phase::Inactive
+        } else {
+            Phase::Joining
         };
     }
 
@@ -333,18 +343,18 @@ impl Member for ClassicMember {
     }
 
     fn step_out(&mut self) {
-        if self.is_out || matches!(self.phase, Phase::Away) {
+        if self.is_poll_expired || matches!(self.phase, Phase::Inactive) {
             return;
         }
-        self.is_out = true;
+        self.is_poll_expired = true;
         self.lose(true);
         if matches!(self.phase, Phase::Joining) {
-            self.phase = Phase::Away;
+            self.phase = Phase::Inactive;
         }
     }
 
     fn come_back(&mut self, _: Instant) {
-        if std::mem::take(&mut self.is_out) && matches!(self.phase, Phase::Away) {
+        if std::mem::take(&mut self.is_poll_expired) && matches!(self.phase, Phase::Inactive) {
             self.phase = Phase::Joining;
         }
     }
@@ -354,7 +364,7 @@ impl Member for ClassicMember {
     }
 }
 
-/// Partitions as the protocol has them.
+/// Groups partitions by topic, as the consumer protocol encodes them.
 pub(super) fn by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> NamedPartitions {
@@ -368,19 +378,22 @@ pub(super) fn by_topic<'a>(
     topics.into_iter().collect()
 }
 
-/// What a member is told that it gets.
+/// Decodes the assignment of a SyncGroup response.
 pub(crate) fn parse_assignment(bytes: &[u8]) -> Result<Vec<TopicPartition>, ClientError> {
-    // Who joined after the leader had assigned gets nothing, and an empty text says that.
+    // A member that joined after the leader computed the assignment receives empty bytes.
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
     let assignment = MemberAssignment::parse(bytes);
     let assignment = assignment.map_err(|error| ClientError::Invalid(error.to_string()))?;
-    let topics = assignment.partitions.into_iter();
-    let partitions = topics.flat_map(|(topic, partitions)| {
-        let partitions = partitions.into_iter();
-        partitions.map(move |partition| TopicPartition::new(Arc::clone(&topic), partition))
-    });
+    let partitions = assignment
+        .partitions
+        .into_iter()
+        .flat_map(|(topic, partitions)| {
+            partitions
+                .into_iter()
+                .map(move |partition| TopicPartition::new(Arc::clone(&topic), partition))
+        });
     Ok(partitions.collect())
 }
 

@@ -3,12 +3,12 @@ use crate::consumer::group::MemberOfGroup;
 use crate::consumer::settings::ConsumerSettings;
 use crate::settings::Settings;
 
-const PAUSE: Duration = Duration::from_millis(100);
+const BACKOFF: Duration = Duration::from_millis(100);
 
 fn member(settings: &[(&str, &str)], now: Instant) -> ClassicMember {
     let settings = Settings::new(&[("group.id", "readers")]).and(settings);
     let settings = ConsumerSettings::new(&settings).unwrap().group.unwrap();
-    let mut member = ClassicMember::new(Rc::new(settings), PAUSE, now);
+    let mut member = ClassicMember::new(Rc::new(settings), BACKOFF, now);
     member.subscribe(Subscribed::Topics(vec![Arc::from("a")]), now);
     member
 }
@@ -21,34 +21,40 @@ fn cooperative(now: Instant) -> ClassicMember {
 }
 
 fn partitions(numbers: &[i32]) -> Vec<TopicPartition> {
-    let numbers = numbers.iter();
     numbers
+        .iter()
         .map(|number| TopicPartition::new("a", *number))
         .collect()
 }
 
-/// What it does now, in a few words.
+/// Returns the member's pending steps as short strings.
 fn steps(member: &mut ClassicMember, now: Instant) -> Vec<String> {
     let numbers = |partitions: &[TopicPartition]| {
-        let numbers = partitions.iter().map(|one| one.partition);
+        let numbers = partitions.iter().map(|item| item.partition);
         format!("{:?}", numbers.collect::<Vec<_>>())
     };
-    let steps = member.steps(now).into_iter().map(|step| match step {
-        Step::Ask(Question::Join(_)) => "join".to_owned(),
-        Step::Ask(Question::Sync(_, told)) => format!("sync for {}", told.len()),
-        Step::Ask(Question::Heartbeat) => "heartbeat".to_owned(),
-        Step::Ask(other) => format!("{other:?}"),
-        Step::Release {
-            partitions,
-            is_lost,
-        } => match is_lost {
-            true => format!("lose {}", numbers(&partitions)),
-            false => format!("release {}", numbers(&partitions)),
-        },
-        Step::Take(partitions) => format!("take {}", numbers(&partitions)),
-        Step::Fail(error) => format!("fail: {error}"),
-    });
-    steps.collect()
+    member
+        .steps(now)
+        .into_iter()
+        .map(|step| match step {
+            Step::Ask(Question::Join(_)) => "join".to_owned(),
+            Step::Ask(Question::Sync(_, assignments)) => format!("sync for {}", assignments.len()),
+            Step::Ask(Question::Heartbeat) => "heartbeat".to_owned(),
+            Step::Ask(other) => format!("{other:?}"),
+            Step::Release {
+                partitions,
+                is_lost,
+            } => {
+                if is_lost {
+                    format!("lose {}", numbers(&partitions))
+                } else {
+                    format!("release {}", numbers(&partitions))
+                }
+            }
+            Step::Take(partitions) => format!("take {}", numbers(&partitions)),
+            Step::Fail(error) => format!("fail: {error}"),
+        })
+        .collect()
 }
 
 fn refused(code: ErrorCode) -> Result<Answer, ClientError> {
@@ -84,7 +90,7 @@ fn joined(generation: i32, led: bool) -> Result<Answer, ClientError> {
     }))
 }
 
-/// Through a join and a sync.
+/// Takes the member through JoinGroup and SyncGroup.
 fn join(member: &mut ClassicMember, generation: i32, numbers: &[i32], now: Instant) {
     assert_eq!(steps(member, now), ["join"]);
     member.handle_answer(joined(generation, false), now);
@@ -92,19 +98,19 @@ fn join(member: &mut ClassicMember, generation: i32, numbers: &[i32], now: Insta
     member.handle_answer(Ok(Answer::Synced(partitions(numbers))), now);
 }
 
-fn next_heartbeat(member: &mut ClassicMember, answer: Result<Answer, ClientError>) -> Instant {
+fn next_heartbeat(member: &mut ClassicMember, response: Result<Answer, ClientError>) -> Instant {
     let now = member.next_timeout().unwrap();
     assert_eq!(steps(member, now), ["heartbeat"]);
-    member.handle_answer(answer, now);
+    member.handle_answer(response, now);
     now
 }
 
 #[test]
-fn a_member_joins_under_the_name_it_is_given_and_assigns_if_it_leads() {
+fn member_rejoins_with_its_assigned_id_and_assigns_as_leader() {
     let now = Instant::now();
     let mut member = member(&[], now);
     assert_eq!(steps(&mut member, now), ["join"]);
-    assert_eq!(steps(&mut member, now), [""; 0], "it was asked");
+    assert_eq!(steps(&mut member, now), [""; 0], "a request is in flight");
     member.handle_answer(Ok(Answer::Named("me".to_owned())), now);
     assert_eq!(member.metadata().member_id, "me");
     assert_eq!(steps(&mut member, now), ["join"]);
@@ -122,7 +128,7 @@ fn a_member_joins_under_the_name_it_is_given_and_assigns_if_it_leads() {
 }
 
 #[test]
-fn everything_is_given_up_before_the_member_joins_again() {
+fn eager_member_revokes_all_partitions_before_rejoining() {
     let now = Instant::now();
     let mut member = member(&[], now);
     join(&mut member, 1, &[0, 1], now);
@@ -130,14 +136,18 @@ fn everything_is_given_up_before_the_member_joins_again() {
     let now = next_heartbeat(&mut member, refused(ErrorCode::RebalanceInProgress));
     assert_eq!(steps(&mut member, now), ["release [0, 1]"]);
     let now = next_heartbeat(&mut member, refused(ErrorCode::RebalanceInProgress));
-    assert_eq!(steps(&mut member, now), [""; 0], "the program is at it");
+    assert_eq!(
+        steps(&mut member, now),
+        [""; 0],
+        "the revocation is in progress"
+    );
     member.handle_released(now);
-    join(&mut member, 2, &[1], now + PAUSE);
+    join(&mut member, 2, &[1], now + BACKOFF);
     assert_eq!(steps(&mut member, now), ["take [1]"]);
 }
 
 #[test]
-fn a_cooperative_member_gives_up_only_what_others_get_and_joins_once_more() {
+fn cooperative_member_revokes_only_moved_partitions_and_rejoins() {
     let now = Instant::now();
     let mut member = cooperative(now);
     join(&mut member, 1, &[0, 1], now);
@@ -150,7 +160,7 @@ fn a_cooperative_member_gives_up_only_what_others_get_and_joins_once_more() {
 }
 
 #[test]
-fn who_was_given_up_loses_everything_and_joins_as_somebody_else() {
+fn unknown_member_loses_its_partitions_and_rejoins_without_an_id() {
     let now = Instant::now();
     for mut member in [member(&[], now), cooperative(now)] {
         join(&mut member, 1, &[0], now);
@@ -164,7 +174,7 @@ fn who_was_given_up_loses_everything_and_joins_as_somebody_else() {
 }
 
 #[test]
-fn another_coordinator_is_looked_for_and_the_member_stays_what_it_is() {
+fn coordinator_change_keeps_the_membership() {
     let now = Instant::now();
     let mut member = member(&[], now);
     join(&mut member, 1, &[0], now);
@@ -176,7 +186,7 @@ fn another_coordinator_is_looked_for_and_the_member_stays_what_it_is() {
 }
 
 #[test]
-fn a_program_that_does_not_poll_is_no_member_until_it_does() {
+fn member_leaves_on_poll_timeout_and_rejoins_on_the_next_poll() {
     let now = Instant::now();
     let mut member = member(&[], now);
     join(&mut member, 1, &[0], now);
@@ -190,7 +200,7 @@ fn a_program_that_does_not_poll_is_no_member_until_it_does() {
 }
 
 #[test]
-fn a_member_that_is_refused_says_so_once() {
+fn fatal_error_is_reported_once() {
     let now = Instant::now();
     let mut member = member(&[], now);
     steps(&mut member, now);
@@ -203,7 +213,7 @@ fn a_member_that_is_refused_says_so_once() {
 }
 
 #[test]
-fn topics_that_are_added_while_the_member_joins_are_joined_for_again() {
+fn subscription_change_during_a_join_triggers_a_rejoin() {
     let now = Instant::now();
     let mut member = cooperative(now);
     assert_eq!(steps(&mut member, now), ["join"]);

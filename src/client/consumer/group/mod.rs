@@ -1,8 +1,9 @@
-//! A consumer's membership in its group, in either protocol.
+//! Group membership state machines for the classic and the KIP-848 protocol.
 //!
-//! [`classic`] and [`reconciled`] decide: they are given the time and the coordinator's answers, and say what is
-//! to be asked, given up and taken. Invariants: one question is under way at a time; partitions are given up
-//! before anybody else is told that they are free, and taken only when the coordinator gave them.
+//! [`classic`] and [`reconciled`] perform no I/O. The actor passes in the time and the
+//! coordinator's responses, and executes the [`Step`]s they return. At most one request is in
+//! flight. A partition is reported as free only after the application has released it, and is
+//! consumed only after the coordinator has assigned it.
 
 pub(super) mod assigning;
 pub(super) mod classic;
@@ -20,87 +21,85 @@ use crate::{ClientError, ConsumerGroupMetadata};
 use milena_wire::model::{TopicId, TopicPartition};
 use milena_wire::protocol::consumer_protocol::Subscription;
 
-/// What a member wants to read.
+/// A consumer's subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Subscribed {
-    /// These topics, in order.
+    /// A sorted list of topics.
     Topics(Vec<Arc<str>>),
-    /// Those whose names the coordinator finds to match.
+    /// A regular expression that the coordinator matches against topic names.
     Pattern(String),
 }
 
-/// What is to be done for a member.
+/// An action that the actor performs for the member.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
-    /// To be asked of the coordinator.
+    /// Send a request to the coordinator.
     Ask(Question),
-    /// These are to be given up; they are lost if others may have them already.
+    /// Revoke partitions. They are lost if other members may already own them.
     Release {
         partitions: Vec<TopicPartition>,
         is_lost: bool,
     },
-    /// These came.
+    /// Start consuming newly assigned partitions.
     Take(Vec<TopicPartition>),
-    /// The member cannot go on.
+    /// Report a fatal error. The member has left the group.
     Fail(ClientError),
 }
 
-/// What the coordinator is asked.
+/// A request to the group coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Question {
-    /// JoinGroup, with what is told to whoever leads the group, by strategy.
+    /// JoinGroup, with the encoded subscription for each strategy.
     Join(Vec<(Strategy, Bytes)>),
-    /// SyncGroup, with what the leader assigned.
+    /// SyncGroup, with the assignments if this member is the leader.
     Sync(Strategy, Vec<(String, Bytes)>),
-    /// Heartbeat.
+    /// The Heartbeat of the classic protocol.
     Heartbeat,
     /// ConsumerGroupHeartbeat.
     Reconcile(Reconcile),
 }
 
-/// What a member of the consumer protocol says; `None` is what the coordinator knows.
+/// The contents of a ConsumerGroupHeartbeat request. `None` means unchanged since the last one.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Reconcile {
-    /// What it wants.
     pub(super) subscribed: Option<Subscribed>,
-    /// What it has.
     pub(super) owned: Option<Vec<(TopicId, i32)>>,
 }
 
-/// What the coordinator answers.
+/// A successful response from the group coordinator.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// The member has an id now, and has to join again.
+    /// MEMBER_ID_REQUIRED: the member must rejoin with this id.
     Named(String),
-    /// All members are there.
+    /// The JoinGroup response.
     Joined(Joined),
-    /// What the leader assigned.
+    /// The SyncGroup response, with this member's assignment.
     Synced(Vec<TopicPartition>),
-    /// The group stands as it did.
+    /// A Heartbeat response: no rebalance is in progress.
     Unchanged,
-    /// The answer to [`Question::Reconcile`].
+    /// The response to [`Question::Reconcile`].
     Reconciled(Reconciled),
 }
 
-/// A generation of a classic group.
+/// The result of a JoinGroup request.
 #[derive(Debug)]
 pub(super) struct Joined {
     pub(super) member_id: String,
     pub(super) generation: i32,
     pub(super) strategy: Strategy,
-    /// Whom this member leads, if it is to assign.
+    /// Set if this member is the leader and must compute the assignment.
     pub(super) led: Option<Led>,
 }
 
-/// What the leader of a classic group knows.
+/// The leader's input for computing an assignment.
 #[derive(Debug)]
 pub(super) struct Led {
     pub(super) members: Vec<MemberOfGroup>,
-    /// How many partitions their topics have.
+    /// The partition count of each subscribed topic.
     pub(super) partitions: BTreeMap<Arc<str>, i32>,
 }
 
-/// A member as its leader sees it.
+/// A member as listed in the leader's JoinGroup response.
 #[derive(Debug, Clone)]
 pub(super) struct MemberOfGroup {
     pub(super) member_id: String,
@@ -108,45 +107,47 @@ pub(super) struct MemberOfGroup {
     pub(super) subscription: Subscription,
 }
 
-/// What the coordinator says to a member of the consumer protocol.
+/// The result of a ConsumerGroupHeartbeat request.
 #[derive(Debug)]
 pub(super) struct Reconciled {
     pub(super) member_id: Option<String>,
     pub(super) epoch: i32,
     pub(super) heartbeat_interval: Duration,
-    /// What the member is to have, if that has changed.
+    /// The target assignment, if it has changed.
     pub(super) assigned: Option<Vec<(TopicId, TopicPartition)>>,
-    /// Whether every topic of it is known here.
+    /// Whether all topic ids in the assignment could be resolved to names.
     pub(super) is_whole: bool,
 }
 
-/// A member, whatever the protocol.
+/// The interface that both group protocols implement.
 pub(super) trait Member {
-    /// Wants something else from now on.
+    /// Replaces the subscription.
     fn subscribe(&mut self, subscribed: Subscribed, now: Instant);
-    /// What is to be done now.
+    /// Returns the actions that are due.
     fn steps(&mut self, now: Instant) -> Vec<Step>;
-    /// When to ask again, if nothing happens before.
+    /// Returns the time at which `steps` must be called again if no other event occurs.
     fn next_timeout(&self) -> Option<Instant>;
-    /// What became of the question that is under way.
-    fn handle_answer(&mut self, answer: Result<Answer, ClientError>, now: Instant);
-    /// What was to be given up is.
+    /// Handles the result of the request in flight.
+    fn handle_answer(&mut self, response: Result<Answer, ClientError>, now: Instant);
+    /// Handles the completion of a [`Step::Release`].
     fn handle_released(&mut self, now: Instant);
-    /// The topics of a group that it leads, also those it does not read itself.
+    /// Returns the topics of all members if this member is the leader, so that their metadata is
+    /// tracked.
     fn led_topics(&self) -> Vec<Arc<str>> {
         Vec::new()
     }
-    /// How many partitions topics have now.
+    /// Handles new metadata. `partitions` returns the partition count of a topic.
     fn handle_topics(&mut self, partitions: &dyn Fn(&str) -> Option<i32>, now: Instant);
-    /// The program has not polled for too long: the group does without it.
+    /// Leaves the group because the application exceeded `max.poll.interval.ms`.
     fn step_out(&mut self);
-    /// It polls again.
+    /// Rejoins the group because the application is polling again.
     fn come_back(&mut self, now: Instant);
-    /// Who commits.
+    /// Returns the member identity used for offset commits.
     fn metadata(&self) -> &ConsumerGroupMetadata;
 }
 
-/// Whether an error says nothing of the member: the coordinator is another one, or not to be reached.
+/// Returns whether `error` means that the coordinator has moved or is unreachable, which does not
+/// affect the membership.
 fn is_of_coordinator(error: &ClientError) -> bool {
     error.is_retriable() || matches!(error, ClientError::Undecided(_))
 }

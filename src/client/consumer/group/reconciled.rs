@@ -1,8 +1,8 @@
-//! A member of the consumer protocol (KIP-848): one heartbeat tells the coordinator what the member wants and
-//! has, and brings what it is to have.
+//! The member state machine of the KIP-848 consumer protocol.
 //!
-//! Invariant: what others are to get is given up before the coordinator hears that it is, and the share of
-//! this member is the coordinator's last word.
+//! Each heartbeat carries the subscription and the owned partitions, and its response carries the
+//! target assignment. The member always converges on the latest target, and acknowledges a
+//! revocation only after the application has released the partitions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -15,46 +15,47 @@ use crate::consumer::settings::GroupSettings;
 use crate::{ClientError, ConsumerGroupMetadata};
 use milena_wire::model::{ErrorCode, TopicId, TopicPartition};
 
-/// The epoch of who is to join.
+/// The member epoch used to join the group.
 const JOINING: i32 = 0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// No member, and not about to be one.
-    Away,
-    /// Joins, or has joined.
-    There,
+    /// Not in the group and not trying to join.
+    Inactive,
+    /// Joining or joined.
+    Active,
 }
 
-/// See the module.
+/// A member of a KIP-848 consumer group.
 #[derive(Debug)]
 pub(crate) struct ReconciledMember {
     metadata: ConsumerGroupMetadata,
     subscribed: Option<Subscribed>,
     owned: BTreeMap<TopicPartition, TopicId>,
-    /// What it is to have, as long as it has not.
+    /// The target assignment, until it has been reconciled.
     target: Option<BTreeMap<TopicPartition, TopicId>>,
     phase: Phase,
     steps: Vec<Step>,
-    is_asking: bool,
-    /// What the program is giving up, in this order.
+    is_in_flight: bool,
+    /// The revocations that the application has not completed, oldest first.
     releasing: VecDeque<Vec<TopicPartition>>,
-    /// The program does not poll.
-    is_out: bool,
-    /// What the coordinator has heard of; `None` if that is not known, and everything is said again.
-    told: Option<(Subscribed, BTreeSet<TopicPartition>)>,
+    /// The application has exceeded `max.poll.interval.ms`.
+    is_poll_expired: bool,
+    /// The subscription and owned partitions last sent to the coordinator. `None` makes the next
+    /// heartbeat a full one.
+    last_sent: Option<(Subscribed, BTreeSet<TopicPartition>)>,
     interval: Duration,
     heartbeat_at: Instant,
-    pause: Duration,
+    backoff: Duration,
 }
 
 impl ReconciledMember {
-    /// One that wants nothing yet, under an id that nobody else has. Asks again after `pause` where the
-    /// coordinator is not there.
+    /// Creates a member with no subscription. `member_id` must be unique, and `backoff` is the
+    /// backoff after a coordinator error.
     pub(crate) fn new(
         settings: &Rc<GroupSettings>,
         member_id: String,
-        pause: Duration,
+        backoff: Duration,
         now: Instant,
     ) -> ReconciledMember {
         let mut metadata = ConsumerGroupMetadata::new(settings.id.clone());
@@ -66,43 +67,51 @@ impl ReconciledMember {
             subscribed: None,
             owned: BTreeMap::new(),
             target: None,
-            phase: Phase::Away,
+            phase: Phase::Inactive,
             steps: Vec::new(),
-            is_asking: false,
+            is_in_flight: false,
             releasing: VecDeque::new(),
-            is_out: false,
-            told: None,
+            is_poll_expired: false,
+            last_sent: None,
             interval: settings.heartbeat_interval,
             heartbeat_at: now,
-            pause,
+            backoff,
         }
     }
 
-    /// Gives up what others get; when that is done, takes what is new.
+    /// Moves towards the target assignment: first revokes the removed partitions, then takes the
+    /// new ones.
     fn reconcile(&mut self, now: Instant) {
         let Some(target) = self.target.as_ref().filter(|_| self.releasing.is_empty()) else {
             return;
         };
-        let gone = self.owned.keys().filter(|one| !target.contains_key(*one));
-        let gone: Vec<_> = gone.cloned().collect();
-        if !gone.is_empty() {
-            self.release(gone, false);
+        let revoked: Vec<_> = self
+            .owned
+            .keys()
+            .filter(|item| !target.contains_key(*item))
+            .cloned()
+            .collect();
+        if !revoked.is_empty() {
+            self.release(revoked, false);
             return;
         }
-        let new = target.keys().filter(|one| !self.owned.contains_key(*one));
-        let new: Vec<_> = new.cloned().collect();
+        let new: Vec<_> = target
+            .keys()
+            .filter(|item| !self.owned.contains_key(*item))
+            .cloned()
+            .collect();
         self.owned = self.target.take().unwrap_or_default();
         if !new.is_empty() {
             self.steps.push(Step::Take(new));
         }
-        // The coordinator waits for this.
-        if self.has_news() {
+        // The coordinator is waiting for the acknowledgement, so send it immediately.
+        if self.has_changes() {
             self.heartbeat_at = now;
         }
     }
 
-    fn has_news(&self) -> bool {
-        match (&self.told, &self.subscribed) {
+    fn has_changes(&self) -> bool {
+        match (&self.last_sent, &self.subscribed) {
             (Some((subscribed, owned)), Some(wanted)) => {
                 subscribed != wanted || !owned.iter().eq(self.owned.keys())
             }
@@ -118,52 +127,55 @@ impl ReconciledMember {
         });
     }
 
-    /// The group has gone on without this member, which joins again.
+    /// Handles fencing: all partitions are lost and the member rejoins with epoch 0.
     fn lose(&mut self) {
         self.metadata.generation = JOINING;
-        (self.told, self.target) = (None, None);
-        let is_kept = |one: &&TopicPartition| !self.releasing.iter().any(|gone| gone.contains(one));
+        self.last_sent = None;
+        self.target = None;
+        let is_kept =
+            |item: &&TopicPartition| !self.releasing.iter().any(|revoked| revoked.contains(item));
         let owned: Vec<_> = self.owned.keys().filter(is_kept).cloned().collect();
         if !owned.is_empty() {
             self.release(owned, true);
         }
     }
 
-    /// Who joins has nothing.
-    fn may_ask(&self) -> bool {
+    /// Returns whether a heartbeat may be sent. A joining member must first release all its
+    /// partitions.
+    fn can_send(&self) -> bool {
         let is_settled = self.metadata.generation != JOINING || self.releasing.is_empty();
-        self.phase == Phase::There && !self.is_asking && is_settled
+        self.phase == Phase::Active && !self.is_in_flight && is_settled
     }
 
-    fn question(&mut self) -> Option<Question> {
+    fn next_request(&mut self) -> Option<Question> {
         let subscribed = self.subscribed.clone()?;
         let owned: BTreeSet<_> = self.owned.keys().cloned().collect();
-        let (told_subscribed, told_owned) = match &self.told {
+        let (sent_subscribed, sent_owned) = match &self.last_sent {
             Some((subscribed, owned)) => (Some(subscribed), Some(owned)),
             None => (None, None),
         };
-        let ids = self.owned.iter().map(|(one, id)| (*id, one.partition));
+        let ids = self.owned.iter().map(|(item, id)| (*id, item.partition));
         let reconcile = Reconcile {
-            subscribed: (told_subscribed != Some(&subscribed)).then(|| subscribed.clone()),
-            owned: (told_owned != Some(&owned)).then(|| ids.collect()),
+            subscribed: (sent_subscribed != Some(&subscribed)).then(|| subscribed.clone()),
+            owned: (sent_owned != Some(&owned)).then(|| ids.collect()),
         };
-        self.told = Some((subscribed, owned));
+        self.last_sent = Some((subscribed, owned));
         Some(Question::Reconcile(reconcile))
     }
 
-    fn handle_reconciled(&mut self, answer: Reconciled, now: Instant) {
-        if let Some(member_id) = answer.member_id {
+    fn handle_reconciled(&mut self, response: Reconciled, now: Instant) {
+        if let Some(member_id) = response.member_id {
             self.metadata.member_id = member_id;
         }
-        self.metadata.generation = answer.epoch;
-        self.interval = answer.heartbeat_interval;
+        self.metadata.generation = response.epoch;
+        self.interval = response.heartbeat_interval;
         self.heartbeat_at = now + self.interval;
-        if !answer.is_whole {
-            // Told everything, the coordinator says it again.
-            self.told = None;
+        if !response.is_whole {
+            // A full heartbeat makes the coordinator resend the assignment.
+            self.last_sent = None;
             return;
         }
-        if let Some(assigned) = answer.assigned {
+        if let Some(assigned) = response.assigned {
             let assigned = assigned.into_iter().map(|(id, partition)| (partition, id));
             self.target = Some(assigned.collect());
         }
@@ -176,54 +188,55 @@ impl Member for ReconciledMember {
         if self.subscribed.as_ref() != Some(&subscribed) {
             self.subscribed = Some(subscribed);
             self.heartbeat_at = now;
-            if !self.is_out {
-                self.phase = Phase::There;
+            if !self.is_poll_expired {
+                self.phase = Phase::Active;
             }
         }
     }
 
     fn steps(&mut self, now: Instant) -> Vec<Step> {
-        if self.may_ask()
+        if self.can_send()
             && now >= self.heartbeat_at
-            && let Some(question) = self.question()
+            && let Some(next_request) = self.next_request()
         {
-            self.is_asking = true;
-            self.steps.push(Step::Ask(question));
+            self.is_in_flight = true;
+            self.steps.push(Step::Ask(next_request));
         }
         std::mem::take(&mut self.steps)
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        self.may_ask().then_some(self.heartbeat_at)
+        self.can_send().then_some(self.heartbeat_at)
     }
 
-    fn handle_answer(&mut self, answer: Result<Answer, ClientError>, now: Instant) {
-        self.is_asking = false;
-        if self.phase == Phase::Away {
+    fn handle_answer(&mut self, response: Result<Answer, ClientError>, now: Instant) {
+        self.is_in_flight = false;
+        if self.phase == Phase::Inactive {
             return;
         }
-        let error = match answer {
-            Ok(Answer::Reconciled(answer)) => return self.handle_reconciled(answer, now),
+        let error = match response {
+            Ok(Answer::Reconciled(response)) => return self.handle_reconciled(response, now),
             Ok(_) => return,
             Err(error) => error,
         };
-        self.told = None;
+        self.last_sent = None;
         match error.code() {
             Some(ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId) => self.lose(),
-            // An earlier run of this static member is still there for a moment.
+            // The previous instance of this static member has not been removed yet.
             Some(ErrorCode::UnreleasedInstanceId) => self.heartbeat_at = now + self.interval,
-            _ if is_of_coordinator(&error) => self.heartbeat_at = now + self.pause,
+            _ if is_of_coordinator(&error) => self.heartbeat_at = now + self.backoff,
             _ => {
                 self.lose();
-                (self.phase, self.subscribed) = (Phase::Away, None);
+                self.phase = Phase::Inactive;
+                self.subscribed = None;
                 self.steps.push(Step::Fail(error));
             }
         }
     }
 
     fn handle_released(&mut self, now: Instant) {
-        for gone in self.releasing.pop_front().unwrap_or_default() {
-            self.owned.remove(&gone);
+        for revoked in self.releasing.pop_front().unwrap_or_default() {
+            self.owned.remove(&revoked);
         }
         self.reconcile(now);
     }
@@ -231,16 +244,16 @@ impl Member for ReconciledMember {
     fn handle_topics(&mut self, _: &dyn Fn(&str) -> Option<i32>, _: Instant) {}
 
     fn step_out(&mut self) {
-        if self.phase == Phase::There {
-            self.is_out = true;
+        if self.phase == Phase::Active {
+            self.is_poll_expired = true;
             self.lose();
-            self.phase = Phase::Away;
+            self.phase = Phase::Inactive;
         }
     }
 
     fn come_back(&mut self, now: Instant) {
-        if std::mem::take(&mut self.is_out) {
-            self.phase = Phase::There;
+        if std::mem::take(&mut self.is_poll_expired) {
+            self.phase = Phase::Active;
             self.heartbeat_at = now;
         }
     }

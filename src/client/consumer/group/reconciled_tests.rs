@@ -9,8 +9,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 fn member(now: Instant) -> ReconciledMember {
     let settings = Settings::new(&[("group.id", "readers")]);
     let settings = ConsumerSettings::new(&settings).unwrap().group.unwrap();
-    let pause = Duration::from_millis(100);
-    let mut member = ReconciledMember::new(&Rc::new(settings), "me".to_owned(), pause, now);
+    let backoff = Duration::from_millis(100);
+    let mut member = ReconciledMember::new(&Rc::new(settings), "me".to_owned(), backoff, now);
     member.subscribe(Subscribed::Topics(vec!["a".into()]), now);
     member
 }
@@ -26,35 +26,41 @@ fn assigned(epoch: i32, numbers: Option<&[i32]>) -> Result<Answer, ClientError> 
     }))
 }
 
-/// What it does now, in a few words.
+/// Returns the member's pending steps as short strings.
 fn steps(member: &mut ReconciledMember, now: Instant) -> Vec<String> {
     let numbers = |partitions: &[TopicPartition]| {
-        let numbers = partitions.iter().map(|one| one.partition);
+        let numbers = partitions.iter().map(|item| item.partition);
         format!("{:?}", numbers.collect::<Vec<_>>())
     };
-    let steps = member.steps(now).into_iter().map(|step| match step {
-        Step::Ask(Question::Reconcile(said)) => {
-            let owned = said
-                .owned
-                .map(|owned| owned.into_iter().map(|(_, number)| number));
-            let owned = owned.map(Iterator::collect::<Vec<_>>);
-            format!("wants {}, has {owned:?}", said.subscribed.is_some())
-        }
-        Step::Release {
-            partitions,
-            is_lost,
-        } => match is_lost {
-            true => format!("lose {}", numbers(&partitions)),
-            false => format!("release {}", numbers(&partitions)),
-        },
-        Step::Take(partitions) => format!("take {}", numbers(&partitions)),
-        other => format!("{other:?}"),
-    });
-    steps.collect()
+    member
+        .steps(now)
+        .into_iter()
+        .map(|step| match step {
+            Step::Ask(Question::Reconcile(sent)) => {
+                let owned = sent
+                    .owned
+                    .map(|owned| owned.into_iter().map(|(_, number)| number))
+                    .map(Iterator::collect::<Vec<_>>);
+                format!("wants {}, has {owned:?}", sent.subscribed.is_some())
+            }
+            Step::Release {
+                partitions,
+                is_lost,
+            } => {
+                if is_lost {
+                    format!("lose {}", numbers(&partitions))
+                } else {
+                    format!("release {}", numbers(&partitions))
+                }
+            }
+            Step::Take(partitions) => format!("take {}", numbers(&partitions)),
+            other => format!("{other:?}"),
+        })
+        .collect()
 }
 
 #[test]
-fn a_member_says_what_has_changed_and_takes_what_it_is_given() {
+fn heartbeat_sends_only_changes_and_acknowledges_the_assignment() {
     let now = Instant::now();
     let mut member = member(now);
     assert_eq!(steps(&mut member, now), ["wants true, has Some([])"]);
@@ -68,7 +74,7 @@ fn a_member_says_what_has_changed_and_takes_what_it_is_given() {
 }
 
 #[test]
-fn the_coordinator_hears_that_partitions_are_free_when_they_are() {
+fn revocation_is_acknowledged_only_after_release() {
     let now = Instant::now();
     let mut member = member(now);
     steps(&mut member, now);
@@ -85,7 +91,7 @@ fn the_coordinator_hears_that_partitions_are_free_when_they_are() {
 }
 
 #[test]
-fn who_is_fenced_loses_everything_before_it_joins_again() {
+fn fenced_member_loses_its_partitions_before_rejoining() {
     let now = Instant::now();
     let mut member = member(now);
     steps(&mut member, now);
@@ -105,7 +111,7 @@ fn who_is_fenced_loses_everything_before_it_joins_again() {
 }
 
 #[test]
-fn after_an_answer_that_did_not_come_everything_is_said_again() {
+fn full_heartbeat_follows_a_lost_response() {
     let now = Instant::now();
     let mut member = member(now);
     steps(&mut member, now);

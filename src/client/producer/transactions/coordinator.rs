@@ -1,7 +1,7 @@
-//! What a transactional producer asks its coordinator, and the group's.
+//! The transactional producer's requests to the transaction coordinator and the group coordinator.
 //!
-//! Each request may be sent again: it says whose transaction is meant, and the coordinator answers the same
-//! (KIP-360, KIP-890). Invariant: an error that is not [`ClientError::Undecided`] had no effect.
+//! Every request carries the producer id and epoch, which makes it safe to retry (KIP-360,
+//! KIP-890). Any error other than [`ClientError::Undecided`] means that the request had no effect.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -26,56 +26,59 @@ use milena_wire::protocol::messages::{
     InitProducerIdRequest, RequestResponsePair, TxnOffsetCommitRequest,
 };
 
-/// The pause while the transaction before is ending, which is soon over.
-const ENDING_PAUSE: Duration = Duration::from_millis(20);
-/// The feature that says by which rules transactions go, and the level of the new ones.
+/// The backoff after CONCURRENT_TRANSACTIONS. It is short because the previous transaction
+/// completes quickly.
+const CONCURRENT_TRANSACTIONS_BACKOFF: Duration = Duration::from_millis(20);
+/// The feature that selects the transaction protocol.
 const TRANSACTION_VERSION: &str = "transaction.version";
 const LEVEL_OF_V2: i16 = 2;
 
 type Versions = (i16, i16);
-/// InitProducerId that can go on after an error; and the one with two phases (KIP-939).
+/// The InitProducerId versions that can bump the epoch of an existing producer id.
 const INIT: Versions = (3, 5);
+/// The InitProducerId version with two-phase commit (KIP-939).
 const INIT_IN_TWO_PHASES: Versions = (6, 6);
-/// AddPartitionsToTxn of clients.
+/// The AddPartitionsToTxn versions meant for clients.
 const ADD_PARTITIONS: Versions = (0, 3);
 
-/// See the module. Clones are the same.
+/// A handle to one transactional id's coordinator. Clones share the cached broker id.
 #[derive(Clone)]
 pub(super) struct Coordinator {
     pub(super) id: Arc<str>,
     pub(super) timeout_ms: i32,
     pub(super) max_block: Duration,
-    /// Who it was last.
+    /// The last known coordinator.
     pub(super) known: Arc<Mutex<Option<BrokerId>>>,
 }
 
-/// What a producer is told when it begins.
+/// The result of InitProducerId.
 pub(super) struct Initialised {
     pub(super) identity: Identity,
     pub(super) protocol: Protocol,
-    /// The transaction that was kept, if there is one.
+    /// The prepared transaction that the coordinator kept open, if any.
     pub(super) kept: Option<Identity>,
 }
 
-/// The end of a transaction.
+/// The parameters of an EndTxn request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ending {
     pub(super) producer: Identity,
     pub(super) protocol: Protocol,
     pub(super) committed: bool,
-    /// Whether it was asked for before, and nobody knows what became of that.
+    /// Whether an earlier EndTxn had an unknown outcome.
     pub(super) is_repeated: bool,
 }
 
-/// How a producer begins in two phases.
+/// The two-phase commit options of InitProducerId.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TwoPhases {
-    /// An open transaction is kept for its decision.
+    /// Keep an open transaction instead of aborting it.
     pub(super) keeps: bool,
 }
 
 impl Coordinator {
-    /// Takes the transactional id over from whoever had it, or goes on after an error as `before`.
+    /// Sends InitProducerId, which fences earlier producers with this transactional id or, if
+    /// `before` is set, bumps its epoch.
     pub(super) async fn initialise(
         &self,
         cluster: &Cluster,
@@ -86,7 +89,7 @@ impl Coordinator {
         if phases.is_some() && protocol == Protocol::V1 {
             return Err(ClientError::Refused {
                 code: ErrorCode::UnsupportedVersion,
-                message: Some("two-phase commit needs transaction.version=2".to_owned()),
+                message: Some("two-phase commit requires transaction.version=2".to_owned()),
             });
         }
         let request = message!(InitProducerIdRequest {
@@ -102,24 +105,24 @@ impl Coordinator {
         } else {
             INIT
         };
-        let code = |answer: &_| code_of::<InitProducerIdRequest>(answer, |it| it.error_code);
-        let answer = self.ask(cluster, versions, request, code).await?;
+        let code = |response: &_| code_of::<InitProducerIdRequest>(response, |it| it.error_code);
+        let response = self.send(cluster, versions, request, code).await?;
         let identity = |id, epoch| Identity {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),
         };
         let kept = identity(
-            answer.ongoing_txn_producer_id,
-            answer.ongoing_txn_producer_epoch,
+            response.ongoing_txn_producer_id,
+            response.ongoing_txn_producer_epoch,
         );
         Ok(Initialised {
-            identity: identity(answer.producer_id, answer.producer_epoch),
+            identity: identity(response.producer_id, response.producer_epoch),
             protocol,
             kept: (kept.id != ProducerId::NONE).then_some(kept),
         })
     }
 
-    /// The rules that the cluster has finalized.
+    /// Selects the protocol from the cluster's finalized `transaction.version`.
     async fn protocol(&self, cluster: &Cluster) -> Result<Protocol, ClientError> {
         let request = |_| {
             message!(ApiVersionsRequest {
@@ -127,17 +130,19 @@ impl Coordinator {
                 client_software_version: env!("CARGO_PKG_VERSION").into(),
             })
         };
-        let answer = cluster.ask_any(self.deadline(), request).await?;
-        ClientError::of_answer(answer.error_code, None)?;
-        let mut features = answer.finalized_features.iter();
-        let feature = features.find(|feature| *feature.name == *TRANSACTION_VERSION);
+        let response = cluster.ask_any(self.deadline(), request).await?;
+        ClientError::of_answer(response.error_code, None)?;
+        let feature = response
+            .finalized_features
+            .iter()
+            .find(|feature| *feature.name == *TRANSACTION_VERSION);
         Ok(match feature {
             Some(feature) if feature.max_version_level >= LEVEL_OF_V2 => Protocol::V2,
             _ => Protocol::V1,
         })
     }
 
-    /// Names partitions before they are written to.
+    /// Adds partitions to the transaction before they are written to.
     pub(super) async fn add_partitions(
         &self,
         cluster: &Cluster,
@@ -160,18 +165,20 @@ impl Coordinator {
             v3_and_below_producer_epoch: producer.epoch.0,
             v3_and_below_topics: topics.collect(),
         });
-        let code = |answer: &_| {
-            code_of::<AddPartitionsToTxnRequest>(answer, |answer| {
-                let topics = answer.results_by_topic_v3_and_below.iter();
-                let results = topics.flat_map(|topic| &topic.results_by_partition);
-                worst(results.map(|result| result.partition_error_code))
+        let code = |response: &_| {
+            code_of::<AddPartitionsToTxnRequest>(response, |response| {
+                let results = response
+                    .results_by_topic_v3_and_below
+                    .iter()
+                    .flat_map(|topic| &topic.results_by_partition);
+                first_error(results.map(|result| result.partition_error_code))
             })
         };
-        self.ask(cluster, ADD_PARTITIONS, request, code).await?;
+        self.send(cluster, ADD_PARTITIONS, request, code).await?;
         Ok(())
     }
 
-    /// Commits or aborts; gives who the producer is afterwards.
+    /// Commits or aborts the transaction, and returns the identity for the next one.
     pub(super) async fn end(
         &self,
         cluster: &Cluster,
@@ -188,33 +195,34 @@ impl Coordinator {
             Protocol::V1 => (0, 4),
             Protocol::V2 => (5, 5),
         };
-        let code = |answer: &_| code_of::<EndTxnRequest>(answer, |it| it.error_code);
-        let asked = Asked {
+        let code = |response: &_| code_of::<EndTxnRequest>(response, |it| it.error_code);
+        let target = Target {
             is_uncertain: ending.is_repeated,
-            ..self.own()
+            ..self.own_target()
         };
-        let answer = self.ask_of(cluster, asked, versions, request, code).await;
+        let response = self.send_to(cluster, target, versions, request, code).await;
         match ending.protocol {
-            // After an abort the sequences of what was given up are missing: another epoch has none.
+            // An abort leaves gaps in the sequence numbers, so bump the epoch to reset them.
             Protocol::V1 if !ending.committed => {
-                match answer {
-                    // The coordinator never heard of the transaction, or has given the next epoch already and
-                    // the answer was lost. It gives it now, unless another producer has taken over.
+                match response {
+                    // The coordinator may not know the transaction, or may have bumped the epoch in
+                    // a response that was lost. InitProducerId succeeds in both cases unless
+                    // another producer has fenced this one.
                     Ok(_) | Err(ClientError::MustAbort(_) | ClientError::Fenced(_)) => {}
                     Err(error) => return Err(error),
                 }
                 let next = self.initialise(cluster, producer, None).await?;
                 Ok(next.identity)
             }
-            Protocol::V1 => answer.map(|_| producer),
-            Protocol::V2 => answer.map(|answer| Identity {
-                id: ProducerId(answer.producer_id),
-                epoch: ProducerEpoch(answer.producer_epoch),
+            Protocol::V1 => response.map(|_| producer),
+            Protocol::V2 => response.map(|response| Identity {
+                id: ProducerId(response.producer_id),
+                epoch: ProducerEpoch(response.producer_epoch),
             }),
         }
     }
 
-    /// Commits a group's offsets with the transaction.
+    /// Commits a group's offsets as part of the transaction.
     pub(super) async fn commit_offsets(
         &self,
         cluster: &Cluster,
@@ -229,8 +237,9 @@ impl Coordinator {
                 producer_epoch: producer.epoch.0,
                 group_id: group.group_id.as_str().into(),
             });
-            let code = |answer: &_| code_of::<AddOffsetsToTxnRequest>(answer, |it| it.error_code);
-            self.ask(cluster, (0, 3), request, code).await?;
+            let code =
+                |response: &_| code_of::<AddOffsetsToTxnRequest>(response, |it| it.error_code);
+            self.send(cluster, (0, 3), request, code).await?;
         }
         let group_id = group.group_id.clone();
         let request = message!(TxnOffsetCommitRequest {
@@ -247,19 +256,20 @@ impl Coordinator {
             Protocol::V1 => (3, 4),
             Protocol::V2 => (5, 5),
         };
-        let code = |answer: &_| {
-            code_of::<TxnOffsetCommitRequest>(answer, |answer| {
-                let results = answer.topics.iter().flat_map(|topic| &topic.partitions);
-                worst(results.map(|result| result.error_code))
+        let code = |response: &_| {
+            code_of::<TxnOffsetCommitRequest>(response, |response| {
+                let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+                first_error(results.map(|result| result.error_code))
             })
         };
-        let group = Asked {
+        let group = Target {
             coordinated: Coordinated::Group,
             key: &group_id,
             known: &Mutex::default(),
             is_uncertain: false,
         };
-        self.ask_of(cluster, group, versions, request, code).await?;
+        self.send_to(cluster, group, versions, request, code)
+            .await?;
         Ok(())
     }
 
@@ -267,7 +277,7 @@ impl Coordinator {
         Instant::now() + self.max_block
     }
 
-    async fn ask<R>(
+    async fn send<R>(
         &self,
         cluster: &Cluster,
         versions: Versions,
@@ -277,13 +287,13 @@ impl Coordinator {
     where
         R: RequestResponsePair + Clone + Send + 'static,
     {
-        self.ask_of(cluster, self.own(), versions, request, code)
+        self.send_to(cluster, self.own_target(), versions, request, code)
             .await
     }
 
-    /// The transaction's coordinator.
-    fn own(&self) -> Asked<'_> {
-        Asked {
+    /// Returns the target for a request to the transaction coordinator.
+    fn own_target(&self) -> Target<'_> {
+        Target {
             coordinated: Coordinated::Transaction,
             key: &self.id,
             known: &self.known,
@@ -291,12 +301,13 @@ impl Coordinator {
         }
     }
 
-    /// Asks until there is an answer that lasts, or `max.block.ms` is over. An error says nothing of attempts
-    /// before it, unless it is about the transaction itself.
-    async fn ask_of<R>(
+    /// Retries a request until it has a final result or `max.block.ms` expires. If an attempt had
+    /// an unknown outcome, later errors become `Undecided` unless they determine the transaction's
+    /// state.
+    async fn send_to<R>(
         &self,
         cluster: &Cluster,
-        mut asked: Asked<'_>,
+        mut target: Target<'_>,
         versions: Versions,
         request: R,
         code: impl Fn(&R::Response) -> i16,
@@ -304,18 +315,21 @@ impl Coordinator {
     where
         R: RequestResponsePair + Clone + Send + 'static,
     {
-        let answer = self.ask_again(cluster, &mut asked, versions, request, code);
-        answer.await.map_err(|error| match error {
-            ClientError::MustAbort(_) | ClientError::Fenced(_) | ClientError::Undecided(_) => error,
-            _ if asked.is_uncertain => ClientError::Undecided(error.to_string()),
-            _ => error,
-        })
+        self.send_with_retries(cluster, &mut target, versions, request, code)
+            .await
+            .map_err(|error| match error {
+                ClientError::MustAbort(_) | ClientError::Fenced(_) | ClientError::Undecided(_) => {
+                    error
+                }
+                _ if target.is_uncertain => ClientError::Undecided(error.to_string()),
+                _ => error,
+            })
     }
 
-    async fn ask_again<R>(
+    async fn send_with_retries<R>(
         &self,
         cluster: &Cluster,
-        asked: &mut Asked<'_>,
+        target: &mut Target<'_>,
         versions: Versions,
         request: R,
         code: impl Fn(&R::Response) -> i16,
@@ -326,30 +340,30 @@ impl Coordinator {
         let deadline = self.deadline();
         let mut retry = cluster.retry(deadline);
         loop {
-            let broker = asked.coordinator(cluster, deadline).await?;
+            let broker = target.coordinator(cluster, deadline).await?;
             let timeout = retry.rest().min(cluster.settings().request_timeout);
             let sent = request.clone();
-            let answer = match cluster.connector(broker) {
+            let response = match cluster.connector(broker) {
                 Ok(connector) => ask_within(&connector, versions, timeout, |_| sent).await,
                 Err(error) => Err(error),
             };
-            let error = match answer {
-                Ok(answer) => match ClientError::of_answer(code(&answer), None) {
-                    Ok(()) => return Ok(answer),
-                    Err(error) => judge(error)?,
+            let error = match response {
+                Ok(response) => match ClientError::of_answer(code(&response), None) {
+                    Ok(()) => return Ok(response),
+                    Err(error) => classify(error)?,
                 },
                 Err(CallError::OutcomeUnknown(why)) => ClientError::Undecided(why),
                 Err(CallError::NotSent(why)) => ClientError::Unreachable(why),
                 Err(error) => return Err(error.into()),
             };
-            asked.is_uncertain |= matches!(error, ClientError::Undecided(_));
+            target.is_uncertain |= matches!(error, ClientError::Undecided(_));
             if error.code() == Some(ErrorCode::ConcurrentTransactions) {
-                tokio::time::sleep(ENDING_PAUSE.min(retry.rest())).await;
+                tokio::time::sleep(CONCURRENT_TRANSACTIONS_BACKOFF.min(retry.rest())).await;
                 if !retry.rest().is_zero() {
                     continue;
                 }
             }
-            *lock(asked.known) = None;
+            *lock(target.known) = None;
             if !retry.wait().await {
                 return Err(error);
             }
@@ -357,16 +371,16 @@ impl Coordinator {
     }
 }
 
-/// Whom to ask, and who that was last.
-struct Asked<'a> {
+/// The coordinator that a request is for, with its cached broker id.
+struct Target<'a> {
     coordinated: Coordinated,
     key: &'a str,
     known: &'a Mutex<Option<BrokerId>>,
-    /// Whether an attempt may have taken effect without our knowing.
+    /// Whether an attempt may have taken effect.
     is_uncertain: bool,
 }
 
-impl Asked<'_> {
+impl Target<'_> {
     async fn coordinator(
         &self,
         cluster: &Cluster,
@@ -384,29 +398,31 @@ impl Asked<'_> {
     }
 }
 
-/// Helps the compiler to see which answer a closure takes.
+/// Gives the compiler the response type of a closure.
 fn code_of<R: RequestResponsePair>(
-    answer: &R::Response,
+    response: &R::Response,
     read: impl Fn(&R::Response) -> i16,
 ) -> i16 {
-    read(answer)
+    read(response)
 }
 
-/// The error that counts for all: one that is about something else than its neighbours.
-fn worst(codes: impl Iterator<Item = i16>) -> i16 {
+/// Returns the first error other than OPERATION_NOT_ATTEMPTED, which only signals that another
+/// partition failed.
+fn first_error(codes: impl Iterator<Item = i16>) -> i16 {
     let attempted = ErrorCode::OperationNotAttempted.code();
-    let (mut worst, mut codes) = (0, codes.filter(|code| *code != 0));
-    for code in codes.by_ref() {
-        worst = code;
+    let mut first_error = 0;
+    for code in codes.filter(|code| *code != 0) {
+        first_error = code;
         if code != attempted {
             break;
         }
     }
-    worst
+    first_error
 }
 
-/// Gives back what may pass by itself; else what it means for the transaction.
-fn judge(error: ClientError) -> Result<ClientError, ClientError> {
+/// Classifies an error: `Ok` if it is retriable, otherwise `Err` with its effect on the
+/// transaction.
+fn classify(error: ClientError) -> Result<ClientError, ClientError> {
     use ErrorCode::*;
     let Some(code) = error.code() else {
         return Err(error);
@@ -416,12 +432,12 @@ fn judge(error: ClientError) -> Result<ClientError, ClientError> {
         | InvalidProducerEpoch
         | TransactionCoordinatorFenced
         | InvalidProducerIdMapping => Err(ClientError::Fenced(error.to_string())),
-        // The rest belongs to the transaction alone.
+        // These errors affect only the current transaction.
         TransactionAbortable | InvalidTxnState | IllegalGeneration | UnknownMemberId
         | FencedInstanceId | StaleMemberEpoch | FencedMemberEpoch | RebalanceInProgress => {
             Err(ClientError::MustAbort(error.to_string()))
         }
-        // The coordinator's log may take it yet.
+        // The write to the coordinator's log may still succeed.
         CoordinatorNotAvailable | RequestTimedOut | UnknownServerError => {
             Ok(ClientError::Undecided(error.to_string()))
         }
@@ -443,11 +459,13 @@ fn offset_topics(
         });
         topics.entry(partition.topic).or_default().push(committed);
     }
-    let topics = topics.into_iter().map(|(name, partitions)| {
-        message!(TxnOffsetCommitRequestTopic {
-            name: (&*name).into(),
-            partitions: partitions,
+    topics
+        .into_iter()
+        .map(|(name, partitions)| {
+            message!(TxnOffsetCommitRequestTopic {
+                name: (&*name).into(),
+                partitions: partitions,
+            })
         })
-    });
-    topics.collect()
+        .collect()
 }

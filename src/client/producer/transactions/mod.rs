@@ -1,8 +1,8 @@
-//! Transactions: records in several partitions and a group's offsets, all or nothing.
+//! The transactional methods of [`Producer`], which write records and offsets atomically. They
+//! require `transactional.id` and are named as in Java.
 //!
-//! The methods of [`Producer`] that need `transactional.id`, with Java's names. [`state`] decides what may
-//! follow what, [`coordinator`] asks the brokers. Invariant: `commit_transaction` says it worked only when
-//! the coordinator has decided so for good.
+//! [`state`] validates the state transitions and [`coordinator`] sends the requests.
+//! `commit_transaction` succeeds only after the coordinator has durably decided to commit.
 
 mod coordinator;
 mod state;
@@ -21,7 +21,7 @@ use crate::cluster::Cluster;
 use crate::{ClientError, ConsumerGroupMetadata, OffsetAndMetadata};
 use milena_wire::model::{ProducerEpoch, ProducerId, TopicPartition};
 
-/// What a transactional producer has besides the others.
+/// The additional state of a transactional producer.
 pub(super) struct Transactions {
     pub(super) state: Mutex<Transaction>,
     coordinator: Coordinator,
@@ -44,12 +44,13 @@ impl Transactions {
     }
 }
 
-/// By which a transaction is known that was prepared, as text for the program's own store (KIP-939).
+/// Identifies a prepared transaction (KIP-939). The application stores its string form in its own
+/// database.
 ///
 /// ```
 /// use milena::client::PreparedTxnState;
 ///
-/// let prepared: PreparedTxnState = "4000:7".parse().expect("as it was written");
+/// let prepared: PreparedTxnState = "4000:7".parse().expect("a valid state");
 /// assert_eq!(prepared.to_string(), "4000:7");
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,20 +68,22 @@ impl FromStr for PreparedTxnState {
     fn from_str(text: &str) -> Result<PreparedTxnState, ClientError> {
         let parts = text.split_once(':');
         let parsed = parts.and_then(|(id, epoch)| {
-            let (id, epoch) = (
-                ProducerId(id.parse().ok()?),
-                ProducerEpoch(epoch.parse().ok()?),
-            );
+            let id = ProducerId(id.parse().ok()?);
+            let epoch = ProducerEpoch(epoch.parse().ok()?);
             Some(PreparedTxnState(Identity { id, epoch }))
         });
-        let wrong = || ClientError::Invalid(format!("`{text}` is no prepared transaction"));
-        parsed.ok_or_else(wrong)
+        let invalid = || {
+            ClientError::Invalid(format!(
+                "invalid prepared transaction state `{text}`: expected PRODUCER_ID:EPOCH"
+            ))
+        };
+        parsed.ok_or_else(invalid)
     }
 }
 
 impl Producer {
-    /// Takes the `transactional.id` over: whoever had it is fenced, and what it left open is aborted. Comes
-    /// before everything else.
+    /// Fences earlier producers with the same `transactional.id` and aborts their open transaction.
+    /// Must be called before any other method.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment};
@@ -107,17 +110,18 @@ impl Producer {
     /// ```
     ///
     /// # Errors
-    /// When no coordinator can be reached in `max.block.ms`, or it refuses. It may be called again.
+    /// Fails if the coordinator rejects the request or is not reached within `max.block.ms`. The
+    /// call can be retried.
     pub async fn init_transactions(&self) -> Result<(), ClientError> {
         self.initialise(false).await
     }
 
-    /// As [`init_transactions`](Producer::init_transactions), but what was left open is kept for
-    /// [`complete_transaction`](Producer::complete_transaction), which comes next. Needs
-    /// `transaction.two.phase.commit.enable`.
+    /// Like [`init_transactions`](Producer::init_transactions), but keeps an open transaction for
+    /// [`complete_transaction`](Producer::complete_transaction), which must be called next.
+    /// Requires `transaction.two.phase.commit.enable`.
     ///
     /// # Errors
-    /// As [`init_transactions`](Producer::init_transactions).
+    /// The same as for [`init_transactions`](Producer::init_transactions).
     pub async fn init_transactions_keeping_prepared(&self) -> Result<(), ClientError> {
         self.in_two_phases()?;
         self.initialise(true).await
@@ -128,12 +132,13 @@ impl Producer {
         transaction(transactions).may_initialise()?;
         let coordinator = transactions.coordinator.clone();
         let phases = transactions.is_in_two_phases.then_some(TwoPhases { keeps });
-        let begun = self.run(async move |cluster| {
-            coordinator
-                .initialise(&cluster, Identity::NONE, phases)
-                .await
-        });
-        let begun = begun.await?;
+        let begun = self
+            .run(async move |cluster| {
+                coordinator
+                    .initialise(&cluster, Identity::NONE, phases)
+                    .await
+            })
+            .await?;
         self.go_on_as(begun.identity, begun.protocol).await?;
         let mut state = transaction(transactions);
         let kept = begun.kept.map(PreparedTxnState);
@@ -142,25 +147,27 @@ impl Producer {
         Ok(())
     }
 
-    /// Begins a transaction: all records from now on belong to it.
+    /// Begins a transaction, which includes all records sent until it is committed or aborted.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] if another is open or the producer is not initialised.
+    /// Returns [`ClientError::Invalid`] if a transaction is already open or the producer is not
+    /// initialized.
     pub fn begin_transaction(&self) -> Result<(), ClientError> {
         let mut state = transaction(self.transactions()?);
         state.begin()?;
-        // What failed before belongs to no transaction any more.
+        // Earlier failures do not belong to this transaction.
         drop(self.0.accumulator.take_lost());
         self.refuse(&state);
         Ok(())
     }
 
-    /// Commits a group's offsets with the transaction: those of the records it was made from. `group` is
-    /// [`Consumer::group_metadata`](crate::Consumer::group_metadata), or `ConsumerGroupMetadata::new` for who is no member.
+    /// Commits the offsets of consumed records as part of the transaction. `group` comes from
+    /// [`Consumer::group_metadata`](crate::Consumer::group_metadata), or from
+    /// `ConsumerGroupMetadata::new` for a non-member.
     ///
     /// # Errors
-    /// [`ClientError::MustAbort`] if the group has another member for them by now, and for everything that
-    /// does not pass by itself.
+    /// Returns [`ClientError::MustAbort`] if the partitions have been reassigned to another member.
+    /// Any other non-retriable error also requires an abort.
     pub async fn send_offsets_to_transaction(
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, OffsetAndMetadata)>,
@@ -177,30 +184,33 @@ impl Producer {
             state.is_known = true;
             (state.identity, state.protocol)
         };
-        let (coordinator, group) = (transactions.coordinator.clone(), group.clone());
-        let committed = self.run(async move |cluster| {
-            coordinator
-                .commit_offsets(&cluster, producer, offsets, group)
-                .await
-        });
-        let committed = committed.await;
+        let coordinator = transactions.coordinator.clone();
+        let group = group.clone();
+        let committed = self
+            .run(async move |cluster| {
+                coordinator
+                    .commit_offsets(&cluster, producer, offsets, group)
+                    .await
+            })
+            .await;
         self.note(transactions, committed)
     }
 
-    /// Waits until all records are stored and commits them, with the offsets.
+    /// Flushes the transaction's records and commits it.
     ///
     /// # Errors
-    /// [`ClientError::MustAbort`] if a record failed or the transaction took longer than
-    /// `transaction.timeout.ms`. After [`ClientError::Undecided`] and errors that are
-    /// [retriable](ClientError::is_retriable) it is to be called again until it says how it was.
+    /// Returns [`ClientError::MustAbort`] if a record failed or the transaction exceeded
+    /// `transaction.timeout.ms`. After [`ClientError::Undecided`] or a
+    /// [retriable](ClientError::is_retriable) error, call this method again until it returns a
+    /// definite result.
     pub async fn commit_transaction(&self) -> Result<(), ClientError> {
         self.end(true).await
     }
 
-    /// Gives up the records of the transaction, and its offsets.
+    /// Aborts the transaction, discarding its records and offsets.
     ///
     /// # Errors
-    /// When the coordinator cannot be reached in `max.block.ms`. It may be called again.
+    /// Fails if the coordinator is not reached within `max.block.ms`. The call can be retried.
     pub async fn abort_transaction(&self) -> Result<(), ClientError> {
         self.end(false).await
     }
@@ -213,23 +223,22 @@ impl Producer {
             let ending = Ending {
                 producer: state.identity,
                 protocol: state.protocol,
-                // Nothing can only be aborted.
+                // An empty transaction can only be aborted.
                 committed: committed && state.is_known,
                 is_repeated: state.is_end_asked(),
             };
             (state.ask_end()?, ending)
         };
-        let next = match is_asked {
-            false => Ok(ending.producer),
-            true => {
-                let coordinator = transactions.coordinator.clone();
-                let ended = self.run(async move |cluster| coordinator.end(&cluster, ending).await);
-                ended.await
-            }
+        let next = if is_asked {
+            let coordinator = transactions.coordinator.clone();
+            self.run(async move |cluster| coordinator.end(&cluster, ending).await)
+                .await
+        } else {
+            Ok(ending.producer)
         };
         let next = self.note(transactions, next)?;
         self.go_on_as(next, ending.protocol).await?;
-        // What was given up was meant to be.
+        // Records discarded by an abort must not fail the next flush.
         drop(self.0.accumulator.take_failure());
         let mut state = transaction(transactions);
         state.ended(next);
@@ -237,7 +246,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Takes no more records, and waits until those that came have an outcome.
+    /// Stops accepting records and waits until all accepted ones have an outcome.
     async fn finish_records(
         &self,
         transactions: &Transactions,
@@ -260,7 +269,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Notes a failure, which may mean that the transaction has to be aborted.
+    /// Passes a failure to the state machine, which may then require an abort.
     fn note<T>(
         &self,
         transactions: &Transactions,
@@ -278,18 +287,18 @@ impl Producer {
         self.0.transactions.as_deref().ok_or_else(missing)
     }
 
-    /// Records are taken while a transaction is open.
+    /// Makes the accumulator accept records only while a transaction is open.
     fn refuse(&self, state: &Transaction) {
         self.0.accumulator.refuse(state.refusal());
     }
 
-    /// From now on batches are those of this producer.
+    /// Sets the identity for subsequent batches.
     async fn go_on_as(&self, identity: Identity, protocol: Protocol) -> Result<(), ClientError> {
         self.ask(|told| Order::GoOnAs(identity, protocol, told))
             .await
     }
 
-    /// Does something with the producer's connections, on their thread.
+    /// Runs an operation with the producer's connections, on the client thread.
     async fn run<T, F>(
         &self,
         begin: impl FnOnce(Cluster) -> F + Send + 'static,
@@ -298,11 +307,11 @@ impl Producer {
         T: Send + 'static,
         F: Future<Output = Result<T, ClientError>> + 'static,
     {
-        let task = |tell: tokio::sync::oneshot::Sender<_>| {
+        let task = |reply: tokio::sync::oneshot::Sender<_>| {
             let task: Task = Box::new(move |cluster| {
                 Box::pin(async move {
-                    // Who does not wait any more asks again.
-                    let _ = tell.send(begin(cluster).await);
+                    // A caller that stopped waiting repeats the call.
+                    let _ = reply.send(begin(cluster).await);
                 })
             });
             Order::Run(task)
@@ -311,17 +320,19 @@ impl Producer {
     }
 }
 
-/// Two phases: the program's own store decides.
+/// Two-phase commit, in which the application's own database decides the outcome.
 impl Producer {
-    /// Waits until all records are stored, and takes no more. Nothing but the program ends the transaction
-    /// from now on: it writes what this gives into its own store, together with what belongs to the records,
-    /// and then calls [`commit_transaction`](Producer::commit_transaction). After a crash
+    /// Flushes the transaction's records and stops accepting more. From then on, only the
+    /// application ends the transaction.
+    ///
+    /// Store the returned state in your database, atomically with the related data, and then call
+    /// [`commit_transaction`](Producer::commit_transaction). After a crash, recover with
     /// [`init_transactions_keeping_prepared`](Producer::init_transactions_keeping_prepared) and
-    /// [`complete_transaction`](Producer::complete_transaction) bring both together again. Needs
-    /// `transaction.two.phase.commit.enable`, here and at the brokers.
+    /// [`complete_transaction`](Producer::complete_transaction). Requires
+    /// `transaction.two.phase.commit.enable` on both the producer and the brokers.
     ///
     /// # Errors
-    /// As [`commit_transaction`](Producer::commit_transaction).
+    /// The same as for [`commit_transaction`](Producer::commit_transaction).
     pub async fn prepare_transaction(&self) -> Result<PreparedTxnState, ClientError> {
         let transactions = self.in_two_phases()?;
         self.finish_records(transactions, true).await?;
@@ -331,11 +342,11 @@ impl Producer {
         Ok(prepared)
     }
 
-    /// Ends what an earlier producer has left prepared: commits it if the program's store has it, aborts it
-    /// if the store has another one or none. Does nothing if nothing was left.
+    /// Completes a transaction that an earlier producer prepared: commits it if `stored` identifies
+    /// it, and aborts it otherwise. Does nothing if there is no prepared transaction.
     ///
     /// # Errors
-    /// As [`commit_transaction`](Producer::commit_transaction).
+    /// The same as for [`commit_transaction`](Producer::commit_transaction).
     pub async fn complete_transaction(
         &self,
         stored: Option<PreparedTxnState>,
@@ -349,10 +360,11 @@ impl Producer {
 
     fn in_two_phases(&self) -> Result<&Transactions, ClientError> {
         let transactions = self.transactions()?;
-        let needed = "it needs transaction.two.phase.commit.enable=true";
-        match transactions.is_in_two_phases {
-            true => Ok(transactions),
-            false => Err(ClientError::Invalid(needed.to_owned())),
+        let needed = "two-phase commit requires transaction.two.phase.commit.enable=true";
+        if transactions.is_in_two_phases {
+            Ok(transactions)
+        } else {
+            Err(ClientError::Invalid(needed.to_owned()))
         }
     }
 }
@@ -361,9 +373,10 @@ fn transaction(transactions: &Transactions) -> MutexGuard<'_, Transaction> {
     lock(&transactions.state)
 }
 
-/// What the actor does for transactions.
+/// The actor's part in transactions.
 impl ProducerActor {
-    /// Names partitions to the coordinator, as the older rules want it; once at a time.
+    /// Sends AddPartitionsToTxn, as protocol V1 requires, unless such a request is already in
+    /// flight.
     pub(super) fn add_partitions(
         &mut self,
         partitions: Vec<Arc<super::topic::Partition>>,
@@ -381,9 +394,12 @@ impl ProducerActor {
             state.is_known = true;
             state.identity
         };
-        let (coordinator, cluster) = (transactions.coordinator.clone(), self.cluster.clone());
-        let names = partitions.iter();
-        let names: Vec<_> = names.map(|it| (Arc::clone(&it.topic), it.index)).collect();
+        let coordinator = transactions.coordinator.clone();
+        let cluster = self.cluster.clone();
+        let names: Vec<_> = partitions
+            .iter()
+            .map(|it| (Arc::clone(&it.topic), it.index))
+            .collect();
         let added = async move { coordinator.add_partitions(&cluster, identity, names).await };
         ctx.spawn(added.into_actor(self).map(move |added, actor, ctx| {
             actor.is_adding_partitions = false;
@@ -395,7 +411,7 @@ impl ProducerActor {
         }));
     }
 
-    /// A record of a transaction has failed, and the transaction with it.
+    /// Records the failure of a batch, which also fails the open transaction.
     pub(super) fn note_failure(&self, error: &ClientError) {
         self.accumulator.note_failure(error);
         if let Some(transactions) = &self.transactions {

@@ -1,47 +1,50 @@
-//! Where a producer's transaction stands, and what may be done next.
+//! The state machine of the producer's transaction.
 //!
-//! Decides only. Callers ask before they act; the actor tells what failed. Invariants: a transaction in
-//! which anything failed is never committed, and one whose commit may have been sent is never aborted.
+//! The `Producer` methods check it before they act, and the actor reports failures to it. A
+//! transaction with a failed record is never committed, and one whose commit may have been sent is
+//! never aborted.
 
 use super::super::queue::Identity;
 use super::PreparedTxnState;
 use crate::ClientError;
 
-/// By which rules a transaction goes (KIP-890). They follow what the cluster has finalized.
+/// The transaction protocol (KIP-890), selected by the cluster's finalized `transaction.version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) enum Protocol {
-    /// Partitions are named to the coordinator first, and the epoch stays (`transaction.version` 0 and 1).
+    /// Partitions are added explicitly, and the epoch stays the same across commits
+    /// (`transaction.version` 0 and 1).
     V1,
-    /// Partitions are added by being written to, and each transaction has an epoch (`transaction.version` 2).
+    /// Partitions are added implicitly by Produce, and every transaction bumps the epoch
+    /// (`transaction.version` 2).
     V2,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
-    /// `init_transactions` comes first.
+    /// `init_transactions` has not completed.
     New,
     Ready,
     Open,
-    /// Everything is stored; the program's own store decides.
+    /// All records are stored, and the application decides the outcome.
     Prepared,
-    /// Its records are being sent, or its coordinator is being told.
+    /// Records are being flushed or, with `is_asked`, EndTxn may have been sent.
     Ending {
         committed: bool,
         is_asked: bool,
     },
     MustAbort(ClientError),
-    /// For good.
-    Over(ClientError),
+    /// A fatal error: the producer can no longer be used.
+    Fatal(ClientError),
 }
 
-/// See the module.
+/// The transaction state of one producer.
 pub(in super::super) struct Transaction {
     state: State,
     pub(in super::super) identity: Identity,
     pub(in super::super) protocol: Protocol,
-    /// The coordinator may know of the transaction, so that it has to hear of its end.
+    /// The coordinator may know about the transaction, so EndTxn is required.
     pub(in super::super) is_known: bool,
-    /// By which the program's store knows the transaction, until it has ended.
+    /// The identifier of the prepared transaction, kept until it has ended.
     prepared: Option<PreparedTxnState>,
 }
 
@@ -56,44 +59,50 @@ impl Transaction {
         }
     }
 
-    /// Why no record can be sent now, if none can.
+    /// Returns the error for sending a record in the current state, or `None` if sending is
+    /// allowed.
     pub(super) fn refusal(&self) -> Option<ClientError> {
-        let first = |what: &str| Some(ClientError::Invalid(format!("{what} first")));
+        let first = |method: &str| Some(ClientError::Invalid(format!("call {method} first")));
         match &self.state {
             State::Open => None,
             State::New => first("init_transactions"),
             State::Ready => first("begin_transaction"),
             State::Prepared => first("commit_transaction or abort_transaction"),
-            State::Ending { .. } => first("the transaction is ending: let it end"),
-            State::MustAbort(error) | State::Over(error) => Some(error.clone()),
+            State::Ending { .. } => Some(ClientError::Invalid(
+                "the transaction is ending; wait for the commit or abort to complete".to_owned(),
+            )),
+            State::MustAbort(error) | State::Fatal(error) => Some(error.clone()),
         }
     }
 
-    fn wrong<T>(&self, what: &str) -> Result<T, ClientError> {
+    fn invalid_call<T>(&self, method: &str) -> Result<T, ClientError> {
         Err(match &self.state {
-            State::Over(error) => error.clone(),
-            State::Open => ClientError::Invalid(format!("{what}: a transaction is open")),
+            State::Fatal(error) => error.clone(),
+            State::Open => ClientError::Invalid(format!("{method}: a transaction is open")),
             State::MustAbort(error) => error.clone(),
             _ => self.refusal().unwrap_or(ClientError::Closed),
         })
     }
 
-    /// Whether `init_transactions` may be called.
+    /// Checks that `init_transactions` is allowed.
     pub(super) fn may_initialise(&self) -> Result<(), ClientError> {
         match self.state {
             State::New | State::Ready => Ok(()),
-            _ => self.wrong("init_transactions"),
+            _ => self.invalid_call("init_transactions"),
         }
     }
 
-    /// The coordinator has told who the producer is, and whether it has kept a transaction.
+    /// Applies the result of InitProducerId. `kept` is the prepared transaction that is still open,
+    /// if any.
     pub(super) fn initialised(
         &mut self,
         identity: Identity,
         protocol: Protocol,
         kept: Option<PreparedTxnState>,
     ) {
-        (self.identity, self.protocol, self.is_known) = (identity, protocol, kept.is_some());
+        self.identity = identity;
+        self.protocol = protocol;
+        self.is_known = kept.is_some();
         self.prepared = kept;
         self.state = kept.map_or(State::Ready, |_| State::Prepared);
     }
@@ -104,19 +113,19 @@ impl Transaction {
                 self.state = State::Open;
                 Ok(())
             }
-            _ => self.wrong("begin_transaction"),
+            _ => self.invalid_call("begin_transaction"),
         }
     }
 
-    /// Whether something can be added.
+    /// Checks that a transaction is open.
     pub(super) fn is_open(&self) -> Result<(), ClientError> {
         match self.state {
             State::Open => Ok(()),
-            _ => self.wrong("it"),
+            _ => self.invalid_call("send_offsets_to_transaction"),
         }
     }
 
-    /// Everything is stored and nothing more may come.
+    /// Marks the flushed transaction as prepared.
     pub(super) fn prepare(&mut self) -> Result<PreparedTxnState, ClientError> {
         match self.state {
             State::Ending {
@@ -127,16 +136,16 @@ impl Transaction {
                 let own = PreparedTxnState(self.identity);
                 Ok(*self.prepared.get_or_insert(own))
             }
-            _ => self.wrong("prepare_transaction"),
+            _ => self.invalid_call("prepare_transaction"),
         }
     }
 
-    /// The transaction that the program's store decides, if there is one, until its end is known.
+    /// Returns the prepared transaction, if there is one that has not ended.
     pub(super) fn prepared(&self) -> Option<PreparedTxnState> {
         self.prepared
     }
 
-    /// Begins an end, or goes on with one whose outcome was not heard.
+    /// Starts a commit or abort, or resumes one whose outcome is unknown.
     pub(super) fn end(&mut self, committed: bool) -> Result<(), ClientError> {
         let next = State::Ending {
             committed,
@@ -159,48 +168,52 @@ impl Transaction {
                     self.state = next;
                 }
             }
-            _ => return self.wrong("it"),
+            _ => return self.invalid_call("ending the transaction"),
         }
         Ok(())
     }
 
-    /// Whether the coordinator may have been told of the end already.
+    /// Returns whether EndTxn may already have been sent.
     pub(super) fn is_end_asked(&self) -> bool {
         matches!(self.state, State::Ending { is_asked: true, .. })
     }
 
-    /// All records have their outcome. Whether the coordinator has to be asked: also about nothing, if that
-    /// was prepared, so that no other transaction has the name that the program's store knows.
+    /// Returns whether EndTxn must be sent, once all records have an outcome. It is also required
+    /// for an empty prepared transaction, so that no later transaction gets the identifier that the
+    /// application has stored.
     pub(super) fn ask_end(&mut self) -> Result<bool, ClientError> {
         match &mut self.state {
             State::Ending { is_asked, .. } => {
                 *is_asked = self.is_known || self.prepared.is_some();
                 Ok(*is_asked)
             }
-            _ => self.wrong("it"),
+            _ => self.invalid_call("ending the transaction"),
         }
     }
 
-    /// The end is decided.
+    /// Completes the commit or abort.
     pub(super) fn ended(&mut self, identity: Identity) {
-        (self.identity, self.is_known) = (identity, false);
-        (self.state, self.prepared) = (State::Ready, None);
+        self.identity = identity;
+        self.is_known = false;
+        self.state = State::Ready;
+        self.prepared = None;
     }
 
-    /// A record has failed that never had a batch. Once a transaction is prepared, or its end asked for, all
-    /// its records are stored, and this is none of them.
+    /// Handles the failure of a record that never joined a batch. It is ignored once the
+    /// transaction is prepared or EndTxn was sent, because all records of the transaction are
+    /// stored by then.
     pub(super) fn lost(&mut self, error: &ClientError) {
         if self.prepared.is_none() && !self.is_end_asked() {
             self.failed(error);
         }
     }
 
-    /// Something did not work that belongs to the transaction.
+    /// Handles a failure within the transaction.
     pub(in super::super) fn failed(&mut self, error: &ClientError) {
         match (&self.state, error) {
-            (State::New | State::Over(_), _) => {}
-            (_, ClientError::Fenced(_)) => self.state = State::Over(error.clone()),
-            // An abort goes on whatever became of the records.
+            (State::New | State::Fatal(_), _) => {}
+            (_, ClientError::Fenced(_)) => self.state = State::Fatal(error.clone()),
+            // An abort proceeds regardless of failed records.
             (
                 State::Ending {
                     committed: false, ..
@@ -209,7 +222,7 @@ impl Transaction {
                 | State::MustAbort(_),
                 _,
             ) => {}
-            // To be asked again, and nothing else.
+            // The only valid next step is to retry EndTxn.
             (State::Ending { is_asked: true, .. }, error)
                 if error.is_retriable() || matches!(error, ClientError::Undecided(_)) => {}
             _ => self.state = State::MustAbort(must_abort(error)),
@@ -243,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_in_which_something_failed_can_only_be_aborted() {
+    fn failed_transaction_can_only_be_aborted() {
         let mut transaction = open();
         transaction.failed(&ClientError::Unreachable("no leader".to_owned()));
         for error in [
@@ -260,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_fails_while_the_commit_waits_for_it_prevents_the_commit() {
+    fn record_failure_during_the_flush_prevents_the_commit() {
         let mut transaction = open();
         transaction.end(true).unwrap();
         transaction.failed(&ClientError::Undecided("timeout".to_owned()));
@@ -271,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_whose_answer_is_missing_can_be_repeated_and_not_turned_round() {
+    fn commit_with_unknown_outcome_can_be_retried_but_not_aborted() {
         let mut transaction = open();
         transaction.end(true).unwrap();
         assert_eq!(transaction.ask_end(), Ok(true));
@@ -286,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_that_a_coordinator_cannot_take_now_is_not_given_up() {
+    fn commit_can_be_retried_after_a_retriable_error() {
         let mut transaction = open();
         transaction.end(true).unwrap();
         assert_eq!(transaction.ask_end(), Ok(true));
@@ -301,14 +314,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_prepared_is_known_until_it_has_ended_and_its_coordinator_hears_of_it() {
+    fn empty_prepared_transaction_sends_end_txn_and_is_kept_until_it_ends() {
         let mut transaction = open();
         transaction.is_known = false;
         transaction.end(true).unwrap();
         let prepared = transaction.prepare().unwrap();
         transaction.lost(&ClientError::Closed);
         transaction.end(true).unwrap();
-        assert_eq!(transaction.ask_end(), Ok(true), "also of nothing");
+        assert_eq!(transaction.ask_end(), Ok(true), "even though it is empty");
         transaction.failed(&ClientError::Undecided("timeout".to_owned()));
         assert_eq!(transaction.prepared(), Some(prepared));
         transaction.ended(PRODUCER);
@@ -316,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_producer_is_over() {
+    fn fenced_producer_rejects_every_call() {
         let mut transaction = open();
         let fenced = ClientError::Fenced("another one".to_owned());
         transaction.failed(&fenced);
@@ -325,15 +338,19 @@ mod tests {
     }
 
     #[test]
-    fn each_step_names_the_one_that_comes_first() {
+    fn error_names_the_method_to_call_first() {
         let mut transaction = Transaction::new();
         let error = transaction.begin().unwrap_err().to_string();
-        assert_eq!(error, "init_transactions first");
+        assert_eq!(error, "call init_transactions first");
         transaction.initialised(PRODUCER, Protocol::V1, None);
         let error = transaction.refusal().unwrap().to_string();
-        assert_eq!(error, "begin_transaction first");
+        assert_eq!(error, "call begin_transaction first");
         transaction.begin().unwrap();
         transaction.end(true).unwrap();
-        assert_eq!(transaction.ask_end(), Ok(false), "nobody knows of it");
+        assert_eq!(
+            transaction.ask_end(),
+            Ok(false),
+            "the coordinator has not seen it"
+        );
     }
 }
