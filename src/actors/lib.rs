@@ -1,9 +1,10 @@
-//! Actor shells. A shell receives, asks its machine, carries out the step, and keeps one timer.
+//! The broker's actors. Each wraps a state machine: it receives a message, passes it to the
+//! machine, applies the resulting effects and maintains one timer. Policy belongs in the machines.
 //!
-//! The order of asking is group or transaction → partition → log, fetcher → partition → log, and controller →
-//! quorum → its own log. One question goes the other way: whether a transaction has a partition
-//! ([`transactions::verifier`]); only its producer's records wait for the answer. Architecture invariant: a
-//! shell decides nothing.
+//! Requests flow in one direction: group or transaction → partition → log, fetcher → partition →
+//! log, and controller → quorum → metadata log. The one exception is transaction verification
+//! ([`transactions::verifier`]), which goes from a partition to the coordinator and delays only
+//! that producer's records.
 
 pub mod cleaner;
 pub mod coordinator;

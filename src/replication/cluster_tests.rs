@@ -1,4 +1,5 @@
-//! Several machines over simple logs, and a controller: everything in any order, late or lost.
+//! Property test of three replica state machines with in-memory logs and a mock controller.
+//! Messages are reordered, delayed and lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,10 +13,10 @@ use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 const NODES: [BrokerId; 3] = [BrokerId(0), BrokerId(1), BrokerId(2)];
 const LAG_MAX: Duration = Duration::from_millis(60);
 
-/// A record: the leader epoch it was written in, and a number of its own.
+/// A record: the leader epoch it was written in, and a unique number.
 type Record = (LeaderEpoch, u64);
 
-/// What a log is asked, in order.
+/// A queued operation on a node's log.
 enum Task {
     Role(Leadership),
     Append(WaitingWrite, u64),
@@ -27,12 +28,12 @@ struct Node {
     machine: Partition,
     log: Vec<Record>,
     role: Leadership,
-    /// Where the epoch began in which this node led last.
+    /// The last epoch in which this node was the leader, and the start offset of that epoch.
     led_from: Option<(LeaderEpoch, Offset)>,
     tasks: VecDeque<Task>,
-    /// How many of the controller's decisions it has heard.
-    heard: usize,
-    /// What it was, and what it said was committed, a step ago.
+    /// The number of controller decisions that this node has applied.
+    applied: usize,
+    /// The leadership and the high watermark after the previous step.
     before: (Leadership, Offset),
 }
 
@@ -44,7 +45,7 @@ struct Fetch {
     last_epoch: Option<LeaderEpoch>,
 }
 
-struct Answer {
+struct Response {
     to: BrokerId,
     epoch: LeaderEpoch,
     diverging: Option<(LeaderEpoch, Offset)>,
@@ -54,19 +55,19 @@ struct Answer {
 
 struct Cluster {
     nodes: Vec<Node>,
-    /// The newest is in force.
+    /// The controller's decisions. The last one is in effect.
     decisions: Vec<Assignment>,
     fetches: Vec<Fetch>,
-    answers: Vec<Answer>,
-    asked: Vec<(BrokerId, IsrChange)>,
+    responses: Vec<Response>,
+    isr_requests: Vec<(BrokerId, IsrChange)>,
     now: Moment,
     next: u64,
-    /// Producers who wait for all, with their records.
+    /// The `acks=all` writes that have not been acknowledged yet.
     waiting: BTreeMap<Ticket, (Offset, Record)>,
-    /// What anybody was told is committed.
+    /// The longest prefix that any node has reported as committed.
     committed: Vec<Record>,
-    /// Does not fetch for a while.
-    asleep: Option<BrokerId>,
+    /// A follower that has stopped fetching.
+    paused: Option<BrokerId>,
 }
 
 fn place(offset: Offset) -> usize {
@@ -78,7 +79,7 @@ fn offset(place: usize) -> Offset {
 }
 
 impl Node {
-    /// As the leader epochs of a log answer: the end of this epoch, or of the last one before it.
+    /// Mimics the leader epoch cache: returns the largest epoch up to `epoch`, and its end offset.
     fn end_of(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let mut starts: Vec<(LeaderEpoch, Offset)> = Vec::new();
         for (at, (epoch, _)) in self.log.iter().enumerate() {
@@ -123,7 +124,7 @@ impl Cluster {
                 log: Vec::new(),
                 led_from: None,
                 tasks: VecDeque::new(),
-                heard: 1,
+                applied: 1,
                 before: (machine_role, Offset(0)),
             }
         };
@@ -131,17 +132,17 @@ impl Cluster {
             nodes: NODES.iter().map(node).collect(),
             decisions: vec![assignment],
             fetches: Vec::new(),
-            answers: Vec::new(),
-            asked: Vec::new(),
+            responses: Vec::new(),
+            isr_requests: Vec::new(),
             now: Moment(0),
             next: 0,
             waiting: BTreeMap::new(),
             committed: Vec::new(),
-            asleep: None,
+            paused: None,
         }
     }
 
-    fn in_force(&self) -> &Assignment {
+    fn current_assignment(&self) -> &Assignment {
         self.decisions.last().unwrap()
     }
 
@@ -152,31 +153,31 @@ impl Cluster {
             3..=8 => self.fetch(id),
             9..=14 => self.serve(which),
             15..=20 => self.follow(which),
-            21..=30 => self.work(id),
-            31..=33 => self.hear(id),
+            21..=30 => self.run_log_task(id),
+            31..=33 => self.apply_decision(id),
             34 => self.elect(id, (which / 3).is_multiple_of(2)),
             35..=36 => self.decide(which),
             37 => drop(pick(&mut self.fetches, which)),
-            38 => drop(pick(&mut self.answers, which)),
+            38 => drop(pick(&mut self.responses, which)),
             39..=52 => self.round(id),
-            53 => self.asleep = Some(id).filter(|_| !which.is_multiple_of(4)),
+            53 => self.paused = Some(id).filter(|_| !which.is_multiple_of(4)),
             _ => self.wait(Duration::from_millis(2 * which as u64), id),
         }
         self.check();
     }
 
-    /// A node does all it has to, hears nothing new, and fetches once.
+    /// Drains a node's log queue and runs one fetch round trip, without applying new metadata.
     fn round(&mut self, id: BrokerId) {
         while !self.nodes[id.0 as usize].tasks.is_empty() {
-            self.work(id);
+            self.run_log_task(id);
         }
         self.fetch(id);
         if let Some(at) = self.fetches.iter().position(|fetch| fetch.from == id) {
             self.serve(at);
         }
-        if let Some(at) = self.answers.iter().position(|answer| answer.to == id) {
+        if let Some(at) = self.responses.iter().position(|response| response.to == id) {
             self.follow(at);
-            self.work(id);
+            self.run_log_task(id);
         }
     }
 
@@ -196,8 +197,8 @@ impl Cluster {
         node.tasks.push_back(Task::Append(write, self.next));
     }
 
-    /// The log of a node does the next thing it was asked.
-    fn work(&mut self, id: BrokerId) {
+    /// Runs the next queued operation on a node's log.
+    fn run_log_task(&mut self, id: BrokerId) {
         let node = &mut self.nodes[id.0 as usize];
         let mut effects = Vec::new();
         let follows = |role: Leadership, epoch| role.role == Role::Follower && role.epoch == epoch;
@@ -211,14 +212,15 @@ impl Cluster {
                 }
             }
             Some(Task::Append(write, number)) => {
-                assert_eq!(node.role.epoch, write.epoch, "written beside another epoch");
+                assert_eq!(node.role.epoch, write.epoch, "appended in another epoch");
                 let start = offset(node.log.len());
                 node.log.push((write.epoch, number));
                 if write.acks == Acks::All {
                     self.waiting
                         .insert(write.ticket, (start, (write.epoch, number)));
                 }
-                let (machine, write) = (&mut node.machine, Some(write));
+                let machine = &mut node.machine;
+                let write = Some(write);
                 machine.handle_appended(start, start + 1, false, write, &mut effects);
             }
             Some(Task::Replicate(epoch, records)) if follows(node.role, epoch) => {
@@ -236,17 +238,17 @@ impl Cluster {
             }
             _ => {}
         }
-        self.carry_out(id, effects);
+        self.apply_effects(id, effects);
     }
 
     fn fetch(&mut self, id: BrokerId) {
         let node = &self.nodes[id.0 as usize];
         let Leadership { role, epoch } = node.machine.leadership();
-        // As a fetcher does, which has one request under way and waits for its log.
+        // Like the real fetcher, keep one request in flight and wait for the log between fetches.
         let busy = !node.tasks.is_empty()
             || self.fetches.iter().any(|fetch| fetch.from == id)
-            || self.answers.iter().any(|answer| answer.to == id);
-        if role == Role::Leader || busy || self.asleep == Some(id) {
+            || self.responses.iter().any(|response| response.to == id);
+        if role == Role::Leader || busy || self.paused == Some(id) {
             return;
         }
         self.fetches.push(Fetch {
@@ -258,13 +260,13 @@ impl Cluster {
         });
     }
 
-    /// A leader answers a fetch.
+    /// Delivers a fetch request to the leader.
     fn serve(&mut self, which: usize) {
         let Some(fetch) = pick(&mut self.fetches, which) else {
             return;
         };
         let node = &mut self.nodes[fetch.to.0 as usize];
-        let told = FollowerFetch {
+        let request = FollowerFetch {
             follower: fetch.from,
             broker_epoch: 1,
             current_epoch: Some(fetch.epoch),
@@ -272,7 +274,7 @@ impl Cluster {
             log_start: Offset(0),
             may_join: true,
         };
-        if node.machine.check_follower(&told).is_err() {
+        if node.machine.check_follower(&request).is_err() {
             return;
         }
         let known = fetch.last_epoch.map(|epoch| (epoch, node.end_of(epoch)));
@@ -294,56 +296,60 @@ impl Cluster {
             );
             records = node.log[from..end.max(from).min(from + 2)].to_vec();
             let machine = &mut node.machine;
-            machine.handle_follower_fetched(&told, self.now, &mut effects);
+            machine.handle_follower_fetched(&request, self.now, &mut effects);
         }
-        self.answers.push(Answer {
+        self.responses.push(Response {
             to: fetch.from,
             epoch: fetch.epoch,
             diverging,
             records,
             high_watermark: node.machine.high_watermark(),
         });
-        self.carry_out(fetch.to, effects);
+        self.apply_effects(fetch.to, effects);
     }
 
-    /// A follower takes its leader's answer.
+    /// Delivers a fetch response to the follower.
     fn follow(&mut self, which: usize) {
-        let Some(answer) = pick(&mut self.answers, which) else {
+        let Some(response) = pick(&mut self.responses, which) else {
             return;
         };
-        let node = &mut self.nodes[answer.to.0 as usize];
-        let (epoch, mut effects) = (answer.epoch, Vec::new());
-        if let Some(leader) = answer.diverging {
+        let node = &mut self.nodes[response.to.0 as usize];
+        let epoch = response.epoch;
+        let mut effects = Vec::new();
+        if let Some(leader) = response.diverging {
             let to = truncation_offset(leader, node.end_of(leader.0), offset(node.log.len()));
             node.tasks.push_back(Task::Truncate(epoch, to));
         } else {
-            let (machine, high_watermark) = (&mut node.machine, answer.high_watermark);
+            let machine = &mut node.machine;
+            let high_watermark = response.high_watermark;
             machine.handle_leader_told(epoch, high_watermark, Offset(0), &mut effects);
-            node.tasks.push_back(Task::Replicate(epoch, answer.records));
+            node.tasks
+                .push_back(Task::Replicate(epoch, response.records));
         }
-        self.carry_out(answer.to, effects);
+        self.apply_effects(response.to, effects);
     }
 
-    /// A node hears the next decision of the controller.
-    fn hear(&mut self, id: BrokerId) {
+    /// Applies the controller's next decision on a node.
+    fn apply_decision(&mut self, id: BrokerId) {
         let node = &mut self.nodes[id.0 as usize];
-        let Some(decision) = self.decisions.get(node.heard) else {
+        let Some(decision) = self.decisions.get(node.applied) else {
             return;
         };
-        node.heard += 1;
-        let (before, mut effects) = (node.machine.leadership(), Vec::new());
+        node.applied += 1;
+        let before = node.machine.leadership();
+        let mut effects = Vec::new();
         node.machine
             .handle_assignment(decision.clone(), self.now, &mut effects);
         let role = node.machine.leadership();
         if role != before {
             node.tasks.push_back(Task::Role(role));
         }
-        self.carry_out(id, effects);
+        self.apply_effects(id, effects);
     }
 
-    /// A replica in sync becomes the leader; the one before may have failed, and is not in sync then.
+    /// Elects an ISR member. If the previous leader `failed`, it is removed from the ISR.
     fn elect(&mut self, leader: BrokerId, failed: bool) {
-        let mut decision = self.in_force().clone();
+        let mut decision = self.current_assignment().clone();
         if decision.isr.contains(&leader) {
             let before = decision.leader;
             decision
@@ -356,44 +362,46 @@ impl Cluster {
         }
     }
 
-    /// The controller decides about a change of the replicas in sync.
+    /// Lets the controller accept or reject an ISR change request.
     fn decide(&mut self, which: usize) {
-        let Some((id, change)) = pick(&mut self.asked, which) else {
+        let Some((id, change)) = pick(&mut self.isr_requests, which) else {
             return;
         };
-        let mut decision = self.in_force().clone();
+        let mut decision = self.current_assignment().clone();
         if decision.partition_epoch != change.partition_epoch {
-            // The leader will hear what is in force, which may be this very change.
+            // The leader will receive the current assignment, which may be this very change.
             return;
         }
         if which.is_multiple_of(5) {
-            let (mut effects, machine) = (Vec::new(), &mut self.nodes[id.0 as usize].machine);
+            let mut effects = Vec::new();
+            let machine = &mut self.nodes[id.0 as usize].machine;
             machine.handle_isr_refused(change.partition_epoch, self.now, &mut effects);
-            return self.carry_out(id, effects);
+            return self.apply_effects(id, effects);
         }
         assert_eq!(decision.leader, id);
         decision.partition_epoch += 1;
         decision.isr = change.isr.iter().map(|(id, _)| *id).collect();
         self.decisions.push(decision);
         if which % 5 == 1 {
-            // The answer is lost, and the leader asks again.
-            self.asked.push((id, change));
+            // The response is lost, and the leader retries.
+            self.isr_requests.push((id, change));
         }
     }
 
     fn wait(&mut self, time: Duration, id: BrokerId) {
         self.now = self.now + time;
-        let (mut effects, machine) = (Vec::new(), &mut self.nodes[id.0 as usize].machine);
+        let mut effects = Vec::new();
+        let machine = &mut self.nodes[id.0 as usize].machine;
         if machine.next_timeout().is_some_and(|at| at <= self.now) {
             machine.handle_timeout(self.now, &mut effects);
         }
-        self.carry_out(id, effects);
+        self.apply_effects(id, effects);
     }
 
-    fn carry_out(&mut self, id: BrokerId, effects: Vec<Effect>) {
+    fn apply_effects(&mut self, id: BrokerId, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
-                Effect::AlterIsr(change) => self.asked.push((id, *change)),
+                Effect::AlterIsr(change) => self.isr_requests.push((id, *change)),
                 Effect::Answer(ticket, outcome) => {
                     let written = self.waiting.remove(&ticket);
                     if let (WriteOutcome::Done, Some((at, record))) = (outcome, written) {
@@ -405,14 +413,14 @@ impl Cluster {
         }
     }
 
-    /// An acknowledged record is on every replica in sync.
+    /// Checks that every ISR member has an acknowledged record.
     fn check_acknowledged(&self, at: Offset, record: Record) {
-        for replica in &self.in_force().isr {
+        for replica in &self.current_assignment().isr {
             let found = self.nodes[replica.0 as usize].log.get(place(at));
             assert_eq!(
                 found,
                 Some(&record),
-                "{replica} lacks what was acknowledged at {at}"
+                "{replica} lacks the record acknowledged at {at}"
             );
         }
     }
@@ -420,12 +428,12 @@ impl Cluster {
     fn check(&mut self) {
         let mut leaders = BTreeMap::new();
         for (id, node) in NODES.iter().zip(&mut self.nodes) {
-            let (leadership, committed) =
-                (node.machine.leadership(), node.machine.high_watermark());
+            let leadership = node.machine.leadership();
+            let committed = node.machine.high_watermark();
             if node.before.0 == leadership {
                 assert!(
                     node.before.1 <= committed,
-                    "{id} takes back what it said was committed"
+                    "the high watermark of {id} moved back"
                 );
             }
             node.before = (leadership, committed);
@@ -436,39 +444,39 @@ impl Cluster {
             let high_watermark = place(committed);
             assert!(
                 high_watermark <= node.log.len(),
-                "{id} has less than is committed"
+                "the high watermark of {id} is beyond its log end"
             );
             let both = high_watermark.min(self.committed.len());
             assert_eq!(
                 node.log[..both],
                 self.committed[..both],
-                "{id} has another history"
+                "the committed records of {id} diverge"
             );
             if high_watermark > both {
                 self.committed.extend(&node.log[both..high_watermark]);
             }
         }
-        for replica in &self.in_force().isr {
+        for replica in &self.current_assignment().isr {
             let log = &self.nodes[replica.0 as usize].log;
             let common = log.iter().zip(&self.committed).take_while(|(a, b)| a == b);
             assert_eq!(
                 common.count(),
                 self.committed.len(),
-                "{replica} is in sync, and lacks some"
+                "{replica} is in the ISR but lacks committed records"
             );
         }
     }
 
-    /// Nothing fails any more: all replicas get everything, and are in sync.
+    /// Runs without faults, then checks that the logs are equal and all replicas are in the ISR.
     fn heal(&mut self) {
-        self.asleep = None;
+        self.paused = None;
         for _ in 0..400 {
             for id in NODES {
-                while self.nodes[id.0 as usize].heard < self.decisions.len() {
-                    self.hear(id);
+                while self.nodes[id.0 as usize].applied < self.decisions.len() {
+                    self.apply_decision(id);
                 }
                 while !self.nodes[id.0 as usize].tasks.is_empty() {
-                    self.work(id);
+                    self.run_log_task(id);
                 }
                 self.fetch(id);
                 self.wait(Duration::from_millis(10), id);
@@ -476,10 +484,10 @@ impl Cluster {
             while !self.fetches.is_empty() {
                 self.serve(0);
             }
-            while !self.answers.is_empty() {
+            while !self.responses.is_empty() {
                 self.follow(0);
             }
-            while !self.asked.is_empty() {
+            while !self.isr_requests.is_empty() {
                 self.decide(1);
             }
             self.check();
@@ -489,8 +497,8 @@ impl Cluster {
             assert_eq!(node.log, first.log);
             assert_eq!(place(node.machine.high_watermark()), node.log.len());
         }
-        assert_eq!(self.in_force().isr.len(), NODES.len());
-        assert!(self.waiting.is_empty(), "somebody waits for ever");
+        assert_eq!(self.current_assignment().isr.len(), NODES.len());
+        assert!(self.waiting.is_empty(), "a write was never acknowledged");
     }
 }
 
@@ -501,11 +509,10 @@ fn pick<T>(list: &mut Vec<T>, which: usize) -> Option<T> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// The high watermark never passes what the replicas in sync have and never moves back for
-    /// anybody, logs are equal up to it, no epoch has two leaders, and an acknowledged record is on
-    /// every replica in sync.
+    /// The high watermark is monotonic and never passes the log end of an ISR member, the logs are
+    /// equal up to it, no epoch has two leaders, and every ISR member has each acknowledged record.
     #[test]
-    fn nothing_that_is_committed_is_lost(
+    fn committed_records_are_never_lost(
         min_insync_replicas in 1usize..3,
         steps in prop::collection::vec((0u8..57, 0usize..60), 1..500),
     ) {

@@ -1,11 +1,13 @@
-//! What a follower fetches from one leader, and what it makes of the answers.
+//! The state machine of a replica fetcher: builds the fetch requests for one leader and turns the
+//! responses into tasks for the local logs.
 //!
-//! `actors::fetcher` is the shell. Each partition is in one state at a time: its own log is at work
-//! for it, there is something to tell the leader, the leader knows where it stands, or it is left alone
-//! for a while. The leader remembers what it was told (KIP-227), so a fetch names only what has changed,
-//! and an idle partition costs nothing. Invariants: one fetch is under way at a time; a partition is in
-//! none while its log is at work; one that is slow or fails holds back no other. Source: Kafka's
-//! `AbstractFetcherThread` and `FetchSessionHandler`, KIP-595.
+//! Driven by `actors::fetcher`. Requests use incremental fetch sessions (KIP-227), so they list
+//! only the partitions that changed, and an idle partition costs nothing.
+//!
+//! Invariants: at most one fetch is in flight; a partition is not fetched while its log runs a
+//! task; a slow or failing partition does not delay the others.
+//!
+//! Source: Kafka's `AbstractFetcherThread` and `FetchSessionHandler`, KIP-595.
 
 mod messages;
 
@@ -17,142 +19,143 @@ pub use self::messages::{
 };
 use milena_wire::model::{ErrorCode, LeaderEpoch, Moment};
 
-/// A fetch waits so long for partitions whose logs are at work; then it goes without them.
+/// How long a fetch waits for partitions whose logs are busy before it is sent without them.
 const SLOW_AFTER: Duration = Duration::from_millis(10);
-/// How long a partition is left alone after its first failure; twice as long after each further one.
-/// Usually one of both brokers has not heard of the other's epoch yet, and will in a moment.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
+/// The backoff after the first failure; it doubles with each further one. It is short because the
+/// usual cause is that one of the two brokers has not received the new leader epoch yet.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Clone, Copy)]
 enum State {
-    /// Its log is at work; `cut` is where it stood before it was cut back.
+    /// The log is running a task. `truncated_from` is its position before a truncation or
+    /// realignment.
     Busy {
         since: Moment,
-        cut: Option<Position>,
+        truncated_from: Option<Position>,
     },
-    /// After a failure. Where its log stands, if that is known.
-    LeftAlone {
+    /// Backing off after a failure, or throttled. `position` is `None` if it must be read again.
+    Delayed {
         until: Moment,
         position: Option<Position>,
     },
-    /// The next fetch tells the leader.
+    /// The next fetch sends this position.
     Ready(Position),
-    /// The leader was told.
-    Told(Position),
+    /// The leader's fetch session has this position.
+    InSession(Position),
 }
 
 #[derive(Debug)]
-struct Followed {
+struct PartitionState {
     epoch: LeaderEpoch,
-    number: u64,
+    generation: u64,
     state: State,
-    /// When it had records last, counted in answers.
-    served: u64,
-    /// Since it was well last.
+    /// The value of the fetcher's counter when the partition last received records.
+    last_served: u64,
+    /// The number of consecutive failures.
     failures: u32,
-    /// What the leader remembers.
-    remembered: Option<Position>,
+    /// The position in the leader's fetch session.
+    session_position: Option<Position>,
 }
 
-/// Partitions by state, so that thousands cost no search.
+/// Indexes the partitions by state, so that no step scans all of them.
 #[derive(Debug, Default)]
 struct Queues {
     busy: BTreeSet<(Moment, PartitionKey)>,
-    left_alone: BTreeSet<(Moment, PartitionKey)>,
+    delayed: BTreeSet<(Moment, PartitionKey)>,
     ready: BTreeSet<(u64, PartitionKey)>,
-    /// How many there are of which the leader was told.
-    told: usize,
+    /// The number of partitions in `State::InSession`.
+    in_session: usize,
 }
 
 impl Queues {
-    fn enter(&mut self, key: PartitionKey, followed: &Followed) {
+    fn enter(&mut self, key: PartitionKey, followed: &PartitionState) {
         match followed.state {
             State::Busy { since, .. } => self.busy.insert((since, key)),
-            State::LeftAlone { until, .. } => self.left_alone.insert((until, key)),
-            State::Ready(_) => self.ready.insert((followed.served, key)),
-            State::Told(_) => {
-                self.told += 1;
+            State::Delayed { until, .. } => self.delayed.insert((until, key)),
+            State::Ready(_) => self.ready.insert((followed.last_served, key)),
+            State::InSession(_) => {
+                self.in_session += 1;
                 true
             }
         };
     }
 
-    fn leave(&mut self, key: PartitionKey, followed: &Followed) {
+    fn leave(&mut self, key: PartitionKey, followed: &PartitionState) {
         match followed.state {
             State::Busy { since, .. } => self.busy.remove(&(since, key)),
-            State::LeftAlone { until, .. } => self.left_alone.remove(&(until, key)),
-            State::Ready(_) => self.ready.remove(&(followed.served, key)),
-            State::Told(_) => {
-                self.told -= 1;
+            State::Delayed { until, .. } => self.delayed.remove(&(until, key)),
+            State::Ready(_) => self.ready.remove(&(followed.last_served, key)),
+            State::InSession(_) => {
+                self.in_session -= 1;
                 true
             }
         };
     }
 }
 
-/// The fetch that is under way.
+/// The fetch request in flight.
 #[derive(Debug, Clone, Copy)]
-struct UnderWay {
-    /// The leader was asked to answer it at once.
-    is_hurried: bool,
+struct InFlight {
+    /// Whether the leader was already prompted to respond immediately.
+    is_woken: bool,
 }
 
-/// The machine: everything that is fetched from one leader over one connection.
+/// The state of all partitions that are fetched from one leader over one connection.
 #[derive(Debug)]
 pub struct Fetcher {
     limits: FetchLimits,
-    followed: BTreeMap<PartitionKey, Followed>,
+    followed: BTreeMap<PartitionKey, PartitionState>,
     queues: Queues,
     session: FetchSession,
-    /// Partitions that the leader remembers, and that may have to be left out of the next fetch.
-    left: BTreeSet<PartitionKey>,
+    /// Partitions in the leader's session that the next fetch may have to remove from it.
+    to_forget: BTreeSet<PartitionKey>,
     /// Partitions whose log start offset has moved since their position was read.
     stale: BTreeSet<PartitionKey>,
-    under_way: Option<UnderWay>,
-    /// Of fetches, since one was answered.
+    in_flight: Option<InFlight>,
+    /// The number of consecutive failed requests.
     failures: u32,
-    /// After a fetch that failed.
-    quiet_until: Option<Moment>,
-    /// Counts followings and answers.
+    /// The end of the backoff after a failed request.
+    backoff_until: Option<Moment>,
+    /// Increases with each `follow` call and each partition response that has records.
     count: u64,
 }
 
 impl Fetcher {
-    /// One that follows nothing yet.
     pub fn new(limits: FetchLimits) -> Fetcher {
         Fetcher {
             limits,
             followed: BTreeMap::new(),
             queues: Queues::default(),
             session: FetchSession::default(),
-            left: BTreeSet::new(),
+            to_forget: BTreeSet::new(),
             stale: BTreeSet::new(),
-            under_way: None,
+            in_flight: None,
             failures: 0,
-            quiet_until: None,
+            backoff_until: None,
             count: 0,
         }
     }
 
-    /// Whether it follows nothing.
+    /// Whether no partition is followed.
     pub fn is_empty(&self) -> bool {
         self.followed.is_empty()
     }
 
-    /// Follows a partition in this leader epoch from now on, whatever was before.
+    /// Starts following a partition in `epoch`, replacing any earlier state. Returns the task that
+    /// reads its position.
     pub fn follow(&mut self, key: PartitionKey, epoch: LeaderEpoch, now: Moment) -> Task {
         self.unfollow(&key);
         self.count += 1;
-        let followed = Followed {
+        let followed = PartitionState {
             epoch,
-            number: self.count,
+            generation: self.count,
             state: State::Busy {
                 since: now,
-                cut: None,
+                truncated_from: None,
             },
-            served: 0,
+            last_served: 0,
             failures: 0,
-            remembered: None,
+            session_position: None,
         };
         self.queues.enter(key, &followed);
         let task = followed.task(key, Step::Look);
@@ -160,65 +163,68 @@ impl Fetcher {
         task
     }
 
-    /// Follows it no more.
+    /// Stops following a partition.
     pub fn unfollow(&mut self, key: &PartitionKey) {
         self.stale.remove(key);
         if let Some(followed) = self.followed.remove(key) {
             self.queues.leave(*key, &followed);
-            if followed.remembered.is_some() {
-                self.left.insert(*key);
+            if followed.session_position.is_some() {
+                self.to_forget.insert(*key);
             }
         }
     }
 
-    /// A task is done, and the log stands there now; `None` when it failed.
+    /// Completes a task with the log's new position, or with `None` if the task failed.
     pub fn handle_done(&mut self, task: &Task, position: Option<Position>, now: Moment) {
         let followed = self.followed.get_mut(&task.key);
-        let Some(followed) = followed.filter(|followed| followed.number == task.number) else {
+        let Some(followed) = followed.filter(|followed| followed.generation == task.generation)
+        else {
             return;
         };
-        let State::Busy { cut, .. } = followed.state else {
+        let State::Busy { truncated_from, .. } = followed.state else {
             return;
         };
-        // Where cutting it back has not brought it nearer to the leader's, do not ask without a pause.
-        let position = position.filter(|at| cut.is_none_or(|cut| !at.is_at(&cut)));
+        // Back off if a truncation changed nothing: an immediate retry would get the same response.
+        let position = position.filter(|at| {
+            truncated_from.is_none_or(|truncated_from| !at.has_same_end(&truncated_from))
+        });
         let Some(position) = position else {
-            return self.leave_alone(task.key, None, now);
+            return self.back_off(task.key, None, now);
         };
         if let Step::Append { .. } = task.step {
             followed.failures = 0;
         }
-        self.change(task.key, State::Ready(position));
+        self.set_state(task.key, State::Ready(position));
     }
 
-    /// A partition is not to be fetched before that moment, though nothing is wrong with it.
+    /// Delays the next fetch of a ready partition, without counting a failure.
     pub fn hold_back(&mut self, key: PartitionKey, until: Moment) {
         let state = self.followed.get(&key).map(|followed| followed.state);
         if let Some(State::Ready(position)) = state {
             let position = Some(position);
-            self.change(key, State::LeftAlone { until, position });
+            self.set_state(key, State::Delayed { until, position });
         }
     }
 
-    /// Notes that retention has moved the start of the local log. The leader must learn of it even if
-    /// the partition is idle, because it chooses the read replica of consumers by that offset.
+    /// Records that retention has moved the local log start offset. The leader needs it even if the
+    /// partition is idle, because it selects the preferred read replica by that offset.
     pub fn handle_log_start_moved(&mut self, key: PartitionKey) {
         if self.followed.contains_key(&key) {
             self.stale.insert(key);
         }
     }
 
-    /// Begins to read stale positions again. This waits for the fetch in flight, because the response
-    /// for a busy partition would be dropped.
+    /// Returns tasks that read stale positions again. Returns none while a fetch is in flight,
+    /// because the response for a busy partition would be dropped.
     fn refresh_stale(&mut self, now: Moment) -> Vec<Task> {
-        if self.under_way.is_some() {
+        if self.in_flight.is_some() {
             return Vec::new();
         }
         let mut tasks = Vec::new();
         for key in std::mem::take(&mut self.stale) {
             match self.followed.get(&key).map(|followed| followed.state) {
-                Some(State::Ready(_) | State::Told(_)) => {
-                    tasks.extend(self.begin(key, Step::Look, None, now));
+                Some(State::Ready(_) | State::InSession(_)) => {
+                    tasks.extend(self.start_task(key, Step::Look, None, now));
                 }
                 _ => {
                     self.stale.insert(key);
@@ -230,53 +236,60 @@ impl Fetcher {
 
     /// Returns the tasks of partitions whose backoff has ended, or whose position is stale.
     pub fn due(&mut self, now: Moment) -> Vec<Task> {
-        let left_alone = self.queues.left_alone.iter();
-        let due = left_alone.take_while(|(until, _)| *until <= now);
-        let due: Vec<PartitionKey> = due.map(|(_, key)| *key).collect();
-        let mut looks = self.refresh_stale(now);
+        let due: Vec<PartitionKey> = self
+            .queues
+            .delayed
+            .iter()
+            .take_while(|(until, _)| *until <= now)
+            .map(|(_, key)| *key)
+            .collect();
+        let mut tasks = self.refresh_stale(now);
         for key in due {
             match self.followed.get(&key).map(|followed| followed.state) {
-                Some(State::LeftAlone {
+                Some(State::Delayed {
                     position: Some(position),
                     ..
-                }) => self.change(key, State::Ready(position)),
-                _ => looks.extend(self.begin(key, Step::Look, None, now)),
+                }) => self.set_state(key, State::Ready(position)),
+                _ => tasks.extend(self.start_task(key, Step::Look, None, now)),
             }
         }
-        looks
+        tasks
     }
 
-    /// What is to be fetched now, if anything. Whatever becomes of it, [`Self::handle_fetched`] is to
-    /// be told in the end.
+    /// Returns the request to send now, if any. The caller must report its outcome to
+    /// [`Self::handle_fetched`].
     pub fn next_fetch(&mut self, now: Moment) -> Option<Fetch> {
-        let is_quiet = self.quiet_until.is_some_and(|until| now < until);
-        let has_any = !self.queues.ready.is_empty() || self.queues.told > 0;
-        if self.under_way.is_some() || is_quiet || !has_any || self.is_too_early(now) {
+        let is_backing_off = self.backoff_until.is_some_and(|until| now < until);
+        let has_any = !self.queues.ready.is_empty() || self.queues.in_session > 0;
+        if self.in_flight.is_some() || is_backing_off || !has_any || self.awaits_busy_log(now) {
             return None;
         }
-        self.quiet_until = None;
+        self.backoff_until = None;
         if !self.session.is_open() {
-            self.tell_all_anew();
+            self.reset_session();
         }
-        let forgotten = self.forget();
+        let forgotten = self.take_forgotten();
         let mut partitions = Vec::new();
         for (_, key) in std::mem::take(&mut self.queues.ready) {
             let Some(followed) = self.followed.get_mut(&key) else {
                 continue;
             };
-            // Who is followed anew is forgotten first, so that the leader tells all of it again.
+            // A partition that is followed again leaves the session first, so that the leader sends
+            // its full state.
             if let State::Ready(position) = followed.state
                 && forgotten.binary_search(&key).is_err()
             {
-                let remembered = followed.remembered.replace(position);
-                if remembered.is_none_or(|remembered| !position.is_asked_as(&remembered)) {
+                let session_position = followed.session_position.replace(position);
+                if session_position
+                    .is_none_or(|session_position| !position.has_same_request(&session_position))
+                {
                     partitions.push((key, followed.epoch, position));
                 }
-                followed.state = State::Told(position);
+                followed.state = State::InSession(position);
             }
             self.queues.enter(key, followed);
         }
-        self.under_way = Some(UnderWay { is_hurried: false });
+        self.in_flight = Some(InFlight { is_woken: false });
         Some(Fetch {
             session: self.session,
             partitions,
@@ -284,99 +297,104 @@ impl Fetcher {
         })
     }
 
-    /// Whether the leader is to be asked to answer the fetch that is under way at once, because there is
-    /// more to tell it. Says so once.
+    /// Whether the leader should be prompted to complete the fetch in flight, because more
+    /// partitions have become ready. Returns `true` at most once per fetch.
     pub fn hurries(&mut self, now: Moment) -> bool {
-        let waits = self.has_more_to_tell() && !self.is_too_early(now);
-        if let Some(under_way) = self.under_way.as_mut().filter(|_| waits) {
-            under_way.is_hurried = true;
+        let waits = self.has_unsent_positions() && !self.awaits_busy_log(now);
+        if let Some(in_flight) = self.in_flight.as_mut().filter(|_| waits) {
+            in_flight.is_woken = true;
             return true;
         }
         false
     }
 
-    /// The leader answered about a partition.
+    /// Handles one partition of a fetch response. Returns the task for its log, if there is one.
     pub fn handle_answer(
         &mut self,
         key: PartitionKey,
-        answer: &FetchAnswer,
+        response: &FetchAnswer,
         now: Moment,
     ) -> Option<Task> {
         let followed = self.followed.get_mut(&key)?;
-        let State::Told(position) = followed.state else {
+        let State::InSession(position) = followed.state else {
             return None;
         };
-        if answer.has_records {
+        if response.has_records {
             self.count += 1;
-            followed.served = self.count;
+            followed.last_served = self.count;
         }
-        match (answer.error, answer.diverging) {
+        match (response.error, response.diverging) {
             (ErrorCode::None, Some(diverging)) => {
-                self.begin(key, Step::Truncate(diverging), Some(position), now)
+                self.start_task(key, Step::Truncate(diverging), Some(position), now)
             }
-            (ErrorCode::None, None) if !answer.has_records && position.knows(answer) => {
+            (ErrorCode::None, None)
+                if !response.has_records && position.is_up_to_date_with(response) =>
+            {
                 followed.failures = 0;
                 None
             }
             (ErrorCode::None, None) => {
                 let append = Step::Append {
-                    high_watermark: answer.high_watermark,
-                    log_start: answer.log_start,
+                    high_watermark: response.high_watermark,
+                    log_start: response.log_start,
                 };
-                self.begin(key, append, None, now)
+                self.start_task(key, append, None, now)
             }
-            (ErrorCode::OffsetOutOfRange, _) => self.begin(key, Step::Realign, Some(position), now),
-            // The metadata brings another leader or epoch, or has not reached the leader yet.
+            (ErrorCode::OffsetOutOfRange, _) => {
+                self.start_task(key, Step::Realign, Some(position), now)
+            }
+            // One of the two brokers has stale metadata. Retry after a backoff.
             _ => {
-                self.leave_alone(key, Some(position), now);
+                self.back_off(key, Some(position), now);
                 None
             }
         }
     }
 
-    /// The fetch is over, and what was answered has been told. About all others there is no news.
+    /// Ends the fetch in flight, after each partition in the response has been passed to
+    /// [`Self::handle_answer`]. Partitions that were not in the response are unchanged.
     pub fn handle_fetched(&mut self, end: FetchEnd, now: Moment) {
-        self.under_way = None;
+        self.in_flight = None;
         if let FetchEnd::Answered(session_id) = end {
             self.failures = 0;
-            self.session = self.session.answered(session_id);
+            self.session = self.session.next(session_id);
             return;
         }
         self.failures = self.failures.saturating_add(1);
-        // If the leader still has the session, the next fetch ends it.
+        // The next request is a full fetch, which closes the session if the leader still has it.
         self.session.epoch = 0;
         let is_forgotten = end == FetchEnd::SessionLost;
         if is_forgotten {
             self.session.id = 0;
         }
         if !is_forgotten || self.failures > 1 {
-            self.quiet_until = Some(now + pause(self.failures, self.limits.backoff));
+            self.backoff_until = Some(now + backoff(self.failures, self.limits.backoff));
         }
     }
 
-    /// When to look for tasks and for the next fetch again, if nothing happens before.
+    /// Returns the time at which to call [`Self::due`] and [`Self::next_fetch`] again.
     pub fn next_timeout(&self) -> Option<Moment> {
-        let left_alone = self.queues.left_alone.first().map(|(until, _)| *until);
-        let may_fetch = self.under_way.is_none() && self.queues.told > 0;
+        let delayed = self.queues.delayed.first().map(|(until, _)| *until);
+        let may_fetch = self.in_flight.is_none() && self.queues.in_session > 0;
         let slow_from = self.busy_since().map(|since| since + SLOW_AFTER);
-        let quiet_until = self.quiet_until.filter(|_| self.under_way.is_none());
-        // Both have to be over, and who has nothing to ask waits for neither.
-        let next_fetch = slow_from.max(quiet_until);
-        let next_fetch = next_fetch.filter(|_| may_fetch || self.has_more_to_tell());
-        left_alone.into_iter().chain(next_fetch).min()
+        let backoff_until = self.backoff_until.filter(|_| self.in_flight.is_none());
+        // A fetch waits for both deadlines. Neither matters if there is nothing to fetch.
+        let next_fetch = slow_from.max(backoff_until);
+        let next_fetch = next_fetch.filter(|_| may_fetch || self.has_unsent_positions());
+        delayed.into_iter().chain(next_fetch).min()
     }
 
-    fn has_more_to_tell(&self) -> bool {
-        let is_hurried = self.under_way.is_some_and(|fetch| fetch.is_hurried);
-        !is_hurried && !self.queues.ready.is_empty()
+    fn has_unsent_positions(&self) -> bool {
+        let is_woken = self.in_flight.is_some_and(|fetch| fetch.is_woken);
+        !is_woken && !self.queues.ready.is_empty()
     }
 
-    /// The leader remembers nothing.
-    fn tell_all_anew(&mut self) {
-        self.left.clear();
+    /// Prepares a full fetch: every partition in the old session becomes ready again.
+    fn reset_session(&mut self) {
+        self.to_forget.clear();
         for (key, followed) in &mut self.followed {
-            followed.remembered = None;
-            if let State::Told(position) = followed.state {
+            followed.session_position = None;
+            if let State::InSession(position) = followed.state {
                 self.queues.leave(*key, followed);
                 followed.state = State::Ready(position);
                 self.queues.enter(*key, followed);
@@ -384,46 +402,53 @@ impl Fetcher {
         }
     }
 
-    /// What the leader remembers of partitions that it is not to answer about now, in order.
-    fn forget(&mut self) -> Vec<PartitionKey> {
-        let left = std::mem::take(&mut self.left).into_iter();
-        let left = left.filter(|key| match self.followed.get_mut(key) {
-            Some(followed) if matches!(followed.state, State::Ready(_)) => {
-                followed.remembered.is_none()
-            }
-            Some(followed) => {
-                followed.remembered = None;
-                true
-            }
-            None => true,
-        });
-        left.collect()
+    /// Returns the partitions to remove from the leader's session, sorted.
+    fn take_forgotten(&mut self) -> Vec<PartitionKey> {
+        std::mem::take(&mut self.to_forget)
+            .into_iter()
+            .filter(|key| match self.followed.get_mut(key) {
+                Some(followed) if matches!(followed.state, State::Ready(_)) => {
+                    followed.session_position.is_none()
+                }
+                Some(followed) => {
+                    followed.session_position = None;
+                    true
+                }
+                None => true,
+            })
+            .collect()
     }
 
-    fn leave_alone(&mut self, key: PartitionKey, position: Option<Position>, now: Moment) {
+    fn back_off(&mut self, key: PartitionKey, position: Option<Position>, now: Moment) {
         if let Some(followed) = self.followed.get_mut(&key) {
             followed.failures = followed.failures.saturating_add(1);
-            let until = now + pause(followed.failures, self.limits.backoff);
-            self.change(key, State::LeftAlone { until, position });
+            let until = now + backoff(followed.failures, self.limits.backoff);
+            self.set_state(key, State::Delayed { until, position });
         }
     }
 
-    fn begin(
+    fn start_task(
         &mut self,
         key: PartitionKey,
         step: Step,
-        cut: Option<Position>,
+        truncated_from: Option<Position>,
         now: Moment,
     ) -> Option<Task> {
-        self.change(key, State::Busy { since: now, cut });
+        self.set_state(
+            key,
+            State::Busy {
+                since: now,
+                truncated_from,
+            },
+        );
         let followed = self.followed.get(&key);
         followed.map(|followed| followed.task(key, step))
     }
 
-    fn change(&mut self, key: PartitionKey, state: State) {
+    fn set_state(&mut self, key: PartitionKey, state: State) {
         if let Some(followed) = self.followed.get_mut(&key) {
-            if let State::Told(_) = followed.state {
-                self.left.insert(key);
+            if let State::InSession(_) = followed.state {
+                self.to_forget.insert(key);
             }
             self.queues.leave(key, followed);
             followed.state = state;
@@ -431,32 +456,32 @@ impl Fetcher {
         }
     }
 
-    /// When the last of the logs began that are at work.
+    /// Returns the start time of the most recent running task.
     fn busy_since(&self) -> Option<Moment> {
         self.queues.busy.last().map(|(since, _)| *since)
     }
 
-    /// Whether a log is at work that may be done in a moment.
-    fn is_too_early(&self, now: Moment) -> bool {
+    /// Whether a task started so recently that the next fetch should wait for it.
+    fn awaits_busy_log(&self, now: Moment) -> bool {
         let since = self.busy_since();
         since.is_some_and(|since| now < since + SLOW_AFTER)
     }
 }
 
-/// How long to wait after so many failures.
-fn pause(failures: u32, longest: Duration) -> Duration {
+/// Returns the exponential backoff after `failures` consecutive failures.
+fn backoff(failures: u32, longest: Duration) -> Duration {
     let doubled = 2u32.saturating_pow(failures.saturating_sub(1));
-    let pause = FIRST_PAUSE.saturating_mul(doubled);
-    pause.min(longest.max(Duration::from_millis(1)))
+    let backoff = INITIAL_BACKOFF.saturating_mul(doubled);
+    backoff.min(longest.max(Duration::from_millis(1)))
 }
 
-impl Followed {
+impl PartitionState {
     fn task(&self, key: PartitionKey, step: Step) -> Task {
         Task {
             key,
             epoch: self.epoch,
             step,
-            number: self.number,
+            generation: self.generation,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is fetched when, step by step.
+//! Unit tests of the replica fetcher's state machine.
 
 use super::*;
 use milena_wire::model::{Offset, TopicId};
@@ -24,7 +24,7 @@ fn at(log_end: i64) -> Position {
     }
 }
 
-fn answer(has_records: bool, high_watermark: i64) -> FetchAnswer {
+fn response(has_records: bool, high_watermark: i64) -> FetchAnswer {
     FetchAnswer {
         error: ErrorCode::None,
         high_watermark: Offset(high_watermark),
@@ -37,11 +37,11 @@ fn answer(has_records: bool, high_watermark: i64) -> FetchAnswer {
 fn failure(error: ErrorCode) -> FetchAnswer {
     FetchAnswer {
         error,
-        ..answer(false, -1)
+        ..response(false, -1)
     }
 }
 
-/// A fetcher that is ready to fetch so many partitions from their beginning.
+/// Returns a fetcher with `count` partitions that are ready to be fetched from offset 0.
 fn ready(count: i32) -> Fetcher {
     let mut fetcher = Fetcher::new(LIMITS);
     for index in 0..count {
@@ -57,23 +57,23 @@ fn indexes(fetch: Option<Fetch>) -> Vec<i32> {
     partitions.iter().map(|((_, index), ..)| *index).collect()
 }
 
-/// The leader goes on with the session, and has said all it has to say.
+/// A successful response in session 7.
 const ANSWERED: FetchEnd = FetchEnd::Answered(7);
 
 #[test]
-fn one_fetch_is_under_way_and_its_records_are_appended_before_the_next() {
+fn the_next_fetch_waits_for_the_previous_response_to_be_appended() {
     let mut fetcher = ready(1);
     let fetch = fetcher.next_fetch(Moment(0)).unwrap();
     assert_eq!(fetch.partitions, [(key(0), LeaderEpoch(1), at(0))]);
     assert_eq!(fetcher.next_fetch(Moment(9_000)), None);
     let append = fetcher
-        .handle_answer(key(0), &answer(true, 3), Moment(5))
+        .handle_answer(key(0), &response(true, 3), Moment(5))
         .unwrap();
-    let told = Step::Append {
+    let expected = Step::Append {
         high_watermark: Offset(3),
         log_start: Offset(0),
     };
-    assert_eq!((append.step, append.epoch), (told, LeaderEpoch(1)));
+    assert_eq!((append.step, append.epoch), (expected, LeaderEpoch(1)));
     fetcher.handle_fetched(ANSWERED, Moment(5));
     assert_eq!(fetcher.next_fetch(Moment(5_000)), None);
     fetcher.handle_done(&append, Some(at(4)), Moment(5_000));
@@ -82,12 +82,12 @@ fn one_fetch_is_under_way_and_its_records_are_appended_before_the_next() {
 }
 
 #[test]
-fn the_leader_is_told_only_what_has_changed() {
+fn an_incremental_fetch_lists_only_changed_partitions() {
     let mut fetcher = ready(3);
     let mut names = |with_records: &[i32]| {
         let fetch = fetcher.next_fetch(Moment(0)).unwrap();
         for index in with_records {
-            let task = fetcher.handle_answer(key(*index), &answer(true, 0), Moment(0));
+            let task = fetcher.handle_answer(key(*index), &response(true, 0), Moment(0));
             fetcher.handle_done(&task.unwrap(), Some(at(1)), Moment(0));
         }
         fetcher.handle_fetched(ANSWERED, Moment(0));
@@ -101,7 +101,7 @@ fn the_leader_is_told_only_what_has_changed() {
 }
 
 #[test]
-fn a_leader_that_opens_no_session_is_told_all_each_time() {
+fn every_fetch_is_full_if_the_leader_opens_no_session() {
     let mut fetcher = ready(2);
     for _ in 0..3 {
         let fetch = fetcher.next_fetch(Moment(0)).unwrap();
@@ -112,7 +112,7 @@ fn a_leader_that_opens_no_session_is_told_all_each_time() {
 }
 
 #[test]
-fn a_lost_session_is_opened_anew_at_once_and_then_with_pauses() {
+fn a_lost_session_is_reopened_immediately_and_then_with_backoff() {
     let mut fetcher = ready(2);
     let mut fetch = |end, now| {
         let fetch = fetcher.next_fetch(Moment(now))?;
@@ -128,17 +128,17 @@ fn a_lost_session_is_opened_anew_at_once_and_then_with_pauses() {
     assert_eq!(fetch(FetchEnd::SessionLost, 0), Some((0, 0, 2)));
     assert_eq!(fetch(ANSWERED, 9), None);
     assert_eq!(fetch(ANSWERED, 10), Some((0, 0, 2)));
-    // Nobody knows what the leader remembers: what there is of it is closed.
+    // The state of the leader's session is unknown after a failure, so the fetcher closes it.
     assert_eq!(fetch(FetchEnd::Failed, 10), Some((7, 1, 0)));
     assert_eq!(fetch(ANSWERED, 14), None);
     assert_eq!(fetch(ANSWERED, 15), Some((7, 0, 2)));
 }
 
 #[test]
-fn who_is_left_out_is_forgotten_by_the_leader() {
+fn busy_and_unfollowed_partitions_are_removed_from_the_session() {
     let mut fetcher = ready(3);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let slow = fetcher.handle_answer(key(0), &answer(true, 1), Moment(0));
+    let slow = fetcher.handle_answer(key(0), &response(true, 1), Moment(0));
     fetcher.handle_fetched(ANSWERED, Moment(0));
     fetcher.unfollow(&key(1));
     let fetch = fetcher.next_fetch(Moment(10)).unwrap();
@@ -146,12 +146,12 @@ fn who_is_left_out_is_forgotten_by_the_leader() {
     assert_eq!(indexes(Some(fetch)), [0; 0]);
     fetcher.handle_done(&slow.unwrap(), Some(at(0)), Moment(20));
     fetcher.handle_fetched(ANSWERED, Moment(20));
-    // The same as before, but nobody remembers.
+    // The position is unchanged, but the session no longer contains it.
     assert_eq!(indexes(fetcher.next_fetch(Moment(20))), [0]);
 }
 
 #[test]
-fn who_is_followed_anew_is_forgotten_first_so_that_all_is_told_again() {
+fn a_partition_with_a_new_epoch_leaves_the_session_before_it_is_added_again() {
     let mut fetcher = ready(2);
     fetcher.next_fetch(Moment(0)).unwrap();
     let look = fetcher.follow(key(0), LeaderEpoch(2), Moment(0));
@@ -166,34 +166,40 @@ fn who_is_followed_anew_is_forgotten_first_so_that_all_is_told_again() {
 }
 
 #[test]
-fn an_answer_without_news_costs_the_partition_nothing() {
+fn a_response_without_changes_creates_no_task() {
     let mut fetcher = ready(1);
-    let mut ask = |answer| {
+    let mut round_trip = |response| {
         fetcher.next_fetch(Moment(0)).unwrap();
-        let task = fetcher.handle_answer(key(0), &answer, Moment(0));
+        let task = fetcher.handle_answer(key(0), &response, Moment(0));
         fetcher.handle_fetched(ANSWERED, Moment(0));
         task.map(|task| {
             fetcher.handle_done(&task, Some(at(0)), Moment(0));
             task.step
         })
     };
-    assert_eq!(ask(answer(false, 0)), None);
-    assert_eq!(ask(answer(false, 7)), None, "it has nothing to commit");
+    assert_eq!(round_trip(response(false, 0)), None);
+    assert_eq!(
+        round_trip(response(false, 7)),
+        None,
+        "it has nothing to commit"
+    );
     let log_start = Offset(2);
-    let moved = ask(FetchAnswer {
+    let moved = round_trip(FetchAnswer {
         log_start,
-        ..answer(false, 7)
+        ..response(false, 7)
     });
-    assert!(matches!(moved, Some(Step::Append { log_start: told, .. }) if told == log_start));
+    assert!(
+        matches!(moved, Some(Step::Append { log_start: expected, .. }) if expected == log_start)
+    );
 }
 
 #[test]
-fn who_had_records_last_comes_last() {
+fn the_most_recently_served_partition_is_listed_last() {
     let mut fetcher = ready(3);
     assert_eq!(indexes(fetcher.next_fetch(Moment(0))), [0, 1, 2]);
     for (index, has_records) in [(0, true), (1, true), (2, false)] {
-        let answer = answer(has_records, 0);
-        if let Some(task) = fetcher.handle_answer(key(index), &answer, Moment(0)) {
+        let response = response(has_records, 0);
+        if let Some(task) = fetcher.handle_answer(key(index), &response, Moment(0)) {
             fetcher.handle_done(&task, Some(at(1)), Moment(0));
         }
     }
@@ -202,10 +208,10 @@ fn who_had_records_last_comes_last() {
 }
 
 #[test]
-fn a_slow_log_holds_back_no_other_and_hurries_the_fetch_when_it_is_done() {
+fn a_slow_log_delays_no_other_and_wakes_the_fetch_when_it_is_done() {
     let mut fetcher = ready(2);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let slow = fetcher.handle_answer(key(0), &answer(true, 1), Moment(100));
+    let slow = fetcher.handle_answer(key(0), &response(true, 1), Moment(100));
     fetcher.handle_fetched(ANSWERED, Moment(100));
     assert_eq!(fetcher.next_fetch(Moment(101)), None, "it may be done soon");
     assert_eq!(fetcher.next_timeout(), Some(Moment(110)));
@@ -219,27 +225,27 @@ fn a_slow_log_holds_back_no_other_and_hurries_the_fetch_when_it_is_done() {
 }
 
 #[test]
-fn a_moment_that_has_passed_is_not_waited_for_again() {
+fn an_expired_deadline_is_not_scheduled_again() {
     let mut fetcher = ready(2);
     fetcher.next_fetch(Moment(0)).unwrap();
     let appends = [0, 1].map(|index| {
-        let append = fetcher.handle_answer(key(index), &answer(true, 1), Moment(0));
+        let append = fetcher.handle_answer(key(index), &response(true, 1), Moment(0));
         append.unwrap()
     });
     fetcher.handle_fetched(FetchEnd::Failed, Moment(0));
-    // The logs take longer than the pause after a failure.
+    // The appends take longer than the backoff.
     assert_eq!(fetcher.next_fetch(Moment(500)), None);
     assert_eq!(fetcher.next_timeout(), None);
     fetcher.handle_done(&appends[0], Some(at(1)), Moment(500));
     assert_eq!(indexes(fetcher.next_fetch(Moment(500))), [0]);
-    // And now the pause is longer than the other log is waited for.
+    // Now the backoff is longer than the wait for the other log.
     fetcher.handle_fetched(FetchEnd::Failed, Moment(500));
     assert_eq!(fetcher.next_fetch(Moment(501)), None);
     assert_eq!(fetcher.next_timeout(), Some(Moment(510)));
 }
 
 #[test]
-fn a_partition_that_failed_is_fetched_again_soon_and_then_less_and_less() {
+fn a_failing_partition_is_retried_with_exponential_backoff() {
     for error in [
         ErrorCode::NotLeaderOrFollower,
         ErrorCode::UnknownLeaderEpoch,
@@ -256,23 +262,23 @@ fn a_partition_that_failed_is_fetched_again_soon_and_then_less_and_less() {
             fetcher.handle_fetched(ANSWERED, now);
             let due = fetcher.next_timeout().unwrap();
             assert_eq!(fetcher.next_fetch(now), None);
-            assert_eq!(fetcher.due(due), [], "where its log stands is known");
+            assert_eq!(fetcher.due(due), [], "the position is still known");
             pauses.push(due.since(now).as_millis());
             now = due;
         }
         assert_eq!(pauses, [5, 10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
         fetcher.next_fetch(now).unwrap();
-        fetcher.handle_answer(key(0), &answer(false, 0), now);
+        fetcher.handle_answer(key(0), &response(false, 0), now);
         fetcher.handle_answer(key(0), &failure(error), now);
         assert_eq!(fetcher.next_timeout(), Some(now + Duration::from_millis(5)));
     }
 }
 
 #[test]
-fn a_task_that_failed_is_followed_by_a_look_at_the_log() {
+fn the_position_is_read_again_after_a_failed_task() {
     let mut fetcher = ready(1);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let append = fetcher.handle_answer(key(0), &answer(true, 3), Moment(0));
+    let append = fetcher.handle_answer(key(0), &response(true, 3), Moment(0));
     fetcher.handle_done(&append.unwrap(), None, Moment(0));
     assert_eq!(fetcher.due(Moment(4)), []);
     let looks: Vec<_> = fetcher.due(Moment(5));
@@ -280,25 +286,25 @@ fn a_task_that_failed_is_followed_by_a_look_at_the_log() {
 }
 
 #[test]
-fn a_log_that_parted_from_its_leaders_is_cut_back_until_both_are_the_same() {
+fn a_diverging_log_is_truncated_and_backs_off_without_progress() {
     let mut fetcher = ready(1);
-    let part = |fetcher: &mut Fetcher, end| {
+    let diverge = |fetcher: &mut Fetcher, end| {
         fetcher.next_fetch(Moment(0)).unwrap();
         let diverging = Some((LeaderEpoch(0), Offset(end)));
-        let answer = FetchAnswer {
+        let response = FetchAnswer {
             diverging,
-            ..answer(false, 9)
+            ..response(false, 9)
         };
-        let task = fetcher.handle_answer(key(0), &answer, Moment(0)).unwrap();
+        let task = fetcher.handle_answer(key(0), &response, Moment(0)).unwrap();
         assert_eq!(task.step, Step::Truncate((LeaderEpoch(0), Offset(end))));
         fetcher.handle_fetched(ANSWERED, Moment(0));
         task
     };
-    let cut = part(&mut fetcher, 5);
-    fetcher.handle_done(&cut, Some(at(5)), Moment(0));
-    let cut = part(&mut fetcher, 3);
-    // It stays where it is: to ask at once would be to ask without end.
-    fetcher.handle_done(&cut, Some(at(5)), Moment(0));
+    let truncation = diverge(&mut fetcher, 5);
+    fetcher.handle_done(&truncation, Some(at(5)), Moment(0));
+    let truncation = diverge(&mut fetcher, 3);
+    // The truncation changed nothing, so an immediate retry would loop forever.
+    fetcher.handle_done(&truncation, Some(at(5)), Moment(0));
     assert_eq!(fetcher.next_fetch(Moment(4)), None);
     assert_eq!(fetcher.due(Moment(5)).len(), 1);
 }
@@ -307,22 +313,22 @@ fn a_log_that_parted_from_its_leaders_is_cut_back_until_both_are_the_same() {
 fn an_offset_outside_the_leaders_log_is_realigned() {
     let mut fetcher = ready(1);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let answer = failure(ErrorCode::OffsetOutOfRange);
-    let task = fetcher.handle_answer(key(0), &answer, Moment(0)).unwrap();
+    let response = failure(ErrorCode::OffsetOutOfRange);
+    let task = fetcher.handle_answer(key(0), &response, Moment(0)).unwrap();
     assert_eq!(task.step, Step::Realign);
 }
 
 #[test]
-fn what_was_begun_under_an_earlier_leader_counts_no_more() {
+fn results_from_before_a_leader_change_are_ignored() {
     let mut fetcher = ready(1);
     fetcher.next_fetch(Moment(0)).unwrap();
     let look = fetcher.follow(key(0), LeaderEpoch(2), Moment(1));
     assert_eq!(
-        fetcher.handle_answer(key(0), &answer(true, 1), Moment(2)),
+        fetcher.handle_answer(key(0), &response(true, 1), Moment(2)),
         None
     );
     fetcher.handle_fetched(FetchEnd::Answered(0), Moment(2));
-    // Also when the epoch is the same: the replica was taken away and given back.
+    // The same holds within one epoch, when the replica is removed and added again.
     let again = fetcher.follow(key(0), LeaderEpoch(2), Moment(3));
     fetcher.handle_done(&look, Some(at(7)), Moment(3));
     assert_eq!(fetcher.next_fetch(Moment(50)), None);
@@ -332,7 +338,7 @@ fn what_was_begun_under_an_earlier_leader_counts_no_more() {
     fetcher.unfollow(&key(0));
     assert!(fetcher.is_empty());
     assert_eq!(
-        fetcher.handle_answer(key(0), &answer(true, 1), Moment(60)),
+        fetcher.handle_answer(key(0), &response(true, 1), Moment(60)),
         None
     );
 }

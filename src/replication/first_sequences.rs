@@ -1,18 +1,20 @@
 //! The lowest sequence that each transactional producer has tried to write to a partition.
 //!
-//! A log accepts any sequence from a producer that it does not know, because the producer's state may have expired. If
-//! the first batch is rejected with a retriable error, the second must not take its place: the first could then never be
-//! written. `actors::partition` records every attempt here, and the log applies the result to unknown producers only.
-//! Source: Kafka's `VerificationStateEntry`.
+//! A log accepts any sequence from an unknown producer, because the producer's state may have
+//! expired. If the first batch is rejected with a retriable error, the second must not take its
+//! place: the first could then never be written. `actors::partition` records every attempt here,
+//! and the log applies the result to unknown producers only. Source: Kafka's
+//! `VerificationStateEntry`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_wire::model::{Moment, ProducerEpoch, ProducerId};
 
-/// How many producers are remembered. Beyond that all are forgotten.
+/// The maximum number of entries. The map is cleared when it is full.
 const PRODUCERS_MAX: usize = 1_000;
-/// How long an attempt counts. Its transaction may have ended under another leader, whose marker is not seen here.
+/// How long an attempt is kept. Its transaction may have ended under another leader, whose marker
+/// is not seen here.
 const REMEMBERED_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// The lowest sequence and the time of the last attempt, by producer and epoch.
@@ -23,8 +25,9 @@ impl FirstSequences {
     /// Records an attempt to write a batch that starts at `sequence`.
     pub fn note(&mut self, (id, epoch): (ProducerId, ProducerEpoch), sequence: i32, now: Moment) {
         let earlier = self.0.remove(&(id, epoch.0));
-        let earlier = earlier.filter(|(_, at)| now < *at + REMEMBERED_FOR);
-        let lowest = earlier.map_or(sequence, |(lowest, _)| lowest.min(sequence));
+        let lowest = earlier
+            .filter(|(_, at)| now < *at + REMEMBERED_FOR)
+            .map_or(sequence, |(lowest, _)| lowest.min(sequence));
         if self.0.len() >= PRODUCERS_MAX {
             self.0.clear();
         }

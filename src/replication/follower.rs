@@ -1,21 +1,21 @@
-//! What a follower makes of its leader's answers.
+//! The follower side of the partition state machine: the leader's offsets and log truncation.
 //!
-//! Part of the machine in `partition`. Source: KIP-101, KIP-279, KIP-320, KIP-595.
+//! Source: KIP-101, KIP-279, KIP-320, KIP-595.
 
 use milena_wire::model::{LeaderEpoch, Offset};
 
-/// What the leader said last.
+/// The offsets in the leader's most recent fetch response.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Told {
+pub(super) struct LeaderOffsets {
     pub(super) high_watermark: Offset,
     pub(super) log_start: Offset,
-    /// Up to where the start of the follower's own log was moved for it.
+    /// The highest offset to which the follower has already moved its own log start.
     log_start_moved: Offset,
 }
 
-impl Told {
-    /// Where the follower's log is to begin from now on, if that changes: never above what is known to
-    /// be committed.
+impl LeaderOffsets {
+    /// Returns the follower's new log start offset if it advances. It never passes the high
+    /// watermark.
     pub(super) fn log_start_to_move_to(&mut self, high_watermark: Offset) -> Option<Offset> {
         let log_start = self.log_start.min(high_watermark);
         let moves = log_start > self.log_start_moved;
@@ -24,12 +24,14 @@ impl Told {
     }
 }
 
-/// Where a follower cuts its log back whose leader answered that both parted: `leader` is the last
-/// leader epoch they may have in common and where it ended there; `own` is what the follower's own
-/// log answers when it is asked for the end of that epoch, and `log_end` where it ends.
+/// Returns the offset to which a follower truncates its log after a diverging epoch response.
 ///
-/// When the follower does not know that epoch either, it goes back to the end of the one before, and
-/// its next fetch finds out about that one.
+/// `leader` is the last epoch that both logs may share, with its end offset on the leader. `own` is
+/// the result of looking up that epoch in the follower's epoch cache, and `log_end` is the
+/// follower's log end offset.
+///
+/// If the follower does not have that epoch, it truncates to the end of the previous one, and its
+/// next fetch checks that epoch in turn.
 pub fn truncation_offset(
     leader: (LeaderEpoch, Offset),
     own: Option<(LeaderEpoch, Offset)>,

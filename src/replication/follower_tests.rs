@@ -1,11 +1,11 @@
-//! What a follower makes of its leader's answers.
+//! Unit tests of a follower's high watermark, log start offset and truncation.
 
 use std::time::Duration;
 
 use super::*;
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
-/// Broker 2 follows broker 1, with ten records.
+/// Returns the replica on broker 2, which follows broker 1 and has ten records.
 fn follower() -> Partition {
     let assignment = Assignment {
         leader: BrokerId(1),
@@ -22,8 +22,14 @@ fn follower() -> Partition {
     Partition::new(BrokerId(2), assignment, config, ends, Moment(0))
 }
 
-fn told(follower: &mut Partition, epoch: i32, committed: i64, log_start: i64) -> Vec<Effect> {
-    let (epoch, mut effects) = (LeaderEpoch(epoch), Vec::new());
+fn leader_reports(
+    follower: &mut Partition,
+    epoch: i32,
+    committed: i64,
+    log_start: i64,
+) -> Vec<Effect> {
+    let epoch = LeaderEpoch(epoch);
+    let mut effects = Vec::new();
     follower.handle_leader_told(epoch, Offset(committed), Offset(log_start), &mut effects);
     effects
 }
@@ -32,19 +38,26 @@ fn told(follower: &mut Partition, epoch: i32, committed: i64, log_start: i64) ->
 fn the_high_watermark_comes_from_the_leader_and_never_passes_the_own_log() {
     let mut follower = follower();
     assert_eq!(follower.high_watermark(), Offset(3));
-    assert_eq!(told(&mut follower, 4, 9, 0), [], "of another epoch");
-    assert_eq!(told(&mut follower, 5, 7, 0), [Effect::Committed(Offset(7))]);
     assert_eq!(
-        told(&mut follower, 5, 12, 0),
+        leader_reports(&mut follower, 4, 9, 0),
+        [],
+        "of another epoch"
+    );
+    assert_eq!(
+        leader_reports(&mut follower, 5, 7, 0),
+        [Effect::Committed(Offset(7))]
+    );
+    assert_eq!(
+        leader_reports(&mut follower, 5, 12, 0),
         [Effect::Committed(Offset(10))]
     );
     let mut effects = Vec::new();
     follower.handle_appended(Offset(10), Offset(14), false, None, &mut effects);
     assert_eq!(effects, [Effect::Committed(Offset(12))]);
     assert_eq!(
-        told(&mut follower, 5, 11, 0),
+        leader_reports(&mut follower, 5, 11, 0),
         [],
-        "a new leader knows less at first"
+        "a new leader's high watermark can lag"
     );
 }
 
@@ -52,34 +65,34 @@ fn the_high_watermark_comes_from_the_leader_and_never_passes_the_own_log() {
 fn the_log_start_follows_the_leaders_as_far_as_is_committed() {
     let mut follower = follower();
     let start = |offset| Effect::MoveLogStart(Offset(offset));
-    assert_eq!(told(&mut follower, 5, 3, 2), [start(2)]);
-    assert_eq!(told(&mut follower, 5, 3, 6), [start(3)]);
+    assert_eq!(leader_reports(&mut follower, 5, 3, 2), [start(2)]);
+    assert_eq!(leader_reports(&mut follower, 5, 3, 6), [start(3)]);
     assert_eq!(
-        told(&mut follower, 5, 8, 6),
+        leader_reports(&mut follower, 5, 8, 6),
         [Effect::Committed(Offset(8)), start(6)]
     );
-    assert_eq!(told(&mut follower, 5, 8, 6), []);
+    assert_eq!(leader_reports(&mut follower, 5, 8, 6), []);
 }
 
 #[test]
-fn a_truncated_log_has_nothing_committed_behind_its_end() {
+fn truncation_lowers_the_high_watermark_to_the_log_end() {
     let mut follower = follower();
-    told(&mut follower, 5, 10, 0);
+    leader_reports(&mut follower, 5, 10, 0);
     follower.handle_truncated(Offset(6));
     assert_eq!(follower.log_end_offset(), Offset(6));
     assert_eq!(follower.high_watermark(), Offset(6));
 }
 
 #[test]
-fn a_follower_goes_back_to_what_both_logs_have() {
+fn a_follower_truncates_to_the_common_prefix() {
     let end = |epoch, offset| (LeaderEpoch(epoch), Offset(offset));
     let cases = [
-        // The leader's log ends the epoch earlier, or later.
+        // The epoch ends earlier, or later, on the leader.
         (end(3, 40), Some(end(3, 50)), 40),
         (end(3, 60), Some(end(3, 50)), 50),
-        // The follower never heard of the epoch: back to the end of the one before.
+        // The follower lacks the epoch and truncates to the end of the previous one.
         (end(3, 40), Some(end(2, 20)), 20),
-        // It does not know.
+        // The follower's epoch cache has no result.
         (end(3, 40), None, 40),
         (end(3, 400), None, 100),
     ];

@@ -1,48 +1,51 @@
-//! Holds back the first write of a transaction until its coordinator confirms that the partition is part of it (KIP-890).
+//! Holds back the first write of a transaction until its coordinator confirms that the partition is
+//! part of it (KIP-890).
 //!
-//! A write that the coordinator does not know of would never get a marker, and would block `read_committed` consumers
-//! forever. Later writes of the producer wait behind the first. Partitions call it for batches, group shards for offsets.
-//! Invariants: each producer epoch has at most one verification in flight; a confirmation counts until the transaction's
-//! marker is written; an unconfirmed write affects no other epoch.
+//! A write that the coordinator does not know of would never get a marker, and would block
+//! `read_committed` consumers forever. Later writes of the producer wait behind the first.
+//! Partitions use this for batches, and group shards for transactional offset commits.
+//!
+//! Invariants: each producer epoch has at most one verification in flight; a confirmation is valid
+//! until the transaction's marker is written; an unconfirmed write affects no other epoch.
 
 use std::collections::BTreeMap;
 
 use milena_wire::model::{ProducerEpoch, ProducerId};
 
-/// A producer in one epoch.
+/// A producer id and epoch.
 type Key = (ProducerId, i16);
 
-/// The machine; `T` is what waits.
+/// The verification state of each producer that writes to one partition. `T` is a queued write.
 #[derive(Debug)]
 pub struct TransactionGate<T> {
-    known: BTreeMap<Key, Known<T>>,
-    questions: u64,
+    states: BTreeMap<Key, State<T>>,
+    last_verification: u64,
 }
 
 #[derive(Debug)]
-enum Known<T> {
-    /// The transaction has the partition.
+enum State<T> {
+    /// The coordinator has confirmed that the transaction includes the partition.
     Open,
     /// The number of the verification in flight, and the writes that wait for it.
-    Asked(u64, Vec<T>),
+    Verifying(u64, Vec<T>),
 }
 
-/// What becomes of a write.
+/// The decision on a transactional write.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Entry<T> {
-    /// The transaction has the partition: go on.
+    /// The transaction is already verified, and the write may proceed.
     Open(T),
-    /// It waits. The coordinator is to be asked, under this number.
+    /// The write is queued. The caller must start a verification with this number.
     Ask(u64),
-    /// It waits behind others.
+    /// The write is queued behind a verification that is already in flight.
     Waits,
 }
 
 impl<T> Default for TransactionGate<T> {
     fn default() -> TransactionGate<T> {
         TransactionGate {
-            known: BTreeMap::new(),
-            questions: 0,
+            states: BTreeMap::new(),
+            last_verification: 0,
         }
     }
 }
@@ -55,51 +58,52 @@ impl<T> TransactionGate<T> {
         waiting: T,
     ) -> Entry<T> {
         let key = (producer, epoch.0);
-        match self.known.get_mut(&key) {
-            Some(Known::Open) => return Entry::Open(waiting),
-            Some(Known::Asked(_, others)) => {
+        match self.states.get_mut(&key) {
+            Some(State::Open) => return Entry::Open(waiting),
+            Some(State::Verifying(_, others)) => {
                 others.push(waiting);
                 return Entry::Waits;
             }
             None => {}
         }
-        self.questions += 1;
-        let asked = Known::Asked(self.questions, vec![waiting]);
-        self.known.insert(key, asked);
-        Entry::Ask(self.questions)
+        self.last_verification += 1;
+        let pending = State::Verifying(self.last_verification, vec![waiting]);
+        self.states.insert(key, pending);
+        Entry::Ask(self.last_verification)
     }
 
-    /// Whether the producer's transaction has the partition, as far as is known.
+    /// Whether the producer's transaction is verified to include the partition.
     pub fn is_open(&self, producer: ProducerId, epoch: ProducerEpoch) -> bool {
-        matches!(self.known.get(&(producer, epoch.0)), Some(Known::Open))
+        matches!(self.states.get(&(producer, epoch.0)), Some(State::Open))
     }
 
-    /// The coordinator has answered a question: who waited for that, in order. Nobody when the
-    /// transaction has ended meanwhile.
+    /// Completes a verification and returns the writes that waited for it, in order. Returns none
+    /// if the transaction has ended in the meantime.
     pub fn handle_answer(
         &mut self,
         (producer, epoch): (ProducerId, ProducerEpoch),
-        question: u64,
+        verification: u64,
         is_confirmed: bool,
     ) -> Vec<T> {
         let key = (producer, epoch.0);
-        let Some(Known::Asked(asked, waited)) = self.known.get_mut(&key) else {
+        let Some(State::Verifying(pending, queued)) = self.states.get_mut(&key) else {
             return Vec::new();
         };
-        if *asked != question {
+        if *pending != verification {
             return Vec::new();
         }
-        let waited = std::mem::take(waited);
+        let queued = std::mem::take(queued);
         if is_confirmed {
-            self.known.insert(key, Known::Open);
+            self.states.insert(key, State::Open);
         } else {
-            self.known.remove(&key);
+            self.states.remove(&key);
         }
-        waited
+        queued
     }
 
-    /// A marker is being written. Returns the waiting writes, which must enter again: they may belong to the transaction that
-    /// it ends or to the next one. If the marker's epoch `is_raised`, writes at that epoch belong to the next one and keep waiting.
+    /// Handles a transaction marker. Returns the queued writes, which must be submitted again: they
+    /// may belong to the transaction that ends or to the next one. If the marker's epoch
+    /// `is_raised`, writes in that epoch belong to the next transaction and stay queued.
     pub fn handle_marker(
         &mut self,
         producer: ProducerId,
@@ -109,26 +113,33 @@ impl<T> TransactionGate<T> {
         // The last epoch of a producer id cannot be raised.
         let is_raised = is_raised && epoch.0 < i16::MAX;
         let ended = (producer, i16::MIN)..=(producer, epoch.0);
-        let ended = self.known.range(ended).map(|(key, _)| *key);
-        let ended: Vec<Key> = ended.filter(|key| !is_raised || key.1 < epoch.0).collect();
+        let ended: Vec<Key> = self
+            .states
+            .range(ended)
+            .map(|(key, _)| *key)
+            .filter(|key| !is_raised || key.1 < epoch.0)
+            .collect();
         let mut late = Vec::new();
         for key in ended {
-            late.extend(self.known.remove(&key).into_iter().flat_map(who_waited));
+            late.extend(self.states.remove(&key).into_iter().flat_map(queued_writes));
         }
         late
     }
 
-    /// Forgets everything, because somebody else may have written; gives back who waited.
+    /// Drops all state, because another leader may have written to the log. Returns the queued
+    /// writes.
     pub fn clear(&mut self) -> Vec<T> {
-        let known = std::mem::take(&mut self.known).into_values();
-        known.flat_map(who_waited).collect()
+        std::mem::take(&mut self.states)
+            .into_values()
+            .flat_map(queued_writes)
+            .collect()
     }
 }
 
-fn who_waited<T>(known: Known<T>) -> Vec<T> {
-    match known {
-        Known::Open => Vec::new(),
-        Known::Asked(_, waited) => waited,
+fn queued_writes<T>(states: State<T>) -> Vec<T> {
+    match states {
+        State::Open => Vec::new(),
+        State::Verifying(_, queued) => queued,
     }
 }
 
@@ -138,13 +149,12 @@ mod tests {
 
     const P: ProducerId = ProducerId(7);
 
-    /// The producer in an epoch.
     fn at(epoch: i16) -> (ProducerId, ProducerEpoch) {
         (P, ProducerEpoch(epoch))
     }
 
     #[test]
-    fn what_comes_while_the_coordinator_is_asked_waits_in_order() {
+    fn writes_queue_in_order_during_a_verification() {
         let mut gate = TransactionGate::default();
         assert_eq!(gate.enter(at(0), 'a'), Entry::Ask(1));
         assert_eq!(gate.enter(at(0), 'b'), Entry::Waits);
@@ -155,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_about_a_transaction_that_has_ended_lets_nobody_in() {
+    fn a_verification_of_an_ended_transaction_admits_no_write() {
         let mut gate = TransactionGate::default();
         gate.enter(at(0), 'a');
         assert_eq!(gate.handle_marker(P, ProducerEpoch(0), false), ['a']);
@@ -182,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_that_nobody_confirms_disturbs_no_other() {
+    fn an_unconfirmed_epoch_does_not_affect_other_epochs() {
         let mut gate = TransactionGate::default();
         gate.enter(at(0), 'a');
         gate.handle_answer(at(0), 1, true);
@@ -193,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_counts_under_another_leader() {
+    fn a_leader_change_discards_all_verifications() {
         let mut gate = TransactionGate::default();
         gate.enter(at(0), 'a');
         gate.enter((ProducerId(9), ProducerEpoch(0)), 'c');

@@ -1,8 +1,10 @@
-//! What a leader knows of its followers: how far each is, and who of them is to be in sync.
+//! The leader side of the partition state machine: follower progress and ISR changes.
 //!
-//! Part of the machine in `partition`. Invariant: while the controller decides about a change, the
-//! replicas in sync before and after it both count ("maximal ISR"), so that nothing is committed
-//! that one of them lacks. Source: Kafka's `Partition` and `Replica`, KIP-497, KIP-903.
+//! Invariant: while an ISR change is pending at the controller, the high watermark waits for the
+//! members of both the old and the new ISR (the "maximal ISR"). Whichever takes effect, all of its
+//! members have every committed record.
+//!
+//! Source: Kafka's `Partition` and `Replica`, KIP-497, KIP-903.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,55 +12,58 @@ use std::time::Duration;
 use super::messages::{Assignment, FollowerFetch, IsrChange};
 use milena_wire::model::{BrokerId, Moment, Offset};
 
-/// After a refusal the controller is not asked again for so long.
-const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// The backoff after the controller rejects an ISR change.
+const ISR_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// How often a follower is given the same batches before they are suspected.
+/// How often a follower may refetch the same batches before they are suspected to be corrupt.
 const REPEATS_MAX: u8 = 3;
 
-/// What is known of one follower.
+/// The leader's view of one follower.
 #[derive(Debug, Clone, Copy)]
 struct Follower {
     log_start: Offset,
     log_end: Offset,
-    /// It was not in sync when it was heard of last, and has not fetched since.
-    is_silent: bool,
+    /// The follower is outside the ISR and is not fetching, or is not eligible to join.
+    /// DeleteRecords does not wait for it.
+    is_inactive: bool,
     broker_epoch: i64,
-    /// When it fetched last, and where this leader's log ended then.
-    fetched: (Moment, Offset),
-    /// How often in a row it asked for the same records, though there were some.
+    /// The time of the last fetch, and the leader's log end offset at that time.
+    last_fetch: (Moment, Offset),
+    /// The number of consecutive fetches of the same offset although records were available.
     repeats: u8,
-    /// When it last had all there was.
+    /// When the follower last reached the leader's log end offset.
     caught_up_at: Option<Moment>,
 }
 
 impl Follower {
-    fn note(&mut self, fetch: &FollowerFetch, leader_end: Offset, now: Moment) {
-        let (before, end_before) = self.fetched;
-        // Who has now what there was at its last fetch was caught up then.
+    fn record_fetch(&mut self, fetch: &FollowerFetch, leader_end: Offset, now: Moment) {
+        let (before, end_before) = self.last_fetch;
+        // A follower that reaches the log end of its previous fetch was caught up at that time.
         let caught_up = match fetch.offset {
             offset if offset >= leader_end => Some(now),
             offset if offset >= end_before => Some(before),
             _ => None,
         };
         self.caught_up_at = self.caught_up_at.max(caught_up);
-        self.repeats = match self.log_end == fetch.offset && end_before > fetch.offset {
-            true => self.repeats.saturating_add(1),
-            false => 0,
+        self.repeats = if self.log_end == fetch.offset && end_before > fetch.offset {
+            self.repeats.saturating_add(1)
+        } else {
+            0
         };
         self.log_start = fetch.log_start;
         self.log_end = fetch.offset;
-        self.is_silent = false;
+        self.is_inactive = false;
         self.broker_epoch = fetch.broker_epoch;
-        self.fetched = (now, leader_end);
-        // Nobody waits for who cannot join (Kafka's `isReplicaIsrEligible`).
+        self.last_fetch = (now, leader_end);
+        // The leader does not wait for an ineligible follower (Kafka's `isReplicaIsrEligible`).
         if !fetch.may_join {
             self.caught_up_at = None;
-            self.is_silent = true;
+            self.is_inactive = true;
         }
     }
 
-    /// From when on it counts as lagging; `None` while it has everything.
+    /// Returns the time from which the follower counts as lagging, or `None` while it is at the log
+    /// end.
     fn lags_from(&self, leader_end: Offset, lag_max: Duration) -> Option<Moment> {
         let longest = lag_max + Duration::from_millis(1);
         let lags_from = self.caught_up_at.map_or(Moment(0), |at| at + longest);
@@ -69,56 +74,58 @@ impl Follower {
 /// The followers of one leader in one leader epoch.
 #[derive(Debug)]
 pub(super) struct Followers {
-    /// Where the log ended when the epoch began; nobody knows before the log has told.
+    /// The log end offset at the start of the epoch. `None` until the log has switched to it.
     epoch_start: Option<Offset>,
-    each: BTreeMap<BrokerId, Follower>,
-    /// Asked of the controller, and not decided.
+    states: BTreeMap<BrokerId, Follower>,
+    /// The ISR change that is pending at the controller.
     pending: Option<IsrChange>,
-    /// The controller is not asked before.
-    quiet_until: Moment,
-    /// The last time that was told.
+    /// No ISR change is requested before this time.
+    backoff_until: Moment,
+    /// The latest time that the caller has passed in.
     now: Moment,
 }
 
 impl Followers {
-    /// Those of a leader whose epoch begins now.
+    /// Creates the follower states for a leader epoch that starts now.
     pub(super) fn new(assignment: &Assignment, log_end: Offset, now: Moment) -> Followers {
         let mut followers = Followers {
             epoch_start: None,
-            each: BTreeMap::new(),
+            states: BTreeMap::new(),
             pending: None,
-            quiet_until: now,
+            backoff_until: now,
             now,
         };
-        followers.adapt(None, assignment, log_end, now);
+        followers.update_assignment(None, assignment, log_end, now);
         followers
     }
 
-    /// Whether a follower has asked for the same records so often that something may be wrong with them.
-    /// It is counted anew then.
+    /// Whether a follower has refetched the same batches so often that they may be corrupt. Resets
+    /// the count if so.
     pub(super) fn take_refusals(&mut self, follower: BrokerId) -> bool {
-        let follower = self.each.get_mut(&follower);
-        let refusing = follower.filter(|follower| follower.repeats >= REPEATS_MAX);
-        refusing.map(|follower| follower.repeats = 0).is_some()
+        let follower = self.states.get_mut(&follower);
+        follower
+            .filter(|follower| follower.repeats >= REPEATS_MAX)
+            .map(|follower| follower.repeats = 0)
+            .is_some()
     }
 
     /// Whether this broker has the only replica.
     pub(super) fn is_empty(&self) -> bool {
-        self.each.is_empty()
+        self.states.is_empty()
     }
 
-    /// The log is led now, and ends there.
+    /// Records that the log has switched to this leader epoch at `log_end`.
     pub(super) fn begin(&mut self, log_end: Offset) {
         self.epoch_start.get_or_insert(log_end);
     }
 
-    /// Whether the log is led already.
+    /// Whether the log has switched to this leader epoch.
     pub(super) fn has_begun(&self) -> bool {
         self.epoch_start.is_some()
     }
 
-    /// The cluster decided anew, within the same leader epoch.
-    pub(super) fn adapt(
+    /// Applies a new assignment within the same leader epoch.
+    pub(super) fn update_assignment(
         &mut self,
         before: Option<&Assignment>,
         assignment: &Assignment,
@@ -127,70 +134,76 @@ impl Followers {
     ) {
         self.now = self.now.max(now);
         let pending = self.pending.take();
-        self.pending = pending.filter(|asked| asked.partition_epoch >= assignment.partition_epoch);
-        let others = assignment.replicas.iter().chain(&assignment.isr);
-        let others = others.filter(|replica| **replica != assignment.leader);
-        let others: Vec<BrokerId> = others.copied().collect();
-        self.each.retain(|replica, _| others.contains(replica));
+        self.pending =
+            pending.filter(|proposed| proposed.partition_epoch >= assignment.partition_epoch);
+        let others: Vec<BrokerId> = assignment
+            .replicas
+            .iter()
+            .chain(&assignment.isr)
+            .filter(|replica| **replica != assignment.leader)
+            .copied()
+            .collect();
+        self.states.retain(|replica, _| others.contains(replica));
         for replica in others {
             let in_sync = assignment.isr.contains(&replica);
-            let follower = self.each.entry(replica).or_insert(Follower {
+            let follower = self.states.entry(replica).or_insert(Follower {
                 log_start: Offset::ZERO,
                 log_end: Offset::ZERO,
-                is_silent: !in_sync,
+                is_inactive: !in_sync,
                 broker_epoch: -1,
-                fetched: (now, log_end),
+                last_fetch: (now, log_end),
                 caught_up_at: in_sync.then_some(now),
                 repeats: 0,
             });
-            // Who was taken out is not waited for until it has caught up again, with what is here now.
+            // After its removal from the ISR, a follower is not waited for until it has caught up
+            // with the current log end.
             if !in_sync && before.is_some_and(|before| before.isr.contains(&replica)) {
                 follower.caught_up_at = None;
-                follower.fetched = (now, log_end);
-                follower.is_silent = true;
+                follower.last_fetch = (now, log_end);
+                follower.is_inactive = true;
             }
         }
     }
 
-    /// Whether this fetch comes from a replica as the cluster knows it, and not from an earlier life
-    /// of that broker; `None` for a stranger.
-    pub(super) fn knows(&self, fetch: &FollowerFetch) -> Option<bool> {
-        let follower = self.each.get(&fetch.follower)?;
+    /// Whether the fetch comes from the replica's current broker epoch. Returns `None` if the
+    /// broker is not a replica.
+    pub(super) fn is_current_broker_epoch(&self, fetch: &FollowerFetch) -> Option<bool> {
+        let follower = self.states.get(&fetch.follower)?;
         Some(fetch.broker_epoch == -1 || fetch.broker_epoch >= follower.broker_epoch)
     }
 
-    /// A follower tells how far it is.
-    pub(super) fn note(&mut self, fetch: &FollowerFetch, log_end: Offset, now: Moment) {
+    /// Records a follower's progress from its fetch request.
+    pub(super) fn record_fetch(&mut self, fetch: &FollowerFetch, log_end: Offset, now: Moment) {
         self.now = self.now.max(now);
-        if let Some(follower) = self.each.get_mut(&fetch.follower) {
-            follower.note(fetch, log_end, now);
+        if let Some(follower) = self.states.get_mut(&fetch.follower) {
+            follower.record_fetch(fetch, log_end, now);
         }
     }
 
-    /// A follower that had all there was still waited for more at that moment.
-    pub(super) fn note_waiting(&mut self, id: BrokerId, log_end: Offset, at: Moment) {
+    /// Records that a caught-up follower was still waiting for records at time `at`.
+    pub(super) fn record_waiting(&mut self, id: BrokerId, log_end: Offset, at: Moment) {
         let is_caught_up = |follower: &&mut Follower| {
             follower.log_end >= log_end && follower.caught_up_at.is_some()
         };
-        if let Some(follower) = self.each.get_mut(&id).filter(is_caught_up) {
+        if let Some(follower) = self.states.get_mut(&id).filter(is_caught_up) {
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
-            follower.fetched = (at.max(follower.fetched.0), log_end);
+            follower.last_fetch = (at.max(follower.last_fetch.0), log_end);
         }
     }
 
-    /// These do not fetch any more.
-    pub(super) fn note_gone(&mut self, is_gone: impl Fn(BrokerId) -> bool) {
-        for (id, follower) in &mut self.each {
-            follower.is_silent |= is_gone(*id);
+    /// Marks the followers whose brokers are down.
+    pub(super) fn mark_inactive(&mut self, is_gone: impl Fn(BrokerId) -> bool) {
+        for (id, follower) in &mut self.states {
+            follower.is_inactive |= is_gone(*id);
         }
     }
 
-    /// Time passed.
-    pub(super) fn note_time(&mut self, now: Moment) {
+    pub(super) fn advance_time(&mut self, now: Moment) {
         self.now = self.now.max(now);
     }
 
-    /// Up to where all replicas that count have what the leader has up to `stored_end`.
+    /// Returns the candidate high watermark: the minimum of `stored_end` and the log end offsets of
+    /// all followers that must be waited for.
     pub(super) fn committed_end(
         &self,
         assignment: &Assignment,
@@ -198,73 +211,86 @@ impl Followers {
         lag_max: Duration,
     ) -> Offset {
         let counts = |(id, follower): &(&BrokerId, &Follower)| {
-            // One that is about to join is waited for, or it would never reach the high watermark.
+            // Also wait for a follower that is about to join, or it would never reach the high
+            // watermark.
             let lags_from = follower.lags_from(stored_end, lag_max);
             self.in_maximal_isr(assignment, **id) || lags_from.is_some_and(|from| self.now < from)
         };
-        let ends = self.each.iter().filter(counts);
-        ends.map(|(_, follower)| follower.log_end)
+        self.states
+            .iter()
+            .filter(counts)
+            .map(|(_, follower)| follower.log_end)
             .fold(stored_end, Offset::min)
     }
 
     /// Whether every follower in the ISR has stored the records before `end`.
     pub(super) fn isr_reaches(&self, assignment: &Assignment, end: Offset) -> bool {
-        let mut followers = assignment.isr.iter().filter(|id| **id != assignment.leader);
-        followers.all(|id| self.each.get(id).is_some_and(|it| it.log_end >= end))
+        assignment
+            .isr
+            .iter()
+            .filter(|id| **id != assignment.leader)
+            .all(|id| self.states.get(id).is_some_and(|it| it.log_end >= end))
     }
 
-    /// Where the logs of all followers begin that can be waited for.
+    /// Returns the lowest log start offset among the live followers.
     pub(super) fn log_start(&self) -> Offset {
-        let heard = self.each.values().filter(|follower| !follower.is_silent);
-        let starts = heard.map(|follower| follower.log_start);
-        starts.min().unwrap_or(Offset(i64::MAX))
+        self.states
+            .values()
+            .filter(|follower| !follower.is_inactive)
+            .map(|follower| follower.log_start)
+            .min()
+            .unwrap_or(Offset(i64::MAX))
     }
 
-    /// Who of these has an offset, and most after it.
+    /// Returns the candidate whose log contains `offset` and has the highest log end offset.
     pub(super) fn furthest<'a>(
         &self,
         candidates: impl Iterator<Item = &'a BrokerId>,
         offset: Offset,
     ) -> Option<BrokerId> {
-        let known = candidates.filter_map(|id| Some((id, self.each.get(id)?)));
-        let having =
-            known.filter(|(_, follower)| (follower.log_start..=follower.log_end).contains(&offset));
-        let furthest = having.max_by_key(|(id, follower)| (follower.log_end, **id));
+        let furthest = candidates
+            .filter_map(|id| Some((id, self.states.get(id)?)))
+            .filter(|(_, follower)| (follower.log_start..=follower.log_end).contains(&offset))
+            .max_by_key(|(id, follower)| (follower.log_end, **id));
         furthest.map(|(id, _)| *id)
     }
 
-    /// Whether all that was there when the epoch began is committed.
+    /// Whether the high watermark has reached the start offset of this epoch.
     pub(super) fn has_settled(&self, high_watermark: Offset) -> bool {
         self.epoch_start
             .is_some_and(|start| start <= high_watermark)
     }
 
     fn in_maximal_isr(&self, assignment: &Assignment, id: BrokerId) -> bool {
-        let asked = self.pending.iter().flat_map(|pending| &pending.isr);
-        assignment.isr.contains(&id) || asked.map(|(id, _)| *id).any(|asked| asked == id)
+        let proposed = self.pending.iter().flat_map(|pending| &pending.isr);
+        assignment.isr.contains(&id) || proposed.map(|(id, _)| *id).any(|proposed| proposed == id)
     }
 
-    /// The change of the replicas in sync that the controller is to be asked for now.
-    pub(super) fn change(
+    /// Returns the ISR change to request from the controller now, if any, and marks it as pending.
+    pub(super) fn propose_isr_change(
         &mut self,
         assignment: &Assignment,
         (high_watermark, log_end): (Offset, Offset),
         lag_max: Duration,
     ) -> Option<IsrChange> {
         let epoch_start = self.epoch_start?;
-        if self.pending.is_some() || self.now < self.quiet_until {
+        if self.pending.is_some() || self.now < self.backoff_until {
             return None;
         }
         let enough = high_watermark.max(epoch_start);
-        let is_in_sync = |id: &BrokerId, follower: &Follower| match assignment.isr.contains(id) {
-            true => {
+        let is_in_sync = |id: &BrokerId, follower: &Follower| {
+            if assignment.isr.contains(id) {
                 let lags_from = follower.lags_from(log_end, lag_max);
                 lags_from.is_none_or(|from| self.now < from)
+            } else {
+                follower.caught_up_at.is_some() && follower.log_end >= enough
             }
-            false => follower.caught_up_at.is_some() && follower.log_end >= enough,
         };
-        let in_sync = self.each.iter().filter(|(id, each)| is_in_sync(id, each));
-        let in_sync = in_sync.map(|(id, follower)| (*id, follower.broker_epoch));
+        let in_sync = self
+            .states
+            .iter()
+            .filter(|(id, follower)| is_in_sync(id, follower))
+            .map(|(id, follower)| (*id, follower.broker_epoch));
         let isr: Vec<_> = std::iter::once((assignment.leader, -1))
             .chain(in_sync)
             .collect();
@@ -282,27 +308,29 @@ impl Followers {
         Some(change)
     }
 
-    /// The controller refused the change asked for at this partition epoch: surely it is not in force.
-    pub(super) fn refused(&mut self, partition_epoch: i32, now: Moment) {
+    /// Drops the pending change for `partition_epoch`, which the controller has definitely
+    /// rejected.
+    pub(super) fn handle_isr_rejected(&mut self, partition_epoch: i32, now: Moment) {
         self.now = self.now.max(now);
         let pending = self.pending.take();
-        self.pending = pending.filter(|asked| asked.partition_epoch != partition_epoch);
-        self.quiet_until = now + ASKED_AGAIN_AFTER;
+        self.pending = pending.filter(|proposed| proposed.partition_epoch != partition_epoch);
+        self.backoff_until = now + ISR_RETRY_BACKOFF;
     }
 
-    /// When a follower that is behind begins to lag.
+    /// Returns the earliest time at which a follower that is behind starts to count as lagging.
     pub(super) fn next_timeout(
         &self,
         assignment: &Assignment,
         log_end: Offset,
         lag_max: Duration,
     ) -> Option<Moment> {
-        let lags_from = self.each.iter().filter_map(|(id, follower)| {
+        let lags_from = self.states.iter().filter_map(|(id, follower)| {
             let from = follower.lags_from(log_end, lag_max)?;
-            match assignment.isr.contains(id) {
-                // It is to leave as soon as the controller may be asked.
-                true => self.pending.is_none().then(|| from.max(self.quiet_until)),
-                false => Some(from).filter(|from| self.now < *from),
+            if assignment.isr.contains(id) {
+                // An ISR member is removed as soon as a change may be requested.
+                self.pending.is_none().then(|| from.max(self.backoff_until))
+            } else {
+                Some(from).filter(|from| self.now < *from)
             }
         });
         lags_from.min()

@@ -1,4 +1,4 @@
-//! Who is in sync, as a leader sees it.
+//! Unit tests of how a leader shrinks and expands the ISR.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn assignment(partition_epoch: i32, isr: &[i32]) -> Assignment {
     }
 }
 
-/// A leader with ten records, at time zero.
+/// Returns a leader with ten records, at time zero.
 fn leader(isr: &[i32]) -> Partition {
     let config = PartitionConfig {
         min_insync_replicas: 1,
@@ -40,20 +40,20 @@ fn fetch(follower: i32, offset: i64) -> FollowerFetch {
     }
 }
 
-/// The follower fetches; what the controller is asked then.
+/// Delivers a follower's fetch and returns the resulting ISR change request, if any.
 fn fetched(leader: &mut Partition, follower: i32, offset: i64, now: u64) -> Option<IsrChange> {
     let mut effects = Vec::new();
     leader.handle_follower_fetched(&fetch(follower, offset), Moment(now), &mut effects);
-    asked(effects)
+    requested_change(effects)
 }
 
 fn timeout(leader: &mut Partition, now: u64) -> Option<IsrChange> {
     let mut effects = Vec::new();
     leader.handle_timeout(Moment(now), &mut effects);
-    asked(effects)
+    requested_change(effects)
 }
 
-fn asked(effects: Vec<Effect>) -> Option<IsrChange> {
+fn requested_change(effects: Vec<Effect>) -> Option<IsrChange> {
     effects.into_iter().find_map(|effect| match effect {
         Effect::AlterIsr(change) => Some(*change),
         _ => None,
@@ -84,20 +84,20 @@ fn a_follower_that_lags_leaves_and_counts_until_the_controller_has_agreed() {
     assert_eq!(
         timeout(&mut leader, 40 * SECOND),
         None,
-        "it was asked already"
+        "the change is already pending"
     );
     leader.handle_assignment(assignment(2, &[1, 2]), Moment(41 * SECOND), &mut Vec::new());
     assert_eq!(leader.high_watermark(), Offset(10));
 }
 
 #[test]
-fn who_has_everything_does_not_lag_however_long_nothing_happens() {
+fn a_caught_up_follower_of_an_idle_partition_never_lags() {
     let mut leader = leader(&[1, 2]);
     fetched(&mut leader, 2, 10, SECOND);
     assert_eq!(leader.next_timeout(), None);
     assert_eq!(timeout(&mut leader, 1000 * SECOND), None);
     fetched(&mut leader, 2, 10, 1000 * SECOND);
-    // One that never takes the last few records, but always those of a moment ago, keeps up as well.
+    // A follower that always reaches the log end of its previous fetch stays in the ISR too.
     for step in 0..100 {
         let end = 10 + step;
         leader.handle_appended(Offset(end), Offset(end + 1), false, None, &mut Vec::new());
@@ -118,14 +118,14 @@ fn a_follower_that_has_caught_up_joins_and_counts_at_once() {
     assert_eq!(
         leader.high_watermark(),
         Offset(10),
-        "it may be in sync already"
+        "the follower may be in the ISR already"
     );
     assert_eq!(fetched(&mut leader, 2, 12, 2 * SECOND), None);
     assert_eq!(leader.high_watermark(), Offset(12));
 }
 
 #[test]
-fn a_refused_change_is_asked_for_again_a_second_later() {
+fn a_rejected_isr_change_is_retried_after_a_second() {
     let mut leader = leader(&[1]);
     let joined = change(1, &[(1, -1), (3, 43)]);
     assert_eq!(fetched(&mut leader, 3, 10, 0), joined);
@@ -135,7 +135,7 @@ fn a_refused_change_is_asked_for_again_a_second_later() {
 }
 
 #[test]
-fn who_was_taken_out_is_not_waited_for() {
+fn the_high_watermark_ignores_a_follower_removed_from_the_isr() {
     let mut leader = leader(&[1, 2]);
     fetched(&mut leader, 2, 10, SECOND);
     leader.handle_assignment(assignment(2, &[1]), Moment(2 * SECOND), &mut Vec::new());
@@ -144,17 +144,17 @@ fn who_was_taken_out_is_not_waited_for() {
 }
 
 #[test]
-fn strangers_and_earlier_lives_of_a_replica_are_refused() {
+fn unknown_replicas_and_stale_broker_epochs_are_rejected() {
     let mut leader = leader(&[1, 2]);
     let unknown = Err(FetchRefusal::UnknownEpoch(LeaderEpoch(5)));
     assert_eq!(leader.check_follower(&fetch(2, 0)), Ok(()));
     assert_eq!(leader.check_follower(&fetch(9, 0)), unknown);
-    let nameless = FollowerFetch {
+    let without_epoch = FollowerFetch {
         current_epoch: None,
         ..fetch(9, 0)
     };
     let not_leader = Err(FetchRefusal::NotLeader);
-    assert_eq!(leader.check_follower(&nameless), not_leader);
+    assert_eq!(leader.check_follower(&without_epoch), not_leader);
     fetched(&mut leader, 2, 3, 0);
     let earlier = FollowerFetch {
         broker_epoch: 41,
@@ -166,7 +166,7 @@ fn strangers_and_earlier_lives_of_a_replica_are_refused() {
 }
 
 #[test]
-fn a_new_leader_takes_nobody_in_who_lacks_what_the_one_before_may_have_committed() {
+fn a_follower_joins_the_isr_only_after_reaching_the_epoch_start_offset() {
     let config = PartitionConfig {
         min_insync_replicas: 1,
         replica_lag_time_max: Duration::from_secs(30),
@@ -181,7 +181,7 @@ fn a_new_leader_takes_nobody_in_who_lacks_what_the_one_before_may_have_committed
 }
 
 #[test]
-fn nothing_is_committed_in_a_new_epoch_before_the_log_is_led_in_it() {
+fn nothing_is_committed_before_the_log_switches_to_the_new_epoch() {
     let mut leader = leader(&[1]);
     let next = Assignment {
         leader_epoch: LeaderEpoch(6),
@@ -199,7 +199,7 @@ fn nothing_is_committed_in_a_new_epoch_before_the_log_is_led_in_it() {
     assert_eq!(
         leader.check_follower(&follower),
         not_yet,
-        "it may still be cut back"
+        "the log may still be truncated"
     );
     leader.handle_led(LeaderEpoch(6), Offset(11), &mut Vec::new());
     assert_eq!(leader.high_watermark(), Offset(11));
@@ -207,11 +207,11 @@ fn nothing_is_committed_in_a_new_epoch_before_the_log_is_led_in_it() {
 }
 
 #[test]
-fn nobody_waits_for_a_follower_that_may_not_join() {
+fn the_high_watermark_ignores_an_ineligible_follower() {
     let mut leader = leader(&[1, 2]);
     assert_eq!(fetched(&mut leader, 2, 10, SECOND), None);
     assert_eq!(leader.high_watermark(), Offset(10));
-    // It stops: out of sync first, and then its last fetches.
+    // The follower shuts down: it leaves the ISR first, then its last fetches arrive.
     leader.handle_assignment(assignment(2, &[1]), Moment(SECOND), &mut Vec::new());
     let last = FollowerFetch {
         may_join: false,
@@ -220,7 +220,7 @@ fn nobody_waits_for_a_follower_that_may_not_join() {
     let mut effects = Vec::new();
     leader.handle_follower_fetched(&last, Moment(SECOND), &mut effects);
     leader.handle_follower_waits(BrokerId(2), Moment(2 * SECOND));
-    assert_eq!(asked(effects), None);
+    assert_eq!(requested_change(effects), None);
     leader.handle_appended(Offset(10), Offset(11), false, None, &mut Vec::new());
     assert_eq!(leader.high_watermark(), Offset(11));
     let back = change(2, &[(1, -1), (2, 42)]);
@@ -228,12 +228,12 @@ fn nobody_waits_for_a_follower_that_may_not_join() {
 }
 
 #[test]
-fn who_left_while_it_had_everything_is_waited_for_only_if_it_takes_what_came_then() {
+fn a_follower_that_left_the_isr_is_ignored_until_it_reaches_the_new_log_end() {
     let mut leader = leader(&[1, 2, 3]);
     fetched(&mut leader, 2, 10, SECOND);
     fetched(&mut leader, 3, 10, SECOND);
     leader.handle_appended(Offset(10), Offset(12), false, None, &mut Vec::new());
-    // It had no space for those two.
+    // The follower had no disk space for those two records.
     leader.handle_assignment(assignment(2, &[1, 3]), Moment(SECOND), &mut Vec::new());
     fetched(&mut leader, 2, 10, SECOND + 1);
     fetched(&mut leader, 3, 12, SECOND + 1);

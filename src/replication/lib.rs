@@ -1,7 +1,8 @@
-//! Replication, deciding only: who may append, what is committed, who is in sync, who waits for what.
+//! The state machines of replication: write admission, the high watermark, the ISR and replica
+//! fetching. They do no I/O.
 //!
-//! `actors::partition` is the shell, and `actors::fetcher` that of [`fetcher`]. Architecture invariant: a replication factor of one is a
-//! special case of the data (an in-sync set of one), never of the code.
+//! `actors::partition` drives [`Partition`], and `actors::fetcher` drives [`fetcher::Fetcher`]. A
+//! replication factor of one has no code path of its own: it is an ISR of size one.
 
 #[cfg(test)]
 mod cluster_tests;

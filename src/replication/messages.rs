@@ -1,138 +1,135 @@
-//! What the machine of a partition is told, and what it answers.
+//! The inputs and outputs of the partition state machine.
 
 use std::time::Duration;
 
 use super::parked::Ticket;
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
-/// How many replicas must have a record before its producer is answered.
+/// The condition under which a write is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
-    /// `acks=0`: nobody waits.
+    /// `acks=0`: the producer expects no response.
     None,
-    /// `acks=1`: the leader.
+    /// `acks=1`: the leader has stored the records.
     Leader,
-    /// `acks=-1`: every replica in sync.
+    /// `acks=-1`: every ISR member has stored the records.
     All,
-    /// Nobody: the caller is answered as soon as the leader's log took the records, on disk or not.
-    /// For coordinators, which go on with them and wait for the commit themselves.
+    /// The leader's log has accepted the records, flushed or not. Used by coordinators, which
+    /// replay the records at that point and wait for the commit themselves.
     Appended,
 }
 
-/// The cluster's word on a partition, as its metadata has it.
+/// A partition's leader, replicas and ISR according to the cluster metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     /// The leader, or `BrokerId::NONE`.
     pub leader: BrokerId,
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with every change, also of the replicas in sync.
+    /// Increases with every change to the partition, including ISR changes.
     pub partition_epoch: i32,
     /// All replicas, the preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// The replicas in sync.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
 }
 
-/// What settings say about replication.
+/// The settings that affect replication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionConfig {
     /// `min.insync.replicas`.
     pub min_insync_replicas: usize,
-    /// `replica.lag.time.max.ms`: who has not been caught up for so long is not in sync.
+    /// `replica.lag.time.max.ms`: a follower that has not caught up for this long leaves the ISR.
     pub replica_lag_time_max: Duration,
 }
 
-/// Who reads, and so how far.
+/// The kind of reader, which determines how far it may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reader {
     /// A consumer, up to the high watermark.
     Consumer,
-    /// A consumer that reads committed transactions only, up to the last stable offset.
+    /// A `read_committed` consumer, up to the last stable offset.
     CommittedConsumer,
-    /// Another replica, or a tool that poses as one: up to the log's end.
+    /// Another replica, or a tool that poses as one, up to the log end offset.
     Replica,
 }
 
-/// What a broker is to a partition.
+/// The role of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It takes writes and serves reads.
+    /// Accepts writes and serves reads.
     Leader,
-    /// It copies from the leader, if there is one.
+    /// Replicates from the leader, if there is one.
     Follower,
 }
 
-/// What a broker is to a partition, and in which leader epoch.
+/// The role of a replica in a leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leadership {
-    /// Leader or follower.
     pub role: Role,
-    /// The epoch of the leader, whoever it is.
+    /// The partition's leader epoch, whichever broker leads.
     pub epoch: LeaderEpoch,
 }
 
-/// A producer who waits for its write.
+/// A write that waits for its acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WaitingWrite {
-    /// Who it is, for the shell.
+    /// Identifies the caller to the actor.
     pub ticket: Ticket,
-    /// What it waits for.
     pub acks: Acks,
-    /// When it is answered all the same.
+    /// When the write times out.
     pub deadline: Moment,
     /// The leader epoch in which the write was accepted.
     pub epoch: LeaderEpoch,
 }
 
-/// Another replica asks for records, and so tells that it has all before `offset`.
+/// A follower's fetch request for one partition. It also confirms all records before `offset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerFetch {
-    /// Who it is.
     pub follower: BrokerId,
-    /// The epoch in which that broker is registered, -1 when it does not say (KIP-903).
+    /// The follower's broker epoch, or -1 if the request has none (KIP-903).
     pub broker_epoch: i64,
-    /// The leader epoch it believes in, if it names one.
+    /// The leader epoch in the request, if it has one.
     pub current_epoch: Option<LeaderEpoch>,
-    /// Where its log ends.
+    /// The fetch offset, which is the follower's log end offset.
     pub offset: Offset,
-    /// Where its log begins.
+    /// The follower's log start offset.
     pub log_start: Offset,
-    /// The cluster has that run of it alive: the controller lets it join the replicas in sync.
+    /// Whether the follower is eligible for the ISR: the metadata shows this incarnation of its
+    /// broker as alive.
     pub may_join: bool,
 }
 
-/// Replicas in sync as the leader wants them, or without a replica that wants to leave, for the controller to decide about (KIP-497).
+/// A request to the controller to change the ISR (KIP-497). It comes from the leader, or from a
+/// replica that wants to leave the ISR.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IsrChange {
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch that the leader knows; the controller refuses another.
+    /// The partition epoch that the change is based on. The controller rejects a stale one.
     pub partition_epoch: i32,
-    /// The new replicas in sync with their broker epochs, -1 where none is known.
+    /// The proposed ISR with broker epochs, -1 where unknown.
     pub isr: Vec<(BrokerId, i64)>,
 }
 
-/// Why a write is refused before anything was stored.
+/// The reason why a write is rejected before it reaches the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AppendRefusal {
-    /// Another broker leads, or nobody does.
+    /// Another broker is the leader, or the partition has none.
     #[error("this broker does not lead the partition")]
     NotLeader,
-    /// `acks=all`, and fewer replicas are in sync than the topic demands.
+    /// The write has `acks=all`, and the ISR is smaller than `min.insync.replicas`.
     #[error("{in_sync} replicas are in sync, {required} are required")]
     NotEnoughReplicas {
-        /// How many are in sync.
+        /// The size of the ISR.
         in_sync: usize,
-        /// How many the topic requires.
+        /// The effective `min.insync.replicas`.
         required: usize,
     },
 }
 
-/// Why a read is refused.
+/// The reason why a read is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FetchRefusal {
-    /// Another broker leads, or nobody does.
+    /// Another broker is the leader, or the partition has none.
     #[error("this broker does not lead the partition")]
     NotLeader,
     /// The reader's leader epoch is older than this leader's.
@@ -143,35 +140,35 @@ pub enum FetchRefusal {
     UnknownEpoch(LeaderEpoch),
 }
 
-/// How a parked write ended.
+/// The outcome of a write that reached the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WriteOutcome {
-    /// As safe as was asked for.
+    /// The write meets the requested `acks`.
     #[error("stored")]
     Done,
-    /// Stored, and when the deadline came not yet as safe as was asked for: nobody knows.
-    #[error("not on enough replicas in time; whether it stays is not known")]
+    /// The deadline passed before the write met the requested `acks`. It may still be committed.
+    #[error("timed out waiting for replication; the write may or may not be committed")]
     TimedOut,
-    /// Stored here, but another broker leads now: nobody knows.
-    #[error("another broker leads now; whether it stays is not known")]
+    /// The leader changed after the local append. The write may still be committed.
+    #[error("the leader changed; the write may or may not be committed")]
     LeaderChanged,
-    /// Stored here, but the log has failed since, and others may have it: nobody knows.
-    #[error("the log has failed since; whether it stays is not known")]
+    /// The log failed after the local append. Other replicas may have the write.
+    #[error("the log failed after the append; the write may or may not be committed")]
     LogFailed,
-    /// Safe on every replica in sync, but those are fewer than the topic demands.
+    /// Every ISR member has the write, but the ISR is smaller than `min.insync.replicas`.
     #[error("stored, but on fewer replicas than min.insync.replicas")]
     TooFewReplicas,
 }
 
-/// What the shell has to do after a step.
+/// An action that the partition actor must take after a step of the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Answer this caller.
+    /// Respond to this caller.
     Answer(Ticket, WriteOutcome),
-    /// The high watermark moved to this offset: wake readers, tell listeners.
+    /// The high watermark advanced to this offset: wake delayed fetches and notify listeners.
     Committed(Offset),
-    /// The leader's log begins there: move the start of the follower's log.
+    /// Advance the follower's log start offset to follow the leader's.
     MoveLogStart(Offset),
-    /// Ask the controller for other replicas in sync, again and again until it answers.
+    /// Send this ISR change to the controller, and retry until it responds.
     AlterIsr(Box<IsrChange>),
 }

@@ -1,25 +1,27 @@
-//! Callers who wait for an offset: answered in order of it, or at their deadline.
+//! Delayed produce and DeleteRecords requests of one partition. Each completes when its offset is
+//! reached or its deadline passes, as in Kafka's purgatory.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use milena_wire::model::{Moment, Offset};
 
-/// A caller waiting for a write. The shell knows who it is; the machine only keeps the number.
+/// Identifies a delayed request. The actor maps it to the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What a caller waits for.
+/// The condition that completes a delayed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Need {
-    /// The leader itself has the record as safely as its flush policy demands.
+    /// The leader has stored the records up to this offset as its flush policy requires.
     Stored(Offset),
-    /// Every replica in sync has it.
+    /// The high watermark has reached this offset.
     Committed(Offset),
-    /// What is before it is deleted in every replica.
+    /// The log start offset of every live replica has reached this offset.
     Deleted(Offset),
 }
 
-/// Callers of one partition who wait. What writes need only ever rises, so each kind is a queue.
+/// The delayed requests of one partition. The offsets of writes only increase, so each kind of
+/// write is a FIFO queue.
 #[derive(Debug, Default)]
 pub(super) struct Parked {
     stored: VecDeque<(Offset, Ticket)>,
@@ -40,7 +42,7 @@ impl Parked {
         self.by_ticket.insert(ticket, deadline);
     }
 
-    /// Takes every caller whose need is met, in order.
+    /// Removes and returns the writes whose condition is met, in order.
     pub(super) fn release(&mut self, stored_end: Offset, committed_end: Offset) -> Vec<Ticket> {
         let mut released = Vec::new();
         release_queue(&mut self.stored, stored_end, &mut released);
@@ -49,22 +51,24 @@ impl Parked {
         released
     }
 
-    /// Whether anybody waits until records are deleted.
+    /// Whether a DeleteRecords request is waiting.
     pub(super) fn awaits_deletion(&self) -> bool {
         !self.deleted.is_empty()
     }
 
-    /// Takes those who wait until the records before their offset are deleted, and are.
+    /// Removes and returns the DeleteRecords requests whose offset `log_start` has reached.
     pub(super) fn release_deleted(&mut self, log_start: Offset) -> Vec<Ticket> {
-        let released = self
+        let mut released: Vec<Ticket> = self
             .deleted
-            .extract_if(.., |(offset, _)| *offset <= log_start);
-        let mut released: Vec<Ticket> = released.map(|(_, ticket)| ticket).collect();
+            .extract_if(.., |(offset, _)| *offset <= log_start)
+            .map(|(_, ticket)| ticket)
+            .collect();
         released.retain(|ticket| self.forget(*ticket));
         released
     }
 
-    /// Takes every caller whose deadline has come. Their queue entries are skipped when met.
+    /// Removes and returns the requests whose deadline has passed. Their queue entries stay, and
+    /// are skipped on release.
     pub(super) fn expire(&mut self, now: Moment) -> Vec<Ticket> {
         let mut expired = Vec::new();
         while let Some((&(deadline, ticket), _)) = self.deadlines.first_key_value() {
@@ -82,7 +86,7 @@ impl Parked {
         expired
     }
 
-    /// Takes everybody.
+    /// Removes and returns all requests.
     pub(super) fn drain(&mut self) -> Vec<Ticket> {
         self.stored.clear();
         self.committed.clear();

@@ -1,10 +1,13 @@
-//! One partition replica: its role, its high watermark and who waits.
+//! The state machine of one partition replica: its role, its high watermark and its delayed
+//! requests.
 //!
-//! Called by `actors::partition` alone. Invariants: the high watermark never moves back while this
-//! broker leads, and never passes what every replica in sync has stored; a caller who was parked is
-//! answered exactly once. Source: Kafka's `Partition`, KIP-101, KIP-320, KIP-966.
+//! Driven only by `actors::partition`. Invariants: while this broker leads, the high watermark
+//! never moves back and never passes the stored end offset of an ISR member; each delayed request
+//! gets exactly one response.
+//!
+//! Source: Kafka's `Partition`, KIP-101, KIP-320, KIP-966.
 
-use super::follower::Told;
+use super::follower::LeaderOffsets;
 use super::leader::Followers;
 use super::messages::{
     Acks, AppendRefusal, Assignment, Effect, FetchRefusal, FollowerFetch, IsrChange, Leadership,
@@ -14,7 +17,8 @@ use super::parked::{Need, Parked, Ticket};
 use super::transactions::Transactions;
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
-/// The machine.
+/// The replication state of one replica. Its `handle_*` methods take an event and push the
+/// resulting [`Effect`]s.
 #[derive(Debug)]
 pub struct Partition {
     broker: BrokerId,
@@ -22,22 +26,22 @@ pub struct Partition {
     config: PartitionConfig,
     high_watermark: Offset,
     log_end: Offset,
-    /// While a flush is owed: from where on, and up to where, the log's own copy does not count.
+    /// The offset range that must be flushed before the local copy counts as stored.
     unflushed: Option<(Offset, Offset)>,
     transactions: Transactions,
-    /// Of a leader.
+    /// `Some` while this broker is the leader.
     followers: Option<Followers>,
-    /// Of a leader: the epoch since which no other broker's records came into its log.
+    /// On a leader: the first epoch of its uninterrupted leadership.
     leads_since: LeaderEpoch,
-    /// Of a follower.
-    told: Told,
-    /// The partition epoch in which this replica asked to be out of sync.
-    left_in: Option<i32>,
+    /// On a follower: the offsets that the leader last reported.
+    leader_offsets: LeaderOffsets,
+    /// The partition epoch in which this replica requested to leave the ISR.
+    leave_requested_in: Option<i32>,
     parked: Parked,
 }
 
 impl Partition {
-    /// A replica on `broker`, as loaded from its log: the end, and the high watermark last known.
+    /// Creates the replica on `broker` from its log's last known high watermark and log end offset.
     pub fn new(
         broker: BrokerId,
         assignment: Assignment,
@@ -47,7 +51,7 @@ impl Partition {
     ) -> Partition {
         let followers = (assignment.leader == broker).then(|| {
             let mut followers = Followers::new(&assignment, log_end, now);
-            // Nothing is on its way into a log that was just opened.
+            // A log that was just opened has no queued follower appends or truncations.
             followers.begin(log_end);
             followers
         });
@@ -61,8 +65,8 @@ impl Partition {
             unflushed: None,
             transactions: Transactions::default(),
             followers,
-            told: Told::default(),
-            left_in: None,
+            leader_offsets: LeaderOffsets::default(),
+            leave_requested_in: None,
             parked: Parked::default(),
         };
         partition.advance(&mut Vec::new());
@@ -79,7 +83,7 @@ impl Partition {
         self.assignment.isr.len() < self.effective_min_isr()
     }
 
-    /// What this broker is to the partition now.
+    /// The current role and leader epoch.
     pub fn leadership(&self) -> Leadership {
         let role = match self.followers {
             Some(_) => Role::Leader,
@@ -91,39 +95,36 @@ impl Partition {
         }
     }
 
-    /// The epoch of the leader this replica knows of.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.assignment.leader_epoch
     }
 
-    /// The leader this replica knows of.
     pub fn leader(&self) -> BrokerId {
         self.assignment.leader
     }
 
-    /// Up to where records are committed: the first offset that is not.
+    /// The first offset that is not committed.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Up to where no transaction is open: the first offset of the earliest one whose end is not
-    /// committed, or the high watermark.
+    /// The first offset of the earliest transaction whose marker is not committed, or else the high
+    /// watermark.
     pub fn last_stable_offset(&self) -> Offset {
         self.transactions.last_stable_offset(self.high_watermark)
     }
 
-    /// Up to where the log reaches, committed or not.
     pub fn log_end_offset(&self) -> Offset {
         self.log_end
     }
 
-    /// Up to where the log is as safe as its flush policy demands.
+    /// The offset up to which the log satisfies its flush policy.
     pub fn stored_end_offset(&self) -> Offset {
         self.unflushed.map_or(self.log_end, |(from, _)| from)
     }
 
-    /// Judges a write before it reaches the log; the epoch is the one to write it under.
-    /// `current_epoch` is the one the writer believes in, if it names one.
+    /// Checks a write before it reaches the log, and returns the leader epoch to append it in.
+    /// `current_epoch` is the leader epoch that the writer expects, if any.
     pub fn handle_append(
         &self,
         acks: Acks,
@@ -131,16 +132,19 @@ impl Partition {
     ) -> Result<LeaderEpoch, AppendRefusal> {
         self.check_leader(current_epoch)
             .map_err(|_| AppendRefusal::NotLeader)?;
-        let (in_sync, required) = (self.assignment.isr.len(), self.effective_min_isr());
+        let in_sync = self.assignment.isr.len();
+        let required = self.effective_min_isr();
         if acks == Acks::All && in_sync < required {
             return Err(AppendRefusal::NotEnoughReplicas { in_sync, required });
         }
         Ok(self.assignment.leader_epoch)
     }
 
-    /// The log took records up to (not including) `end`, from a producer or from the leader.
-    /// `flush_owed` when the topic's flush policy wants them on disk before they count. The caller is
-    /// answered by an effect, now or later; a duplicate waits for its original in the same way.
+    /// Records that the log has appended `start..end`, from a producer or from the leader.
+    ///
+    /// `flush_owed` is set if the topic's flush policy requires a flush before the records count as
+    /// stored. The response to `caller` is an effect of this call or of a later one. A duplicate
+    /// batch waits for its original in the same way.
     pub fn handle_appended(
         &mut self,
         start: Offset,
@@ -164,8 +168,8 @@ impl Partition {
         else {
             return;
         };
-        if !self.keeps(acks, epoch) {
-            // Others who waited in that epoch were told the same when it ended.
+        if !self.retains_write(acks, epoch) {
+            // The delayed writes of that epoch got the same response when it ended.
             return effects.push(Effect::Answer(ticket, WriteOutcome::LeaderChanged));
         }
         let (need, reached) = match acks {
@@ -181,17 +185,17 @@ impl Partition {
         }
     }
 
-    /// Whether a write that was accepted in this epoch stays in the log. A coordinator goes on in its own
-    /// epoch only.
-    fn keeps(&self, acks: Acks, epoch: LeaderEpoch) -> bool {
+    /// Whether a write that was accepted in `epoch` is certain to stay in the log. A coordinator's
+    /// write is valid only in its own epoch.
+    fn retains_write(&self, acks: Acks, epoch: LeaderEpoch) -> bool {
         match acks {
             Acks::Appended => self.check_leader(Some(epoch)).is_ok(),
             _ => self.followers.is_some() && epoch >= self.leads_since,
         }
     }
 
-    /// The leader's log begins there now, or later, as somebody wants it who is answered by an effect when
-    /// the logs of its followers do, too (KIP-107).
+    /// Delays a DeleteRecords request that the leader's log has applied until the log start offsets
+    /// of the live followers reach `before` too (KIP-107).
     pub fn handle_records_deleted(
         &mut self,
         before: Offset,
@@ -206,10 +210,10 @@ impl Partition {
         self.release_deleted(effects);
     }
 
-    /// Nobody is to wait for followers whose brokers do not run, until they fetch again.
+    /// Stops waiting for followers outside the ISR whose brokers are down, until they fetch again.
     pub fn handle_brokers_gone(&mut self, is_gone: impl Fn(BrokerId) -> bool) {
         if let Some(followers) = &mut self.followers {
-            followers.note_gone(|id| !self.assignment.isr.contains(&id) && is_gone(id));
+            followers.mark_inactive(|id| !self.assignment.isr.contains(&id) && is_gone(id));
         }
     }
 
@@ -220,17 +224,21 @@ impl Partition {
             .filter(|_| self.parked.awaits_deletion())
         {
             let released = self.parked.release_deleted(followers.log_start());
-            let answers = released.into_iter();
-            effects.extend(answers.map(|ticket| Effect::Answer(ticket, WriteOutcome::Done)));
+            effects.extend(
+                released
+                    .into_iter()
+                    .map(|ticket| Effect::Answer(ticket, WriteOutcome::Done)),
+            );
         }
     }
 
-    /// Transactions began or ended in the log. To be told before the batch that did it.
+    /// Updates the open and ended transactions. Call this before reporting the batch that changed
+    /// them.
     pub fn handle_transactions(&mut self, transactions: Transactions) {
         self.transactions = transactions;
     }
 
-    /// The log is on disk up to (not including) `end`.
+    /// Records that the log is flushed up to `end`, exclusive.
     pub fn handle_flushed(&mut self, end: Offset, effects: &mut Vec<Effect>) {
         self.unflushed = match self.unflushed {
             Some((from, owed)) if end < owed => Some((from.max(end), owed)),
@@ -239,8 +247,8 @@ impl Partition {
         self.advance(effects);
     }
 
-    /// The log is led in this epoch now, behind all that it was asked as a follower, and ends there.
-    /// Nothing is committed before.
+    /// Records that the log has finished its queued follower operations and switched to leader
+    /// `epoch` at offset `end`. The high watermark does not advance before this.
     pub fn handle_led(&mut self, epoch: LeaderEpoch, end: Offset, effects: &mut Vec<Effect>) {
         if epoch != self.assignment.leader_epoch {
             return;
@@ -251,21 +259,24 @@ impl Partition {
         }
     }
 
-    /// Whether this broker leads, and its log holds all that came from leaders before.
+    /// Whether this broker is the leader and its log has switched to the current epoch.
     pub fn is_led(&self) -> bool {
         self.followers.as_ref().is_some_and(Followers::has_begun)
     }
 
-    /// Whether another replica may fetch: one of the partition's, which knows the leader epoch.
+    /// Checks that a fetch comes from an assigned replica with a matching leader epoch.
     ///
     /// # Errors
-    /// As of Kafka for a stranger: who names the right epoch may be known a moment later.
+    /// As in Kafka, an unknown replica that sends the current epoch gets the retriable
+    /// `UnknownEpoch`, because its assignment may arrive shortly.
     pub fn check_follower(&self, fetch: &FollowerFetch) -> Result<(), FetchRefusal> {
         self.check_leader(fetch.current_epoch)?;
-        // Before the log is led in this epoch it may still be cut back.
-        let followers = self.followers.as_ref();
-        let followers = followers.filter(|followers| followers.has_begun());
-        match followers.and_then(|followers| followers.knows(fetch)) {
+        // The log may still be truncated until it has switched to this epoch.
+        let followers = self
+            .followers
+            .as_ref()
+            .filter(|followers| followers.has_begun());
+        match followers.and_then(|followers| followers.is_current_broker_epoch(fetch)) {
             Some(true) => Ok(()),
             None if fetch.current_epoch.is_some() => {
                 Err(FetchRefusal::UnknownEpoch(self.assignment.leader_epoch))
@@ -274,8 +285,7 @@ impl Partition {
         }
     }
 
-    /// A follower's fetch tells how far its log reaches. To be told only when both logs are the same
-    /// up to there.
+    /// Records a follower's progress. Call this only if its log does not diverge from the leader's.
     pub fn handle_follower_fetched(
         &mut self,
         fetch: &FollowerFetch,
@@ -286,40 +296,42 @@ impl Partition {
             return;
         }
         if let Some(followers) = &mut self.followers {
-            followers.note(fetch, self.log_end, now);
+            followers.record_fetch(fetch, self.log_end, now);
             self.advance(effects);
-            self.change_isr(effects);
+            self.maybe_change_isr(effects);
         }
     }
 
-    /// A follower that had all there was still waits for more, as it said at that moment. To be told
-    /// before more is appended: only from then on it can be late.
+    /// Records that a caught-up follower was still waiting for records at time `at`. Call this
+    /// before the next append, because only that can make the follower lag.
     pub fn handle_follower_waits(&mut self, follower: BrokerId, at: Moment) {
         if let Some(followers) = &mut self.followers {
-            followers.note_waiting(follower, self.log_end, at);
+            followers.record_waiting(follower, self.log_end, at);
         }
     }
 
-    /// Whether a follower has asked for the same records so often that something may be wrong with them.
-    /// It is counted anew then.
+    /// Whether a follower has refetched the same batches so often that they may be corrupt. Resets
+    /// the count if so.
     pub fn take_refusals(&mut self, follower: BrokerId) -> bool {
-        let followers = self.followers.as_mut();
-        followers.is_some_and(|followers| followers.take_refusals(follower))
+        self.followers
+            .as_mut()
+            .is_some_and(|followers| followers.take_refusals(follower))
     }
 
-    /// Whether the cluster has this replica among those in sync.
+    /// Whether `replica` is in the ISR.
     pub fn is_in_sync(&self, replica: BrokerId) -> bool {
         self.assignment.isr.contains(&replica)
     }
 
-    /// Whether another broker has all that is committed.
+    /// Whether the ISR contains another broker.
     pub fn has_others_in_sync(&self) -> bool {
         self.assignment.isr.iter().any(|id| *id != self.broker)
     }
 
-    /// The controller refused what [`Effect::AlterIsr`] asked at this partition epoch, which is still
-    /// the newest. Not to be told when it knows a newer one, or did not answer: then the change may be
-    /// in force, and counts until the next assignment.
+    /// Handles the controller's rejection of the [`Effect::AlterIsr`] for `partition_epoch`.
+    ///
+    /// Do not call this if the controller has a newer partition epoch or did not respond. The
+    /// change may then be in effect, and must stay pending until the next assignment.
     pub fn handle_isr_refused(
         &mut self,
         partition_epoch: i32,
@@ -327,24 +339,25 @@ impl Partition {
         effects: &mut Vec<Effect>,
     ) {
         if let Some(followers) = &mut self.followers {
-            followers.refused(partition_epoch, now);
+            followers.handle_isr_rejected(partition_epoch, now);
             self.advance(effects);
         }
     }
 
-    /// There is no space for records here: others in sync go on without this replica, whoever leads. The
-    /// controller judges whether they can, and is asked once for each of its words on the partition.
+    /// Requests removal from the ISR because the local disk is full, so that the other members can
+    /// continue without this replica. Applies to leaders and followers. The controller decides, and
+    /// gets at most one request per partition epoch.
     pub fn handle_no_space(&mut self, effects: &mut Vec<Effect>) {
         let Assignment {
             leader_epoch,
             partition_epoch,
             ..
         } = self.assignment;
-        let is_asked = self.left_in == Some(partition_epoch);
-        if is_asked || !self.is_in_sync(self.broker) || !self.has_others_in_sync() {
+        let is_requested = self.leave_requested_in == Some(partition_epoch);
+        if is_requested || !self.is_in_sync(self.broker) || !self.has_others_in_sync() {
             return;
         }
-        self.left_in = Some(partition_epoch);
+        self.leave_requested_in = Some(partition_epoch);
         let others = self.assignment.isr.iter().filter(|id| **id != self.broker);
         effects.push(Effect::AlterIsr(Box::new(IsrChange {
             leader_epoch,
@@ -353,8 +366,8 @@ impl Partition {
         })));
     }
 
-    /// The leader's answer to a follower's fetch says up to where records are committed, and where its
-    /// log begins. To be told before the records that came with it are appended.
+    /// Applies the high watermark and log start offset of the leader's fetch response. Call this
+    /// before appending the records of that response.
     pub fn handle_leader_told(
         &mut self,
         epoch: LeaderEpoch,
@@ -363,13 +376,13 @@ impl Partition {
         effects: &mut Vec<Effect>,
     ) {
         if self.followers.is_none() && epoch == self.assignment.leader_epoch {
-            self.told.high_watermark = high_watermark;
-            self.told.log_start = log_start;
+            self.leader_offsets.high_watermark = high_watermark;
+            self.leader_offsets.log_start = log_start;
             self.advance(effects);
         }
     }
 
-    /// A follower's log was cut back, or emptied, and ends there.
+    /// Records that a follower's log was truncated or reset, and now ends at `end`.
     pub fn handle_truncated(&mut self, end: Offset) {
         assert!(
             !self.is_led(),
@@ -383,8 +396,9 @@ impl Partition {
 
     /// Applies the assignment and the topic configuration of one metadata image in a single step.
     ///
-    /// An image can cover several changes. Applied one after the other, its parts could form a state that never existed in
-    /// the cluster: a deposed leader would commit records under a `min.insync.replicas` that was lowered later.
+    /// An image can cover several changes. Applied one after the other, its parts could form a
+    /// state that never existed in the cluster: a deposed leader would commit records under a
+    /// `min.insync.replicas` that was lowered later.
     pub fn handle_metadata(
         &mut self,
         assignment: Assignment,
@@ -418,25 +432,28 @@ impl Partition {
             assignment.leader == before.leader && assignment.leader_epoch == before.leader_epoch;
         if same_leadership {
             if let Some(followers) = &mut self.followers {
-                followers.adapt(Some(&before), assignment, self.log_end, now);
+                followers.update_assignment(Some(&before), assignment, self.log_end, now);
             }
         } else {
             let led = self.followers.is_some();
             let leads = assignment.leader == self.broker;
             self.followers = leads.then(|| Followers::new(assignment, self.log_end, now));
-            self.told = Told::default();
-            // Who leads on keeps what it has, and whoever waits for that waits on.
+            self.leader_offsets = LeaderOffsets::default();
+            // A broker that remains the leader keeps its records, so its delayed requests keep
+            // waiting.
             if !(led && leads) {
                 self.leads_since = self.assignment.leader_epoch;
-                let parked = self.parked.drain().into_iter();
-                let answers =
-                    parked.map(|ticket| Effect::Answer(ticket, WriteOutcome::LeaderChanged));
-                effects.extend(answers);
+                let responses = self
+                    .parked
+                    .drain()
+                    .into_iter()
+                    .map(|ticket| Effect::Answer(ticket, WriteOutcome::LeaderChanged));
+                effects.extend(responses);
             }
         }
     }
 
-    /// Answers callers whose deadline has come, and has followers leave the replicas in sync that lag.
+    /// Expires delayed requests, and requests the removal of lagging followers from the ISR.
     pub fn handle_timeout(&mut self, now: Moment, effects: &mut Vec<Effect>) {
         let expired = self.parked.expire(now);
         effects.extend(
@@ -447,24 +464,25 @@ impl Partition {
         if let Some(followers) = &mut self.followers
             && !followers.is_empty()
         {
-            followers.note_time(now);
+            followers.advance_time(now);
             self.advance(effects);
-            self.change_isr(effects);
+            self.maybe_change_isr(effects);
         }
     }
 
     /// When [`Self::handle_timeout`] is due.
     pub fn next_timeout(&self) -> Option<Moment> {
         let lag_max = self.config.replica_lag_time_max;
-        let followers = self.followers.as_ref();
-        let lags =
-            followers.and_then(|each| each.next_timeout(&self.assignment, self.log_end, lag_max));
+        let lags = self
+            .followers
+            .as_ref()
+            .and_then(|each| each.next_timeout(&self.assignment, self.log_end, lag_max));
         self.parked.next_deadline().into_iter().chain(lags).min()
     }
 
-    /// How far this reader may read: the first offset it must not see.
+    /// Returns the first offset that `reader` must not see on the leader.
     ///
-    /// `current_epoch` is the leader epoch the reader believes in, if it names one (KIP-320).
+    /// `current_epoch` is the leader epoch in the request, if it has one (KIP-320).
     pub fn read_bound(
         &self,
         reader: Reader,
@@ -474,17 +492,18 @@ impl Partition {
         Ok(self.bound_of(reader))
     }
 
-    /// The same for a reader who is content with any replica (KIP-392). One that is not in sync may never get more, and
-    /// sends him back to the leader.
+    /// Like [`Self::read_bound`], for a reader that may fetch from a follower (KIP-392). A replica
+    /// outside the ISR may never advance, so it redirects the reader to the leader.
     pub fn read_bound_anywhere(
         &self,
         reader: Reader,
         current_epoch: Option<LeaderEpoch>,
     ) -> Result<Offset, FetchRefusal> {
         self.check_epoch(current_epoch)?;
-        match self.is_in_sync(self.broker) {
-            true => Ok(self.bound_of(reader)),
-            false => Err(FetchRefusal::NotLeader),
+        if self.is_in_sync(self.broker) {
+            Ok(self.bound_of(reader))
+        } else {
+            Err(FetchRefusal::NotLeader)
         }
     }
 
@@ -496,25 +515,28 @@ impl Partition {
         }
     }
 
-    /// Which of these replicas a consumer at this offset is best sent to: one in sync that has it, and of
-    /// those the one with most.
+    /// Selects the preferred read replica: the candidate in the ISR that contains `offset` and has
+    /// the highest log end offset.
     pub fn nearest(&self, candidates: &[BrokerId], offset: Offset) -> Option<BrokerId> {
         let in_sync = candidates.iter().filter(|id| self.is_in_sync(**id));
         self.followers.as_ref()?.furthest(in_sync, offset)
     }
 
-    /// Whether this leader does not know yet which of the records it found are committed: then nobody can
-    /// be told where they end.
+    /// Whether this is a new leader whose high watermark has not reached the start of its epoch.
+    /// Until then it may be stale, and must not be reported as the latest offset.
     pub fn is_settling(&self) -> bool {
-        let followers = self.followers.as_ref();
-        followers.is_some_and(|followers| !followers.has_settled(self.high_watermark))
+        self.followers
+            .as_ref()
+            .is_some_and(|followers| !followers.has_settled(self.high_watermark))
     }
 
-    /// Whether this broker leads, in the epoch the caller believes in, if it names one.
+    /// Checks that this broker is the leader, and that `current_epoch` matches if it is given.
     pub fn check_leader(&self, current_epoch: Option<LeaderEpoch>) -> Result<(), FetchRefusal> {
         self.check_epoch(current_epoch)?;
-        let leads = self.followers.is_some();
-        leads.then_some(()).ok_or(FetchRefusal::NotLeader)
+        if self.followers.is_none() {
+            return Err(FetchRefusal::NotLeader);
+        }
+        Ok(())
     }
 
     /// Compares the leader epoch of a request, if it has one, with this replica's.
@@ -530,7 +552,7 @@ impl Partition {
         }
     }
 
-    /// Kafka's `effectiveMinIsr`: a topic with one replica accepts `acks=all` whatever the key says.
+    /// Kafka's `effectiveMinIsr`: `min.insync.replicas`, capped at the number of replicas.
     fn effective_min_isr(&self) -> usize {
         self.config
             .min_insync_replicas
@@ -544,12 +566,12 @@ impl Partition {
         WriteOutcome::Done
     }
 
-    /// Up to where records are committed, as far as is known here.
+    /// Returns the offset to which the high watermark may advance.
     fn committed_end(&self) -> Offset {
         let Some(followers) = &self.followers else {
-            return self.told.high_watermark.min(self.log_end);
+            return self.leader_offsets.high_watermark.min(self.log_end);
         };
-        // Kafka's strict minimum (KIP-966): below it nothing more is committed.
+        // Strict min ISR (KIP-966): the high watermark does not advance below the minimum.
         if self.is_below_min_isr() || !followers.has_begun() {
             return self.high_watermark;
         }
@@ -557,7 +579,8 @@ impl Partition {
         followers.committed_end(&self.assignment, self.stored_end_offset(), lag_max)
     }
 
-    /// Raises the high watermark as far as can be, and releases who waited.
+    /// Advances the high watermark as far as possible, and completes the delayed requests that are
+    /// satisfied.
     fn advance(&mut self, effects: &mut Vec<Effect>) {
         let committed_end = self.committed_end();
         if committed_end > self.high_watermark {
@@ -576,7 +599,9 @@ impl Partition {
             effects.push(Effect::Committed(committed_end));
         }
         if self.followers.is_none() {
-            let log_start = self.told.log_start_to_move_to(self.high_watermark);
+            let log_start = self
+                .leader_offsets
+                .log_start_to_move_to(self.high_watermark);
             effects.extend(log_start.map(Effect::MoveLogStart));
         }
         if self.parked.is_empty() {
@@ -592,12 +617,12 @@ impl Partition {
         self.release_deleted(effects);
     }
 
-    /// Asks for other replicas in sync when a follower lags, or has caught up.
-    fn change_isr(&mut self, effects: &mut Vec<Effect>) {
+    /// Requests an ISR change if a follower lags or has caught up.
+    fn maybe_change_isr(&mut self, effects: &mut Vec<Effect>) {
         let ends = (self.high_watermark, self.log_end);
         if let Some(followers) = &mut self.followers {
             let lag_max = self.config.replica_lag_time_max;
-            let change = followers.change(&self.assignment, ends, lag_max);
+            let change = followers.propose_isr_change(&self.assignment, ends, lag_max);
             effects.extend(change.map(|change| Effect::AlterIsr(Box::new(change))));
         }
     }

@@ -36,7 +36,7 @@ fn three(isr: &[i32]) -> Partition {
     Partition::new(ME, assignment(5, isr), CONFIG, ends, Moment(0))
 }
 
-/// A follower fetches from this offset on; what came of it, but for changes of the replicas in sync.
+/// Delivers a follower's fetch and returns its effects, except for ISR changes.
 fn fetched(partition: &mut Partition, follower: i32, offset: i64) -> Vec<Effect> {
     let mut effects = fetched_at(partition, follower, offset, 0);
     effects.retain(|effect| !matches!(effect, Effect::AlterIsr(_)));
@@ -80,7 +80,7 @@ fn append(partition: &mut Partition, range: (i64, i64), acks: Acks, ticket: u64)
 }
 
 #[test]
-fn a_single_replica_answers_acks_all_at_once_whatever_min_insync_replicas_says() {
+fn a_single_replica_acknowledges_acks_all_regardless_of_min_insync_replicas() {
     let mut partition = alone();
     assert_eq!(partition.handle_append(Acks::All, None), Ok(LeaderEpoch(5)));
     assert_eq!(
@@ -130,13 +130,13 @@ fn too_few_in_sync_replicas_refuse_acks_all_before_anything_is_stored() {
 }
 
 #[test]
-fn nothing_more_is_committed_while_fewer_are_in_sync_than_the_topic_demands() {
+fn the_high_watermark_does_not_advance_below_min_isr() {
     let mut partition = three(&[1]);
     let mut effects = Vec::new();
     let caller = waiting(7, Acks::Leader, LATER);
     partition.handle_appended(Offset(0), Offset(5), false, caller, &mut effects);
     let answer = |ticket| Effect::Answer(Ticket(ticket), WriteOutcome::Done);
-    assert_eq!(effects, [answer(7)], "the leader has it, as was asked");
+    assert_eq!(effects, [answer(7)], "acks=1 needs only the leader");
     assert_eq!(fetched(&mut partition, 2, 5), []);
     let bound = partition.read_bound(Reader::Consumer, None);
     assert_eq!(bound, Ok(Offset(0)));
@@ -150,7 +150,7 @@ fn nothing_more_is_committed_while_fewer_are_in_sync_than_the_topic_demands() {
 }
 
 #[test]
-fn an_owed_flush_holds_back_both_the_answer_and_the_high_watermark() {
+fn a_pending_flush_delays_the_response_and_the_high_watermark() {
     let mut partition = alone();
     let mut effects = Vec::new();
     let caller = |ticket| waiting(ticket, Acks::Leader, LATER);
@@ -177,7 +177,7 @@ fn an_owed_flush_holds_back_both_the_answer_and_the_high_watermark() {
 }
 
 #[test]
-fn a_deadline_answers_once_and_the_later_commit_says_nothing() {
+fn a_timed_out_write_gets_no_second_response_on_commit() {
     let mut partition = three(&[1, 2]);
     append(&mut partition, (0, 1), Acks::All, 7);
     assert_eq!(partition.next_timeout(), Some(LATER));
@@ -193,7 +193,7 @@ fn a_deadline_answers_once_and_the_later_commit_says_nothing() {
 }
 
 #[test]
-fn a_change_of_leader_answers_everyone_who_waits() {
+fn a_leader_change_fails_all_delayed_writes() {
     let mut partition = three(&[1, 2]);
     append(&mut partition, (0, 1), Acks::All, 7);
     let mut effects = Vec::new();
@@ -213,13 +213,13 @@ fn a_change_of_leader_answers_everyone_who_waits() {
 }
 
 #[test]
-fn who_waits_for_a_leader_that_leads_on_in_another_epoch_waits_on() {
+fn delayed_writes_survive_an_epoch_bump_with_the_same_leader() {
     let mut partition = three(&[1, 2]);
     assert_eq!(append(&mut partition, (0, 1), Acks::All, 1), []);
     let mut effects = Vec::new();
     partition.handle_assignment(assignment(6, &[1, 2]), Moment(0), &mut effects);
     assert_eq!(effects, []);
-    // Accepted in the epoch before, and told by the log only now.
+    // Accepted in the previous epoch, but reported by the log only now.
     assert_eq!(append(&mut partition, (1, 2), Acks::All, 2), []);
     let done = |ticket| Effect::Answer(Ticket(ticket), WriteOutcome::Done);
     assert_eq!(append(&mut partition, (2, 3), Acks::Leader, 3), [done(3)]);
@@ -230,7 +230,7 @@ fn who_waits_for_a_leader_that_leads_on_in_another_epoch_waits_on() {
 }
 
 #[test]
-fn who_was_accepted_before_another_broker_led_is_told_that_the_leader_changed() {
+fn a_write_accepted_before_another_broker_led_fails_with_leader_changed() {
     let mut partition = three(&[1, 2]);
     let theirs = Assignment {
         leader: BrokerId(2),
@@ -256,7 +256,7 @@ fn who_was_accepted_before_another_broker_led_is_told_that_the_leader_changed() 
 }
 
 #[test]
-fn epochs_older_and_newer_than_the_leaders_are_told_apart() {
+fn older_epochs_are_fenced_and_newer_epochs_are_unknown() {
     let partition = three(&[1, 2, 3]);
     let bound = |epoch| partition.read_bound(Reader::Replica, epoch);
     assert_eq!(
@@ -293,15 +293,19 @@ fn a_transaction_holds_committed_readers_back_until_its_marker_is_committed() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Random writes, follower progress, flushes and timeouts: the high watermark only rises, stays
-    /// within what every in-sync replica stored, and each caller is answered exactly once.
+    /// Under random writes, follower progress, flushes and timeouts, the high watermark is
+    /// monotonic and never passes an ISR member, and each write gets exactly one response.
     #[test]
-    fn the_high_watermark_is_monotonic_and_nobody_is_answered_twice(
+    fn the_high_watermark_is_monotonic_and_each_write_gets_one_response(
         steps in prop::collection::vec((0u8..5, 1i64..5), 1..80),
     ) {
         let mut partition = three(&[1, 2]);
-        let (mut end, mut flushed, mut follower, mut now) = (0i64, 0i64, 0i64, 0u64);
-        let (mut tickets, mut answered) = (0u64, std::collections::BTreeSet::new());
+        let mut end = 0i64;
+        let mut flushed = 0i64;
+        let mut follower = 0i64;
+        let mut now = 0u64;
+        let mut tickets = 0u64;
+        let mut answered = std::collections::BTreeSet::new();
         for (step, amount) in steps {
             let mut effects = Vec::new();
             let before = partition.high_watermark();
@@ -310,7 +314,8 @@ proptest! {
                     let acks = if amount % 2 == 0 { Acks::All } else { Acks::Leader };
                     let caller = waiting(tickets, acks, Moment(now + 10));
                     tickets += 1;
-                    let (start, owed) = (Offset(end), step == 1);
+                    let start = Offset(end);
+                    let owed = step == 1;
                     end += amount;
                     if !owed && flushed == start.0 { flushed = end; }
                     partition.handle_appended(start, Offset(end), owed, caller, &mut effects);
@@ -345,7 +350,7 @@ proptest! {
 }
 
 #[test]
-fn who_has_no_space_asks_once_to_leave_those_in_sync_whoever_leads() {
+fn a_replica_with_a_full_disk_requests_once_to_leave_the_isr() {
     let no_space = |partition: &mut Partition| {
         let mut effects = Vec::new();
         partition.handle_no_space(&mut effects);
@@ -369,5 +374,5 @@ fn who_has_no_space_asks_once_to_leave_those_in_sync_whoever_leads() {
     assert_eq!(no_space(&mut partition), leaves(6, &[3]));
     partition.handle_assignment(assignment(7, &[2, 3]), Moment(0), &mut Vec::new());
     assert_eq!(no_space(&mut partition), [], "it has left");
-    assert_eq!(no_space(&mut alone()), [], "nobody else has the records");
+    assert_eq!(no_space(&mut alone()), [], "it is the only replica");
 }

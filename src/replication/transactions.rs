@@ -1,35 +1,35 @@
-//! The transactions that keep readers of committed data back.
+//! Computes the last stable offset from a partition's transactions.
 //!
-//! The log tells of them whenever one begins or ends. Invariant: a transaction holds readers back
-//! until its marker is below the high watermark (`ProducerStateManager.firstUnstableOffset`).
+//! The log reports them whenever one begins or ends. Invariant: a transaction blocks
+//! `read_committed` consumers until its marker is below the high watermark (Kafka's
+//! `ProducerStateManager.firstUnstableOffset`).
 
 use milena_wire::model::Offset;
 
 /// A transaction whose marker is in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndedTransaction {
-    /// Its first record.
     pub first_offset: Offset,
-    /// Its marker.
+    /// The offset of the commit or abort marker.
     pub marker: Offset,
 }
 
-/// See the module.
+/// The transactions that can hold back the last stable offset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transactions {
-    /// Where the oldest open one begins.
+    /// The first offset of the oldest open transaction.
     pub first_open: Option<Offset>,
-    /// Those that ended, at least all whose markers are not committed.
+    /// Ended transactions, including at least all whose markers are not committed yet.
     pub ended: Vec<EndedTransaction>,
 }
 
 impl Transactions {
-    /// The first offset of a transaction of which readers must not know the end yet, or the high
+    /// Returns the first offset of the earliest open or uncommitted transaction, or else the high
     /// watermark.
     pub(super) fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
-        let ended = self.ended.iter();
-        let unstable = ended.filter(|ended| ended.marker >= high_watermark);
-        unstable
+        self.ended
+            .iter()
+            .filter(|ended| ended.marker >= high_watermark)
             .map(|ended| ended.first_offset)
             .chain(self.first_open)
             .fold(high_watermark, Offset::min)

@@ -1,8 +1,8 @@
-//! What the cleaner shows (Kafka's `LogCleaner` and `LogCleanerManager` beans, of all directories
-//! together).
+//! Log cleaner metrics, summed over all log directories (Kafka's `LogCleaner` and
+//! `LogCleanerManager` MBeans).
 //!
-//! Part of [`Metrics`](super::metrics::Metrics). Invariant: a log that is not cleaned although it
-//! should be can be seen here, and stays to be seen until it is cleaned.
+//! Part of [`Metrics`](super::metrics::Metrics). A log that should be cleaned but cannot be stays
+//! visible here until it is cleaned.
 
 use std::sync::atomic::AtomicU64;
 
@@ -10,34 +10,34 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// See the module. Clones count together.
+/// The log cleaner's metrics. Clones share their values.
 #[derive(Debug, Clone, Default)]
 pub struct CleanerMetrics {
-    /// `uncleanable-partitions-count`: logs whose last cleaning failed. They are tried again.
+    /// `uncleanable-partitions-count`: logs whose last cleaning failed. They are retried.
     pub uncleanable_partitions: Gauge,
-    /// `uncleanable-bytes`: what could be cleaned of them.
+    /// `uncleanable-bytes`: the cleanable bytes in those logs.
     pub uncleanable_bytes: Gauge,
-    /// `max-dirty-percent`: of the dirtiest log.
+    /// `max-dirty-percent`: the highest dirty ratio of any log.
     pub max_dirty_percent: Gauge,
-    /// `time-since-last-run-ms`, as the wall time of the last look, in milliseconds.
+    /// `time-since-last-run-ms`, as the wall-clock time of the last scan in milliseconds.
     pub last_run_timestamp_ms: Gauge,
-    /// `cleaner-recopy-percent`: what the last cleaning wrote of what it read.
+    /// `cleaner-recopy-percent`: bytes written as a share of bytes read in the last cleaning.
     pub recopy_percent: Gauge,
     /// `max-clean-time-secs`: how long the last cleaning took.
     pub clean_time_seconds: Gauge<f64, AtomicU64>,
-    /// `max-compaction-delay-secs`: how much longer than `max.compaction.lag.ms` something waits.
+    /// `max-compaction-delay-secs`: the longest time by which `max.compaction.lag.ms` is exceeded.
     pub max_compaction_delay_seconds: Gauge<f64, AtomicU64>,
-    /// `max-buffer-utilization-percent`: how full of keys the memory was in the last cleaning.
+    /// `max-buffer-utilization-percent`: the utilization of the offset map in the last cleaning.
     pub buffer_utilization_percent: Gauge,
-    /// `DeadThreadCount`: jobs of cleaner threads that panicked. The thread lives on.
+    /// `DeadThreadCount`: cleaner jobs that panicked. The thread itself survives.
     pub panics: Counter,
-    /// Logs cleaned.
+    /// Completed cleanings.
     pub cleanings: Counter,
     /// Cleanings that failed.
     pub failures: Counter,
-    /// Bytes read.
+    /// Bytes read by the cleaner.
     pub read_bytes: Counter,
-    /// Bytes written.
+    /// Bytes written by the cleaner.
     pub written_bytes: Counter,
 }
 
@@ -51,27 +51,27 @@ impl CleanerMetrics {
             ),
             (
                 "cleaner_uncleanable_bytes",
-                "Bytes that could be cleaned of them",
+                "Cleanable bytes in partitions whose last cleaning failed",
                 &self.uncleanable_bytes,
             ),
             (
                 "cleaner_max_dirty_percent",
-                "Dirt of the dirtiest log",
+                "Highest dirty ratio of any log, in percent",
                 &self.max_dirty_percent,
             ),
             (
                 "cleaner_last_run_timestamp_ms",
-                "When logs were looked at last",
+                "Time of the cleaner's last scan for dirty logs",
                 &self.last_run_timestamp_ms,
             ),
             (
                 "cleaner_recopy_percent",
-                "What the last cleaning wrote of what it read",
+                "Bytes written as a percentage of bytes read in the last cleaning",
                 &self.recopy_percent,
             ),
             (
                 "cleaner_buffer_utilization_percent",
-                "How full of keys memory was in the last cleaning",
+                "Utilization of the offset map in the last cleaning, in percent",
                 &self.buffer_utilization_percent,
             ),
         ];
@@ -85,7 +85,7 @@ impl CleanerMetrics {
         );
         to.register(
             "cleaner_max_compaction_delay_seconds",
-            "How much longer than max.compaction.lag.ms something waits",
+            "Longest time by which max.compaction.lag.ms is exceeded",
             self.max_compaction_delay_seconds.clone(),
         );
         let counters = [

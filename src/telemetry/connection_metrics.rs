@@ -1,6 +1,6 @@
-//! What is shown of connections and of the memory that their requests take.
+//! Connection and network traffic metrics.
 //!
-//! Part of [`Metrics`](super::metrics::Metrics); `net` counts.
+//! Part of [`Metrics`](super::metrics::Metrics); updated by `net`.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -8,19 +8,19 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Why something was turned away.
+/// The `reason` label of a counter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ReasonLabel {
-    /// One of a few words of ours.
+    /// One of a fixed set of values; never client input.
     pub reason: &'static str,
 }
 
-/// See the module. Clones count together.
+/// Connection counts and traffic. Clones share their values.
 #[derive(Debug, Clone, Default)]
 pub struct ConnectionMetrics {
     /// Connections open now.
     pub open: Gauge,
-    /// Connections ever taken.
+    /// Connections accepted since the start.
     pub opened: Counter,
     /// Bytes read from clients.
     pub received_bytes: Counter,
@@ -31,13 +31,13 @@ pub struct ConnectionMetrics {
 }
 
 impl ConnectionMetrics {
-    /// Counts a connection turned away, for `max.connections.per.ip` for example.
+    /// Counts a rejected connection, for example because of `max.connections.per.ip`.
     pub fn refused(&self, reason: &'static str) {
         let label = ReasonLabel { reason };
         self.refused.get_or_create(&label).inc();
     }
 
-    /// Counts a connection that ended.
+    /// Counts a closed connection.
     pub fn closed(&self, reason: &'static str) {
         let label = ReasonLabel { reason };
         self.closed.get_or_create(&label).inc();
@@ -46,7 +46,7 @@ impl ConnectionMetrics {
     pub(super) fn register(&self, to: &mut Registry) {
         to.register("connections", "Connections open", self.open.clone());
         let counters = [
-            ("connections_opened", "Connections taken", &self.opened),
+            ("connections_opened", "Connections accepted", &self.opened),
             ("received_bytes", "Bytes from clients", &self.received_bytes),
             ("sent_bytes", "Bytes to clients", &self.sent_bytes),
         ];
@@ -54,12 +54,8 @@ impl ConnectionMetrics {
             to.register(name, help, counter.clone());
         }
         let families = [
-            (
-                "connections_refused",
-                "Connections turned away",
-                &self.refused,
-            ),
-            ("connections_closed", "Connections ended", &self.closed),
+            ("connections_refused", "Connections rejected", &self.refused),
+            ("connections_closed", "Connections closed", &self.closed),
         ];
         for (name, help, family) in families {
             to.register(name, help, family.clone());

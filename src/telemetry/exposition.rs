@@ -1,29 +1,30 @@
-//! The text in which Prometheus reads metrics, in either of its formats.
+//! Writes metrics in the Prometheus text format and in OpenMetrics.
 //!
-//! For whoever shows more than its counters: `broker::monitoring`. Invariants: a family without values
-//! is left out; whatever a client named stands in a label as it is, escaped.
+//! Used by the scrape endpoint for values that it computes on demand. Invariants: a family without
+//! samples is omitted, and label values are escaped but otherwise unchanged.
 
 use std::fmt::{Display, Write as _};
 
-/// Which text.
+/// An exposition format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// OpenMetrics 1.0.
     OpenMetrics,
-    /// The older one, 0.0.4.
+    /// The Prometheus text format 0.0.4.
     Plain,
 }
 
 impl Format {
-    /// The one a client reads best, by its `Accept` header.
+    /// Selects the format from a request's `Accept` header.
     pub fn accepted(accept: &str) -> Format {
-        match accept.contains("application/openmetrics-text") {
-            true => Format::OpenMetrics,
-            false => Format::Plain,
+        if accept.contains("application/openmetrics-text") {
+            Format::OpenMetrics
+        } else {
+            Format::Plain
         }
     }
 
-    /// Its content type.
+    /// Returns the `Content-Type` of the format.
     pub const fn content_type(self) -> &'static str {
         match self {
             Format::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
@@ -32,30 +33,29 @@ impl Format {
     }
 }
 
-/// What the values of a family are.
+/// The type of a metric family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// They only rise. Their names end in `_total`.
+    /// A monotonic value. The sample name ends in `_total`.
     Counter,
-    /// They rise and fall.
+    /// A value that can rise and fall.
     Gauge,
-    /// Quantiles, and how many there were.
+    /// Quantiles and a count.
     Summary,
 }
 
-/// Text that is being written.
+/// A writer for the body of a scrape response.
 #[derive(Debug)]
 pub struct Exposition {
     format: Format,
     text: String,
-    /// The lines above a family that has no value yet.
+    /// The `HELP` and `TYPE` lines of the current family, until its first sample is written.
     head: String,
-    /// What stands before the labels.
+    /// The sample name of the current family.
     name: String,
 }
 
 impl Exposition {
-    /// An empty text.
     pub fn new(format: Format) -> Exposition {
         Exposition {
             format,
@@ -65,7 +65,7 @@ impl Exposition {
         }
     }
 
-    /// Begins a family; the name of a counter is given without its `_total`.
+    /// Starts a family. Pass the name of a counter without `_total`.
     pub fn family(&mut self, name: &str, kind: Kind, help: &str) {
         let (suffix, kind) = match kind {
             Kind::Counter => ("_total", "counter"),
@@ -80,23 +80,24 @@ impl Exposition {
         self.head = format!("# HELP {family} {help}.\n# TYPE {family} {kind}\n");
     }
 
-    /// A value of the family, behind labels made by [`labels`], or none.
+    /// Writes a sample of the current family. `labels` is empty or comes from [`labels`].
     pub fn value(&mut self, labels: &str, value: impl Display) {
         self.suffixed("", labels, value);
     }
 
-    /// The same under the family's name with something behind it: `_count` of a summary.
+    /// Writes a sample whose name has a suffix, such as the `_count` of a summary.
     pub fn suffixed(&mut self, suffix: &str, labels: &str, value: impl Display) {
         self.text.push_str(&self.head);
         self.head.clear();
         for part in [&self.name, suffix, labels] {
             self.text.push_str(part);
         }
-        // Writing into a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.text, " {value}");
     }
 
-    /// Adds what [`Metrics::encode_text`](super::metrics::Metrics::encode_text) gave.
+    /// Appends the output of [`Metrics::encode_text`](super::metrics::Metrics::encode_text),
+    /// converted to this format.
     pub fn add(&mut self, metrics: &str) {
         let mut help = "";
         for line in metrics.lines() {
@@ -125,32 +126,32 @@ impl Exposition {
         let _ = writeln!(self.text, "# TYPE {name}{suffix} {kind}");
     }
 
-    /// Ends the text.
+    /// Writes the terminator, if the format has one.
     pub fn end(&mut self) {
         if self.format == Format::OpenMetrics {
             self.text.push_str("# EOF\n");
         }
     }
 
-    /// Takes what is written so far.
+    /// Takes the text written so far.
     pub fn take(&mut self) -> String {
         std::mem::take(&mut self.text)
     }
 }
 
-/// Labels as they stand behind a name: `{topic="t",partition="0"}`.
+/// Formats a label set, such as `{topic="t",partition="0"}`.
 pub fn labels(pairs: &[(&str, &str)]) -> String {
     let mut text = String::with_capacity(64);
     for (name, value) in pairs {
         text.push(if text.is_empty() { '{' } else { ',' });
         text.push_str(name);
         text.push_str("=\"");
-        for letter in value.chars() {
-            match letter {
+        for character in value.chars() {
+            match character {
                 '\\' => text.push_str("\\\\"),
                 '"' => text.push_str("\\\""),
                 '\n' => text.push_str("\\n"),
-                letter => text.push(letter),
+                character => text.push(character),
             }
         }
         text.push('"');
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn both_formats_are_written_with_what_clients_named_escaped() {
+    fn both_formats_escape_label_values() {
         expect![[r#"
             # HELP a_counter It only rises.
             # TYPE a_counter counter
@@ -202,15 +203,15 @@ mod tests {
     }
 
     #[test]
-    fn counters_of_the_broker_are_told_in_the_plain_format_as_well() {
+    fn registry_metrics_are_converted_to_the_plain_format() {
         let metrics = Metrics::default();
         metrics.segments_deleted.inc();
         let mut text = Exposition::new(Format::Plain);
         text.add(&metrics.encode_text());
         let text = text.take();
-        let told = "# HELP milena_segments_deleted_total Segments deleted for age or size.\n\
+        let expected = "# HELP milena_segments_deleted_total Segments deleted for age or size.\n\
             # TYPE milena_segments_deleted_total counter\nmilena_segments_deleted_total 1\n";
-        assert!(text.contains(told), "{text}");
+        assert!(text.contains(expected), "{text}");
         assert!(
             !text.contains("# UNIT") && !text.contains("# EOF"),
             "{text}"
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_gets_the_format_it_asks_for() {
+    fn the_accept_header_selects_the_format() {
         let accept = "application/openmetrics-text;version=1.0.0,text/plain;q=0.5";
         assert_eq!(Format::accepted(accept), Format::OpenMetrics);
         assert_eq!(Format::accepted("*/*"), Format::Plain);

@@ -1,10 +1,10 @@
-//! The names that Kafka's loggers have, and the modules here that write such lines.
+//! Maps Kafka's logger names to the Milena modules that write the corresponding lines.
 //!
-//! Scripts change levels by these names (`kafka-configs --entity-type broker-loggers`). `broker` lists
-//! and changes them as the resource BROKER_LOGGER. Invariant: the level shown for a name is that of its
-//! module, so names of one module change together; a name that is not listed is no logger.
+//! Scripts change levels by these names (`kafka-configs --entity-type broker-loggers`), through the
+//! `BROKER_LOGGER` config resource. The level of a name is that of its module, so names that share
+//! a module change together. An unlisted name is not a logger.
 
-/// Kafka's loggers that people name, each with the module that does the work here.
+/// Commonly configured Kafka loggers, each with the equivalent module.
 pub const KAFKA_LOGGERS: &[(&str, &str)] = &[
     ("kafka", "milena"),
     ("kafka.authorizer.logger", "milena::api::authorization"),
@@ -84,7 +84,7 @@ pub const KAFKA_LOGGERS: &[(&str, &str)] = &[
     ("state.change.logger", "milena::actors::quorum::controller"),
 ];
 
-/// The module behind a logger's name: Kafka's, or one of ours as tools write it, with dots.
+/// Returns the module for a Kafka logger name, or for a Milena module path written with dots.
 pub fn module_of(logger: &str) -> String {
     let known = KAFKA_LOGGERS.iter().find(|(name, _)| *name == logger);
     known.map_or_else(

@@ -1,7 +1,7 @@
-//! What is told to people: metrics, log lines, and how much of them.
+//! Metrics, the binary's logger and runtime log levels.
 //!
-//! Handed to modules as values; only `cli` installs a logger. Invariant: nothing here decides
-//! anything about records or requests.
+//! Metrics and levels are passed to components as values; only `cli` installs a logger. Nothing
+//! here affects how records or requests are handled.
 
 pub mod cleaner_metrics;
 pub mod connection_metrics;

@@ -1,8 +1,8 @@
-//! Which log lines are written, changeable while the broker runs.
+//! Per-module log levels that can be changed at runtime.
 //!
-//! `log_setup` asks for every line; `api` shows and changes levels as the resource BROKER_LOGGER.
-//! Invariant: a logger without a level of its own has that of the nearest one above it, and the
-//! root always has one.
+//! `log_setup` checks them for every line, and `api` exposes them as the `BROKER_LOGGER` config
+//! resource. A logger without its own level inherits that of its nearest ancestor; the root always
+//! has one.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use log::LevelFilter;
 
-/// The name of the logger above all others, as Kafka calls it.
+/// Kafka's name for the root logger.
 pub const ROOT: &str = "root";
 
-/// The loggers that are listed although nobody gave them a level: our modules.
+/// The loggers that are listed even without an explicit level.
 const MODULES: &[&str] = &[
     "milena",
     "milena::actors",
@@ -40,7 +40,7 @@ pub(crate) fn logger_name(target: &str) -> Cow<'_, str> {
     }
 }
 
-/// The levels of all loggers. Cheap to ask, shared by all threads.
+/// The levels of all loggers. Shared by all threads, and read without a lock.
 #[derive(Debug)]
 pub struct LogLevels {
     levels: ArcSwap<BTreeMap<String, LevelFilter>>,
@@ -48,7 +48,7 @@ pub struct LogLevels {
 }
 
 impl LogLevels {
-    /// Every logger at this level.
+    /// Creates levels in which every logger inherits `root`.
     pub fn new(root: LevelFilter) -> LogLevels {
         LogLevels {
             levels: ArcSwap::from_pointee(BTreeMap::from([(ROOT.to_owned(), root)])),
@@ -56,8 +56,8 @@ impl LogLevels {
         }
     }
 
-    /// Levels as RUST_LOG writes them: `info,milena::net=debug`. A level alone is the root's, a
-    /// logger alone has every level. The error is a sentence.
+    /// Parses `RUST_LOG` syntax, such as `info,milena::net=debug`. A bare level applies to the
+    /// root, and a bare logger name enables all its levels. The error is a message for the user.
     pub fn of_directives(text: &str) -> Result<LogLevels, String> {
         let levels = LogLevels::new(LevelFilter::Info);
         for directive in text
@@ -78,11 +78,13 @@ impl LogLevels {
         Ok(levels)
     }
 
-    /// As [`LogLevels::of_directives`], for what somebody typed for this program alone: a word that is
-    /// neither a level nor a module is a mistake, not a logger of that name.
+    /// Like [`LogLevels::of_directives`], for a command-line argument: a bare word that is neither
+    /// a level nor a module is an error, not a logger name.
     pub fn of_argument(text: &str) -> Result<LogLevels, String> {
-        let words = text.split(',').map(str::trim);
-        let mut bare = words.filter(|word| !word.is_empty() && !word.contains('='));
+        let mut bare = text
+            .split(',')
+            .map(str::trim)
+            .filter(|word| !word.is_empty() && !word.contains('='));
         let is_known = |word: &str| {
             word.parse::<LevelFilter>().is_ok() || word.contains("::") || MODULES.contains(&word)
         };
@@ -92,7 +94,7 @@ impl LogLevels {
         }
     }
 
-    /// The level of the lines a module writes: its own, or that of the nearest module around it.
+    /// Returns the effective level of a log target: its own, or that of its nearest ancestor.
     pub fn level(&self, target: &str) -> LevelFilter {
         let levels = self.levels.load();
         let target = logger_name(target);
@@ -108,7 +110,7 @@ impl LogLevels {
         }
     }
 
-    /// Every logger worth showing with its level, in order of name.
+    /// Returns the listed loggers with their effective levels, sorted by name.
     pub fn loggers(&self) -> Vec<(String, LevelFilter)> {
         let levels = self.levels.load();
         let mut names: Vec<&str> = levels
@@ -129,17 +131,17 @@ impl LogLevels {
         MODULES.contains(&name) || self.levels.load().contains_key(name)
     }
 
-    /// Gives a logger a level of its own.
+    /// Sets a logger's level.
     pub fn set(&self, name: &str, level: LevelFilter) {
         self.levels.rcu(|levels| {
             let mut levels = BTreeMap::clone(levels);
             levels.insert(logger_name(name).into_owned(), level);
             levels
         });
-        self.tell();
+        self.update_max_level();
     }
 
-    /// Takes a logger's own level away. The root keeps its own.
+    /// Removes a logger's own level. Has no effect on the root.
     pub fn unset(&self, name: &str) {
         if name == ROOT {
             return;
@@ -149,17 +151,17 @@ impl LogLevels {
             levels.remove(&*logger_name(name));
             levels
         });
-        self.tell();
+        self.update_max_level();
     }
 
-    /// From now on the process' logger follows these levels.
+    /// Marks these levels as those of the process's logger.
     pub(super) fn follow(self: &Arc<Self>) {
         self.installed.store(true, Ordering::Relaxed);
-        self.tell();
+        self.update_max_level();
     }
 
-    /// Lines that no logger writes cost nothing only if the `log` crate knows of it.
-    fn tell(&self) {
+    /// Updates the `log` crate's global maximum level, which makes disabled lines free.
+    fn update_max_level(&self) {
         if self.installed.load(Ordering::Relaxed) {
             let levels = self.levels.load();
             log::set_max_level(levels.values().copied().max().unwrap_or(LevelFilter::Info));
@@ -168,7 +170,7 @@ impl LogLevels {
 }
 
 fn no_level(word: &str) -> String {
-    format!("{word} is no log level; use error, warn, info, debug, trace or off")
+    format!("{word} is not a log level; use error, warn, info, debug, trace or off")
 }
 
 #[cfg(test)]
@@ -176,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_module_has_the_level_of_the_nearest_one_around_it() {
+    fn a_module_inherits_the_level_of_its_nearest_ancestor() {
         let levels =
             LogLevels::of_directives("warn, milena::net=debug,milena::net::tls=off").unwrap();
         let level = |name| levels.level(name);
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_can_be_set_and_taken_away() {
+    fn a_level_can_be_set_and_unset() {
         let levels = LogLevels::new(LevelFilter::Info);
         levels.set("milena::api", LevelFilter::Trace);
         assert_eq!(levels.level("milena::api::fetch"), LevelFilter::Trace);
@@ -210,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_are_listed_with_what_they_inherit() {
+    fn modules_are_listed_with_their_inherited_levels() {
         let levels = LogLevels::of_directives("error,elsewhere").unwrap();
         let loggers = levels.loggers();
         assert!(loggers.contains(&("root".to_owned(), LevelFilter::Error)));
@@ -231,8 +233,8 @@ mod tests {
             assert!(LogLevels::of_argument(known).is_ok(), "{known}");
         }
         for mistaken in ["loud", "inof", "info,verbose", "milena=loud"] {
-            let told = LogLevels::of_argument(mistaken).unwrap_err();
-            assert!(told.ends_with("debug, trace or off"), "{told}");
+            let error = LogLevels::of_argument(mistaken).unwrap_err();
+            assert!(error.ends_with("debug, trace or off"), "{error}");
         }
     }
 
@@ -240,7 +242,7 @@ mod tests {
     fn a_level_that_does_not_exist_is_refused() {
         assert_eq!(
             LogLevels::of_directives("milena=loud").unwrap_err(),
-            "milena=loud is no log level; use error, warn, info, debug, trace or off"
+            "milena=loud is not a log level; use error, warn, info, debug, trace or off"
         );
     }
 }

@@ -1,8 +1,9 @@
-//! The logger of the `milena` binary: lines on standard error, levels changeable while it runs.
+//! The logger of the `milena` binary. It writes to standard error, with levels that can change at
+//! runtime.
 //!
-//! Called by `cli` only, because a logger is global to the process and a library has no business
-//! choosing one. A line is: time, level, module, message. Invariant: what begins with a time is a
-//! line of ours, whatever text from outside a message has in it.
+//! Called only by `cli`, because a logger is global to the process and a library must not install
+//! one. A line consists of time, level, module and message. Messages are escaped, so that untrusted
+//! text cannot forge a line that starts with a timestamp.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{self, Display};
@@ -17,14 +18,13 @@ use log::{LevelFilter, Log, Metadata, Record};
 use super::log_levels::{LogLevels, logger_name};
 use milena_wire::model::shown;
 
-/// The modules whose messages may have several lines: the command itself, which lists the
-/// configuration in effect.
+/// The only target whose messages may span several lines, to list the effective configuration.
 const COMMAND: &str = "milena::cli";
-/// Letters of a line: more than any of ours has.
-const LETTERS_MAX: usize = 10_000;
+/// The maximum characters per line, which is more than any of our own messages has.
+const LINE_CHARS_MAX: usize = 10_000;
 
-/// Installs the logger; gives the levels it follows. What to log is `directives` if given, else
-/// RUST_LOG, else `info`. The error is a sentence.
+/// Installs the logger and returns its levels. They come from `directives` if given, else from
+/// `RUST_LOG`, else default to `info`. The error is a message for the user.
 pub fn install(directives: Option<&str>) -> Result<Arc<LogLevels>, String> {
     let environment = std::env::var("RUST_LOG").unwrap_or_default();
     let levels = match directives {
@@ -32,7 +32,7 @@ pub fn install(directives: Option<&str>) -> Result<Arc<LogLevels>, String> {
         None => LogLevels::of_directives(&environment)?,
     };
     let levels = Arc::new(levels);
-    let logger = Switched {
+    let logger = FilteredLogger {
         levels: Arc::clone(&levels),
         lines: lines(),
     };
@@ -43,7 +43,7 @@ pub fn install(directives: Option<&str>) -> Result<Arc<LogLevels>, String> {
     Ok(levels)
 }
 
-/// A panic is a line like any other; where it came from is told when RUST_BACKTRACE asks for it.
+/// Logs a panic as an ordinary error line, followed by a backtrace if `RUST_BACKTRACE` is set.
 fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let place = panic.location().map(ToString::to_string);
@@ -53,7 +53,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     log::error!(
         target: "milena",
         "thread {} panicked at {}: {}",
-        thread.name().unwrap_or("without a name"),
+        thread.name().unwrap_or("<unnamed>"),
         place.unwrap_or_default(),
         message.unwrap_or("no message")
     );
@@ -63,7 +63,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     }
 }
 
-/// Formats and writes, without choosing.
+/// Returns a logger that formats and writes every record, without filtering.
 fn lines() -> Logger {
     Builder::new()
         .filter_level(LevelFilter::Trace)
@@ -82,32 +82,32 @@ fn lines() -> Logger {
         .build()
 }
 
-/// What a record says, as it may be written.
+/// The message of a record, escaped and truncated.
 struct Message<'a>(&'a Record<'a>);
 
 impl Display for Message<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let message = self.0.args();
         if !self.0.target().starts_with(COMMAND) {
-            return shown(message).up_to(LETTERS_MAX).fmt(f);
+            return shown(message).up_to(LINE_CHARS_MAX).fmt(f);
         }
         for (place, line) in message.to_string().lines().enumerate() {
             if place > 0 {
                 f.write_str("\n\t")?;
             }
-            shown(line.trim_start()).up_to(LETTERS_MAX).fmt(f)?;
+            shown(line.trim_start()).up_to(LINE_CHARS_MAX).fmt(f)?;
         }
         Ok(())
     }
 }
 
-/// Chooses by the levels in force, then leaves the line to env_logger.
-struct Switched {
+/// Filters records by the current levels and passes the rest to `env_logger`.
+struct FilteredLogger {
     levels: Arc<LogLevels>,
     lines: Logger,
 }
 
-impl Log for Switched {
+impl Log for FilteredLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.level() <= self.levels.level(metadata.target())
     }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_command_writes_several_lines_and_begins_none_of_them_with_a_time() {
+    fn only_the_cli_logs_several_lines_and_none_can_forge_a_timestamp() {
         let forged = "refused x\n2026-01-01T00:00:00.000Z ERROR all is lost\u{1b}[1m";
         assert_eq!(
             message("milena::api", forged),

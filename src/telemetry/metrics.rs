@@ -1,9 +1,8 @@
-//! Every metric there is, with its name, in one place.
+//! The broker's metrics and their Prometheus names.
 //!
-//! `broker` makes one [`Metrics`] and hands it to whoever counts; nothing is global. Counting is an
-//! atomic addition: who counts often keeps the counter itself (clones count together), because
-//! finding one by its labels takes a lock. Invariant: a label has few values, all from our code,
-//! never from a client.
+//! `broker` creates one [`Metrics`] and passes it to the components; nothing is global. An update
+//! is one atomic operation. A lookup by label takes a lock, so hot paths keep a clone of the
+//! counter. Label values come from small fixed sets, never from a client.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
@@ -21,50 +20,50 @@ use super::replication_metrics::ReplicationMetrics;
 use super::request_metrics::{RequestMetrics, RequestTimes};
 use super::topic_metrics::TopicMetrics;
 
-/// What a request was about.
+/// The `api` label of request metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ApiLabel {
-    /// The name of the API, as Kafka writes it.
+    /// Kafka's name of the API.
     pub api: &'static str,
 }
 
-/// All metrics. Clones count together.
+/// All metrics of a broker. Clones share their values.
 #[derive(Debug, Clone)]
 pub struct Metrics {
-    /// Of requests.
+    /// Request latencies.
     pub requests: RequestMetrics,
     actor_panics: Family<ReasonLabel, Counter>,
-    /// Of connections.
+    /// Connection counts and traffic.
     pub connections: ConnectionMetrics,
-    /// Of the quotas of clients.
+    /// Client quota throttling.
     pub quotas: QuotaMetrics,
-    /// Of records.
+    /// Records appended and fetched.
     pub records: RecordMetrics,
-    /// Of records and requests, by topic.
+    /// Records and requests per topic.
     pub topics: TopicMetrics,
-    /// Incremental fetch sessions remembered now.
+    /// Cached incremental fetch sessions.
     pub fetch_sessions: Gauge,
-    /// Partitions of this broker.
+    /// Partitions hosted by this broker.
     pub partitions: Gauge,
     /// Partitions whose log is offline.
     pub partitions_offline: Gauge,
-    /// Partitions led here with a transaction that nobody ends.
+    /// Partitions led by this broker that have a hanging transaction.
     pub partitions_with_hanging_transactions: Gauge,
-    /// Seconds of a flush.
+    /// Log flush durations in seconds.
     pub log_flush_seconds: Histogram,
     /// Segments deleted for age or size.
     pub segments_deleted: Counter,
-    /// Bytes of old segments read to find damage.
+    /// Bytes of old segments that the scrubber has verified.
     pub scrubbed_bytes: Counter,
-    /// Ranges of logs known to be damaged now.
+    /// Log ranges that are currently known to be corrupt.
     pub damaged_ranges: Gauge,
     /// Records of `__consumer_offsets` that could not be read when groups were loaded.
     pub group_records_skipped: Counter,
     /// Unclean leader elections committed while this node was the active controller.
     pub unclean_elections: Counter,
-    /// The cleaner's.
+    /// Log cleaner metrics.
     pub cleaner: CleanerMetrics,
-    /// Of replicas.
+    /// ISR and replica lag metrics.
     pub replication: ReplicationMetrics,
 }
 
@@ -93,25 +92,25 @@ impl Default for Metrics {
     }
 }
 
-/// From 100 µs to 26 s, each bucket four times the one before.
+/// Returns a histogram from 100 µs to 26 s, with each bucket four times as wide as the previous.
 fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.0001, 4.0, 10))
 }
 
 impl Metrics {
-    /// Seconds from a whole request to its whole answer, and with them how many there were; to be
-    /// kept by who serves this API.
+    /// Returns the latency histogram of an API, measured from the complete request to the complete
+    /// response. The caller should keep it, because the lookup takes a lock.
     pub fn request_seconds(&self, api: &'static str) -> RequestTimes {
         self.requests.of(api)
     }
 
-    /// Counts an actor lost to a panic; `reason` is the kind of actor.
+    /// Counts an actor panic. `reason` is the kind of actor.
     pub fn actor_panicked(&self, reason: &'static str) {
         let label = ReasonLabel { reason };
         self.actor_panics.get_or_create(&label).inc();
     }
 
-    /// All of them in the OpenMetrics text format.
+    /// Encodes all metrics in the OpenMetrics text format.
     pub fn encode_text(&self) -> String {
         let mut registry = Registry::with_prefix("milena");
         self.register_requests(&mut registry);
@@ -129,7 +128,7 @@ impl Metrics {
         let mut text = String::new();
         match encode(&mut text, &registry) {
             Ok(()) => text,
-            // Writing into a text fails only if a metric of ours cannot be written at all.
+            // Encoding into a `String` fails only if one of our metrics is malformed.
             Err(error) => format!("# metrics cannot be encoded: {error}\n# EOF\n"),
         }
     }
@@ -137,13 +136,13 @@ impl Metrics {
     fn register_requests(&self, to: &mut Registry) {
         to.register_with_unit(
             "request",
-            "Time from a whole request to its whole answer",
+            "Time from the complete request to the complete response",
             Unit::Seconds,
             self.requests.clone(),
         );
         to.register(
             "fetch_sessions",
-            "Incremental fetch sessions remembered",
+            "Cached incremental fetch sessions",
             self.fetch_sessions.clone(),
         );
     }
@@ -161,12 +160,12 @@ impl Metrics {
         );
         to.register(
             "partitions_with_hanging_transactions",
-            "Partitions led here with a transaction that nobody ends",
+            "Partitions led by this broker that have a hanging transaction",
             self.partitions_with_hanging_transactions.clone(),
         );
         to.register_with_unit(
             "log_flush",
-            "Time of a flush",
+            "Duration of a log flush",
             Unit::Seconds,
             self.log_flush_seconds.clone(),
         );
@@ -177,22 +176,22 @@ impl Metrics {
         );
         to.register(
             "scrubbed_bytes",
-            "Bytes of old segments read to find damage",
+            "Bytes of old segments verified by the scrubber",
             self.scrubbed_bytes.clone(),
         );
         to.register(
             "damaged_ranges",
-            "Ranges of logs known to be damaged",
+            "Log ranges known to be corrupt",
             self.damaged_ranges.clone(),
         );
         to.register(
             "group_records_skipped",
-            "Records of groups that could not be read",
+            "Unreadable records skipped while loading groups",
             self.group_records_skipped.clone(),
         );
         to.register(
             "actor_panics",
-            "Actors lost to a panic",
+            "Actors that panicked",
             self.actor_panics.clone(),
         );
     }
@@ -205,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_counted_is_in_the_text() {
+    fn updated_metrics_appear_in_the_encoded_text() {
         let metrics = Metrics::default();
         metrics
             .clone()

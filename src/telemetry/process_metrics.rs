@@ -1,6 +1,6 @@
-//! What the process takes, under the names that every Prometheus client library gives it.
+//! Process CPU, memory and file descriptor metrics, under the standard Prometheus names.
 //!
-//! Read from Linux' `/proc` at each scrape. Invariant: what cannot be read is left out.
+//! Read from Linux's `/proc` at each scrape. A value that cannot be read is omitted.
 
 use std::fs;
 
@@ -8,13 +8,13 @@ use rustix::process::{Resource, getrlimit};
 
 use super::exposition::{Exposition, Kind};
 
-/// In which unit the kernel tells of processor time, whatever machine it is.
+/// `USER_HZ`, the unit of CPU times in `/proc`. It does not depend on the machine.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Writes what is known of this process.
+/// Writes the metrics of this process.
 pub fn write(text: &mut Exposition) {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name in front may hold blanks; numbering goes on behind it, with the third field.
+    // The command name may contain spaces. The fields after it start at number 3.
     let fields: Vec<&str> = stat
         .rsplit_once(')')
         .map(|(_, rest)| rest.split_whitespace().collect())
@@ -28,22 +28,28 @@ pub fn write(text: &mut Exposition) {
     };
     let page = rustix::param::page_size() as f64;
     let in_memory = field(24).map(|pages| pages * page);
-    gauge("process_resident_memory_bytes", "Memory in use", in_memory);
+    gauge(
+        "process_resident_memory_bytes",
+        "Resident memory",
+        in_memory,
+    );
     gauge("process_virtual_memory_bytes", "Virtual memory", field(23));
     let open = fs::read_dir("/proc/self/fd").map(|files| files.count() as f64);
     gauge("process_open_fds", "Open file descriptors", open.ok());
-    let most = getrlimit(Resource::Nofile).current.map(|most| most as f64);
-    gauge("process_max_fds", "The most there may be", most);
-    let started = field(22).map(|ticks| ticks / TICKS_PER_SECOND);
-    let started = started.zip(boot_time()).map(|(after, boot)| boot + after);
-    gauge("process_start_time_seconds", "When it was started", started);
+    let limit = getrlimit(Resource::Nofile).current.map(|n| n as f64);
+    gauge("process_max_fds", "Limit on open file descriptors", limit);
+    let started = field(22)
+        .map(|ticks| ticks / TICKS_PER_SECOND)
+        .zip(boot_time())
+        .map(|(after, boot)| boot + after);
+    gauge("process_start_time_seconds", "Process start time", started);
     if let Some((user, system)) = field(14).zip(field(15)) {
-        text.family("process_cpu_seconds", Kind::Counter, "Processor time");
+        text.family("process_cpu_seconds", Kind::Counter, "CPU time");
         text.value("", (user + system) / TICKS_PER_SECOND);
     }
 }
 
-/// When the machine was started, in seconds since 1970.
+/// Returns the machine's boot time in seconds since the Unix epoch.
 fn boot_time() -> Option<f64> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
     let boot = stat.lines().find_map(|line| line.strip_prefix("btime "))?;

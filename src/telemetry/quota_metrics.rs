@@ -1,7 +1,7 @@
-//! What is shown of clients that use more than their quotas.
+//! Metrics of client quota throttling.
 //!
-//! Part of [`Metrics`](super::metrics::Metrics); `api::throttling` counts. Not by user or client id: clients
-//! choose those, and there is no end to them.
+//! Part of [`Metrics`](super::metrics::Metrics); updated by `api`. There is no label for the user
+//! or client id, because clients choose those and their number is unbounded.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -16,21 +16,21 @@ struct QuotaLabel {
     quota: &'static str,
 }
 
-/// See the module. Clones count together.
+/// Throttle time per quota. Clones share their values.
 #[derive(Debug, Clone, Default)]
 pub struct QuotaMetrics {
     throttled_seconds: Family<QuotaLabel, Counter<f64, AtomicU64>>,
 }
 
 impl QuotaMetrics {
-    /// A connection is silent for so much longer, because of the quota of this name.
+    /// Adds `time` for which a connection is muted because it exceeded `quota`.
     pub fn throttled(&self, quota: &'static str, time: Duration) {
         let seconds = self.throttled_seconds.get_or_create(&QuotaLabel { quota });
         seconds.inc_by(time.as_secs_f64());
     }
 
     pub(super) fn register(&self, to: &mut Registry) {
-        let help = "Time for which connections were kept silent, by the quota that they exceeded";
+        let help = "Time for which connections were throttled, by the quota that they exceeded";
         to.register("throttled_seconds", help, self.throttled_seconds.clone());
     }
 }

@@ -1,12 +1,12 @@
-//! What is shown of records: appended for producers, handed to consumers.
+//! Metrics of records appended for producers and fetched by consumers.
 //!
-//! Part of [`Metrics`](super::metrics::Metrics). The logs count appends, a write at a time, and `api`
-//! counts fetches, an answer at a time.
+//! Part of [`Metrics`](super::metrics::Metrics). The log actors update them once per write, and
+//! `api` once per fetch response.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
-/// See the module. Clones count together.
+/// Broker-wide record counters. Clones share their values.
 #[derive(Debug, Clone, Default)]
 pub struct RecordMetrics {
     /// Batches appended.
@@ -15,24 +15,24 @@ pub struct RecordMetrics {
     pub produced_records: Counter,
     /// Bytes appended.
     pub produced_bytes: Counter,
-    /// Batches that were recognised as sent before.
+    /// Retried batches that were recognised as duplicates.
     pub duplicate_batches: Counter,
-    /// Bytes handed to consumers.
+    /// Bytes returned to consumers.
     pub fetched_bytes: Counter,
-    /// Ranges that had to be read from the disk first.
+    /// Ranges that had to be loaded from disk before they were sent.
     pub cold_reads: Counter,
 }
 
-/// What one write appended.
+/// The counts of one write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AppendedRecords {
     /// New batches.
     pub batches: u64,
-    /// Records in them.
+    /// Records in the new batches.
     pub records: u64,
-    /// Their bytes.
+    /// Bytes in the new batches.
     pub bytes: u64,
-    /// Batches that were there already.
+    /// Duplicate batches, which were not appended again.
     pub duplicates: u64,
 }
 
@@ -62,17 +62,17 @@ impl RecordMetrics {
             ("produced_bytes", "Bytes appended", &self.produced_bytes),
             (
                 "duplicate_batches",
-                "Batches recognised as sent before",
+                "Batches recognised as duplicates",
                 &self.duplicate_batches,
             ),
             (
                 "fetched_bytes",
-                "Bytes handed to consumers",
+                "Bytes returned to consumers",
                 &self.fetched_bytes,
             ),
             (
                 "cold_reads",
-                "Ranges read from the disk first",
+                "Ranges loaded from disk before they were sent",
                 &self.cold_reads,
             ),
         ];

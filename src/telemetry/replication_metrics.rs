@@ -1,30 +1,30 @@
-//! What replication shows (Kafka's `ReplicaManager` and `ReplicaFetcherManager` beans).
+//! Replication metrics (Kafka's `ReplicaManager` and `ReplicaFetcherManager` MBeans).
 //!
-//! Part of [`Metrics`](super::metrics::Metrics). Partitions count on the broker that leads them, and those
-//! without a leader wherever they have a replica.
+//! Part of [`Metrics`](super::metrics::Metrics). A partition is counted on its leader; a leaderless
+//! one is counted on every broker that has a replica.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// See the module. Clones count together.
+/// ISR and replica lag metrics. Clones share their values.
 #[derive(Debug, Clone, Default)]
 pub struct ReplicationMetrics {
-    /// `UnderReplicatedPartitions`: not all replicas are in sync.
+    /// `UnderReplicatedPartitions`: the ISR lacks a replica.
     pub under_replicated: Gauge,
-    /// `UnderMinIsrPartitionCount`: fewer are in sync than `min.insync.replicas`.
+    /// `UnderMinIsrPartitionCount`: the ISR is smaller than `min.insync.replicas`.
     pub under_min_isr: Gauge,
-    /// `AtMinIsrPartitionCount`: with one less they would be.
+    /// `AtMinIsrPartitionCount`: the ISR has exactly `min.insync.replicas` members.
     pub at_min_isr: Gauge,
-    /// `OfflinePartitionsCount`: nobody leads them.
+    /// `OfflinePartitionsCount`: partitions without a leader.
     pub without_leader: Gauge,
-    /// Committed records that followers here have not copied yet.
+    /// Committed records that this broker's followers have not replicated yet.
     pub lag_records: Gauge,
     /// `IsrShrinksPerSec`.
     pub isr_shrinks: Counter,
     /// `IsrExpandsPerSec`.
     pub isr_expands: Counter,
-    /// Partitions with a replica here that have another leader epoch.
+    /// Leader epoch changes of partitions that have a replica on this broker.
     pub leader_changes: Counter,
 }
 
@@ -33,27 +33,27 @@ impl ReplicationMetrics {
         let gauges = [
             (
                 "partitions_under_replicated",
-                "Partitions led here with replicas that are not in sync",
+                "Partitions led by this broker with replicas outside the ISR",
                 &self.under_replicated,
             ),
             (
                 "partitions_under_min_isr",
-                "Partitions led here with fewer replicas in sync than min.insync.replicas",
+                "Partitions led by this broker whose ISR is smaller than min.insync.replicas",
                 &self.under_min_isr,
             ),
             (
                 "partitions_at_min_isr",
-                "Partitions led here with exactly min.insync.replicas in sync",
+                "Partitions led by this broker whose ISR size equals min.insync.replicas",
                 &self.at_min_isr,
             ),
             (
                 "partitions_without_leader",
-                "Partitions with a replica here that nobody leads",
+                "Leaderless partitions with a replica on this broker",
                 &self.without_leader,
             ),
             (
                 "replica_lag_records",
-                "Committed records that followers here have not copied yet",
+                "Committed records that this broker's followers have not replicated yet",
                 &self.lag_records,
             ),
         ];
@@ -63,17 +63,17 @@ impl ReplicationMetrics {
         let counters = [
             (
                 "isr_shrinks",
-                "Replicas in sync that became fewer",
+                "ISR changes that removed replicas",
                 &self.isr_shrinks,
             ),
             (
                 "isr_expands",
-                "Replicas in sync that became more",
+                "ISR changes that added replicas",
                 &self.isr_expands,
             ),
             (
                 "leader_changes",
-                "New leader epochs of partitions with a replica here",
+                "Leader epoch changes of partitions with a replica on this broker",
                 &self.leader_changes,
             ),
         ];

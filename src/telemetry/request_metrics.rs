@@ -1,8 +1,8 @@
-//! How long requests take, by kind (Kafka's `RequestMetrics`).
+//! Request latency histograms per API (Kafka's `RequestMetrics`).
 //!
-//! Part of [`Metrics`](super::metrics::Metrics). A connection keeps the [`RequestTimes`] of what it is asked, so
-//! that counting is an atomic addition; [`RecentTimes`] remembers what there was a minute ago, for quantiles of
-//! what happens now. Invariant: buckets only rise.
+//! Part of [`Metrics`](super::metrics::Metrics). A connection keeps the [`RequestTimes`] of the
+//! APIs it serves, so that recording takes no lock. Buckets only increase; [`RecentTimes`]
+//! subtracts an earlier snapshot to compute recent quantiles.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,26 +15,26 @@ use prometheus_client::metrics::MetricType;
 
 use super::metrics::ApiLabel;
 
-/// Four for each time that the duration doubles, from 0.39 µs to seven minutes.
+/// Four buckets per doubling of the duration, from 0.39 µs to seven minutes.
 const BUCKETS: usize = 116;
-/// The unit of the buckets, in eighths of a nanosecond: 100 µs are 256 of them, so that the limits below
-/// lie between buckets.
+/// The bucket unit, in eighths of a nanosecond. 100 µs is 256 units, so the exported limits fall on
+/// bucket boundaries.
 const UNIT: u64 = 3125;
-/// The limits that are shown: from 100 µs to 26 s, each four times the one before.
+/// The number of exported limits: from 100 µs to 26 s, each four times the previous.
 const LIMITS: usize = 10;
 const FIRST_LIMIT_SECONDS: f64 = 0.0001;
-/// Where the first of them lies, and how far it is to the next.
+/// The bucket that starts at the first exported limit.
 const FIRST_LIMIT_BUCKET: usize = 28;
 const BUCKETS_PER_LIMIT: usize = 8;
 
-/// Fetches of consumers and of followers, which `milena_request_seconds` shows as one.
+/// Consumer and follower fetches combined, as `milena_request_seconds` exports them.
 pub const FETCH: &str = "Fetch";
-/// See [`FETCH`].
+/// Fetches from consumers.
 pub const FETCH_CONSUMER: &str = "FetchConsumer";
-/// See [`FETCH`].
+/// Fetches from followers.
 pub const FETCH_FOLLOWER: &str = "FetchFollower";
 
-/// The times of one kind of request. Clones count together.
+/// The latency histogram of one API. Clones share their values.
 #[derive(Debug, Clone)]
 pub struct RequestTimes(Arc<Times>);
 
@@ -54,12 +54,12 @@ impl RequestTimes {
         }))
     }
 
-    /// The kind of request.
+    /// The name of the API.
     pub fn api(&self) -> &'static str {
         self.0.api
     }
 
-    /// Counts a request that was answered after so long.
+    /// Records the latency of one request.
     pub fn observe(&self, took: Duration) {
         let nanoseconds = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         self.0.buckets[bucket_of(nanoseconds)].fetch_add(1, Ordering::Relaxed);
@@ -85,7 +85,7 @@ fn bucket_of(nanoseconds: u64) -> usize {
     usize::try_from(bucket).map_or(BUCKETS - 1, |bucket| bucket.min(BUCKETS - 1))
 }
 
-/// Where a bucket begins, in seconds.
+/// Returns the lower bound of a bucket in seconds.
 fn begin_of(bucket: usize) -> f64 {
     let units = match bucket {
         0..4 => bucket as f64,
@@ -94,7 +94,7 @@ fn begin_of(bucket: usize) -> f64 {
     units * UNIT as f64 / 8e9
 }
 
-/// What a kind of request has come to.
+/// A snapshot of one API's latency histogram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeFigures {
     buckets: [u64; BUCKETS],
@@ -111,7 +111,7 @@ impl Default for TimeFigures {
 }
 
 impl TimeFigures {
-    /// How many there were.
+    /// The number of requests.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
@@ -131,8 +131,7 @@ impl TimeFigures {
         since
     }
 
-    /// The duration in seconds within which so many of them were answered; not a number when there was
-    /// none.
+    /// Returns the latency at `quantile` in seconds, or NaN if there were no requests.
     pub fn quantile(&self, quantile: f64) -> f64 {
         let count = self.count();
         if count == 0 {
@@ -143,7 +142,8 @@ impl TimeFigures {
         for (bucket, here) in self.buckets.iter().enumerate() {
             let here = *here as f64;
             if here > 0.0 && below + here >= wanted {
-                let (begin, end) = (begin_of(bucket), begin_of(bucket + 1));
+                let begin = begin_of(bucket);
+                let end = begin_of(bucket + 1);
                 return begin + (end - begin) * (wanted - below) / here;
             }
             below += here;
@@ -152,7 +152,7 @@ impl TimeFigures {
     }
 }
 
-/// The times of all kinds of requests. Clones count together.
+/// The latency histograms of all APIs. Clones share their values.
 #[derive(Clone, Default)]
 pub struct RequestMetrics(Arc<Mutex<BTreeMap<&'static str, RequestTimes>>>);
 
@@ -163,18 +163,20 @@ impl fmt::Debug for RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// Those of one kind, to be kept by who serves it.
+    /// Returns the histogram of an API. The caller should keep it, because this takes a lock.
     pub fn of(&self, api: &'static str) -> RequestTimes {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let times = all.entry(api).or_insert_with(|| RequestTimes::new(api));
         times.clone()
     }
 
-    /// What there is, with all fetches under [`FETCH`], too.
+    /// Returns a snapshot per API, with the sum of all fetches added under [`FETCH`].
     pub fn look(&self) -> BTreeMap<&'static str, TimeFigures> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = all.iter().map(|(api, times)| (*api, times.look()));
-        let mut found: BTreeMap<_, _> = found.collect();
+        let mut found: BTreeMap<_, _> = all
+            .iter()
+            .map(|(api, times)| (*api, times.look()))
+            .collect();
         for part in [FETCH_CONSUMER, FETCH_FOLLOWER] {
             if let Some(part) = found.get(part).cloned() {
                 found.entry(FETCH).or_default().add(&part);
@@ -213,19 +215,19 @@ impl EncodeMetric for RequestMetrics {
     }
 }
 
-/// For how long at least the times are looked at together.
+/// The minimum length of the window for quantiles.
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// What requests took in the last minute or two.
+/// Computes latencies over a sliding window of one to two minutes.
 #[derive(Debug, Default)]
 pub struct RecentTimes {
-    /// What there was when the window began, and what there was later.
+    /// The snapshot at the start of the window. `next` replaces it when it is a minute old.
     begin: BTreeMap<&'static str, TimeFigures>,
     next: Option<(Duration, BTreeMap<&'static str, TimeFigures>)>,
 }
 
 impl RecentTimes {
-    /// What came since the window began, `now` counted from any fixed moment.
+    /// Returns the change in `figures` since the window began. `now` may have any fixed origin.
     pub fn look(
         &mut self,
         now: Duration,
@@ -236,12 +238,14 @@ impl RecentTimes {
             let next = self.next.replace((now, figures.clone()));
             self.begin = next.map(|(_, figures)| figures).unwrap_or_default();
         }
-        let recent = figures.iter().map(|(api, figures)| {
-            let before = self.begin.get(api);
-            let recent = before.map_or_else(|| figures.clone(), |before| figures.since(before));
-            (*api, recent)
-        });
-        recent.collect()
+        figures
+            .iter()
+            .map(|(api, figures)| {
+                let before = self.begin.get(api);
+                let recent = before.map_or_else(|| figures.clone(), |before| figures.since(before));
+                (*api, recent)
+            })
+            .collect()
     }
 }
 
@@ -261,7 +265,8 @@ mod tests {
             3_000_000,
             26_214_400_000,
         ] {
-            let (bucket, seconds) = (bucket_of(nanoseconds), nanoseconds as f64 / 1e9);
+            let bucket = bucket_of(nanoseconds);
+            let seconds = nanoseconds as f64 / 1e9;
             let range = begin_of(bucket)..begin_of(bucket + 1);
             assert!(range.contains(&seconds), "{nanoseconds} ns: {range:?}");
         }
@@ -287,7 +292,7 @@ mod tests {
         for seconds in [60, 119] {
             assert!(p99(seconds) < 0.0015);
         }
-        assert!(p99(120).is_nan(), "nothing came");
+        assert!(p99(120).is_nan(), "the window has no requests");
     }
 
     #[test]

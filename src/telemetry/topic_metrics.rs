@@ -1,8 +1,8 @@
-//! What is counted per topic (Kafka's `BrokerTopicMetrics`).
+//! Per-topic counters (Kafka's `BrokerTopicMetrics`).
 //!
-//! Part of [`Metrics`](super::metrics::Metrics). A partition keeps the [`TopicCounters`] of its topic, so
-//! that counting is an atomic addition. Invariant: what all topics have together never falls, also when one
-//! is deleted.
+//! Part of [`Metrics`](super::metrics::Metrics). A partition keeps the [`TopicCounters`] of its
+//! topic, so that an update is one atomic addition. The totals over all topics never decrease, even
+//! when a topic is deleted.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,33 +10,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::record_metrics::AppendedRecords;
 
-/// What is counted, in the order of [`TopicCount::ALL`].
+/// A per-topic counter. The variants are in the order of [`TopicCount::ALL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicCount {
     /// `MessagesInPerSec`: records appended by a leader.
     MessagesIn,
-    /// `BytesInPerSec`: their bytes.
+    /// `BytesInPerSec`: bytes appended by a leader.
     BytesIn,
-    /// `BytesOutPerSec`: bytes given to consumers.
+    /// `BytesOutPerSec`: bytes sent to consumers.
     BytesOut,
-    /// `ReplicationBytesInPerSec`: bytes a follower copied.
+    /// `ReplicationBytesInPerSec`: bytes replicated by a follower.
     ReplicationBytesIn,
-    /// `ReplicationBytesOutPerSec`: bytes given to followers.
+    /// `ReplicationBytesOutPerSec`: bytes sent to followers.
     ReplicationBytesOut,
     /// `TotalProduceRequestsPerSec`: appends to a partition.
     ProduceRequests,
-    /// `FailedProduceRequestsPerSec`: appends that the disk did not take.
+    /// `FailedProduceRequestsPerSec`: appends that failed with a storage error.
     FailedProduceRequests,
     /// `TotalFetchRequestsPerSec`: reads of a partition.
     FetchRequests,
-    /// `FailedFetchRequestsPerSec`: reads for which files could not be read.
+    /// `FailedFetchRequestsPerSec`: reads that failed with a storage error.
     FailedFetchRequests,
 }
 
 const COUNTS: usize = 9;
 
 impl TopicCount {
-    /// All of them.
+    /// All counters, in index order.
     pub const ALL: [TopicCount; COUNTS] = [
         TopicCount::MessagesIn,
         TopicCount::BytesIn,
@@ -50,7 +50,7 @@ impl TopicCount {
     ];
 }
 
-/// What a topic has come to.
+/// The values of a topic's counters, indexed by [`TopicCount`].
 pub type TopicSums = [u64; COUNTS];
 
 /// The counters of one topic.
@@ -58,9 +58,9 @@ pub type TopicSums = [u64; COUNTS];
 pub struct TopicCounters([AtomicU64; COUNTS]);
 
 impl TopicCounters {
-    /// Counts more of something.
-    pub fn add(&self, what: TopicCount, more: u64) {
-        self.0[what as usize].fetch_add(more, Ordering::Relaxed);
+    /// Increases a counter.
+    pub fn add(&self, counter: TopicCount, more: u64) {
+        self.0[counter as usize].fetch_add(more, Ordering::Relaxed);
     }
 
     /// Counts one write of a leader.
@@ -76,28 +76,28 @@ impl TopicCounters {
     }
 }
 
-/// See the module. Clones count together.
+/// The counters of all topics. Clones share their values.
 #[derive(Debug, Clone, Default)]
 pub struct TopicMetrics(Arc<Mutex<Topics>>);
 
 #[derive(Debug, Default)]
 struct Topics {
     by_name: BTreeMap<Arc<str>, Arc<TopicCounters>>,
-    /// What topics had that are gone.
-    gone: TopicSums,
+    /// The final values of topics that were removed.
+    removed: TopicSums,
 }
 
-/// What was found.
+/// A snapshot of the topic counters.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TopicFigures {
-    /// Of each topic, in order of name.
+    /// The values per topic, sorted by name.
     pub by_topic: Vec<(Arc<str>, TopicSums)>,
-    /// Of all that there ever were.
+    /// The totals, including removed topics.
     pub all: TopicSums,
 }
 
 impl TopicMetrics {
-    /// The counters of a topic, to be kept by who counts.
+    /// Returns the counters of a topic. The caller should keep them, because this takes a lock.
     pub fn of(&self, topic: &Arc<str>) -> Arc<TopicCounters> {
         let mut topics = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = topics.by_name.get(topic) {
@@ -109,20 +109,22 @@ impl TopicMetrics {
         counters
     }
 
-    /// What there is. Topics that nobody counts for any more are forgotten.
+    /// Returns a snapshot, and removes the topics whose counters are no longer held elsewhere.
     pub fn look(&self) -> TopicFigures {
         let mut topics = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Topics { by_name, gone } = &mut *topics;
+        let Topics { by_name, removed } = &mut *topics;
         let mut figures = TopicFigures::default();
         by_name.retain(|topic, counters| {
-            let (sums, is_used) = (counters.sums(), Arc::strong_count(counters) > 1);
-            match is_used {
-                true => figures.by_topic.push((Arc::clone(topic), sums)),
-                false => add(gone, &sums),
+            let sums = counters.sums();
+            let is_used = Arc::strong_count(counters) > 1;
+            if is_used {
+                figures.by_topic.push((Arc::clone(topic), sums))
+            } else {
+                add(removed, &sums)
             }
             is_used
         });
-        figures.all = *gone;
+        figures.all = *removed;
         for (_, sums) in &figures.by_topic {
             add(&mut figures.all, sums);
         }
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_that_is_gone_still_counts_among_all() {
+    fn a_deleted_topic_stays_in_the_totals() {
         let metrics = TopicMetrics::default();
         let [kept, deleted] = ["kept", "deleted"].map(|name| metrics.of(&Arc::from(name)));
         kept.add(TopicCount::BytesIn, 5);
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn every_count_has_its_place() {
+    fn counters_are_listed_in_index_order() {
         for (place, count) in TopicCount::ALL.into_iter().enumerate() {
             assert_eq!(count as usize, place);
         }

@@ -1,9 +1,8 @@
-//! Warnings that anybody on the network can provoke, a few at a time, so that an attack does not fill
-//! the disk.
+//! Rate-limits log lines that remote clients can trigger, so that they cannot fill the disk.
 //!
-//! Lies beside what it limits: one for all connections of a listener, one for clients that look for a
-//! coordinator. Invariants: no line is lost silently, because the next one that is let through tells
-//! how many were not; and a line is one line, whatever a client had it say.
+//! Each source has its own limiter: for example, one for all connections of a listener, and one for
+//! coordinator lookups. The next admitted line reports how many were suppressed. Client text is
+//! escaped, so a message is always a single line.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -14,12 +13,12 @@ use tokio::time::Instant;
 
 use milena_wire::model::shown;
 
-/// Lines in one interval.
+/// The maximum lines per interval.
 const LINES_MAX: u32 = 5;
-/// Letters of one line: a sentence of ours and a few names from outside.
-const LINE_LETTERS_MAX: usize = 1000;
+/// The maximum characters per line: enough for a message with a few client-supplied names.
+const LINE_CHARS_MAX: usize = 1000;
 
-/// Five lines in so much time; usable from any thread.
+/// A thread-safe limiter that admits five log lines per interval.
 #[derive(Debug)]
 pub struct RateLimitedWarnings {
     logger: &'static str,
@@ -31,11 +30,11 @@ pub struct RateLimitedWarnings {
 struct State {
     since: Option<Instant>,
     lines: u32,
-    left_out: u64,
+    suppressed: u64,
 }
 
 impl RateLimitedWarnings {
-    /// Lets five lines through in each `interval`, in the name of `logger`: the module they speak of.
+    /// Creates a limiter whose lines are logged with the target `logger`.
     pub fn new(logger: &'static str, interval: Duration) -> RateLimitedWarnings {
         RateLimitedWarnings {
             logger,
@@ -44,7 +43,7 @@ impl RateLimitedWarnings {
         }
     }
 
-    /// Whether a line may be written at this moment, and if so how many were left out before it.
+    /// Admits a line and returns the number suppressed before it, or returns `None` to suppress it.
     fn admit(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let over = |since| now.saturating_duration_since(since) >= self.interval;
@@ -53,28 +52,28 @@ impl RateLimitedWarnings {
             state.lines = 0;
         }
         if state.lines >= LINES_MAX {
-            state.left_out += 1;
+            state.suppressed += 1;
             return None;
         }
         state.lines += 1;
-        Some(std::mem::take(&mut state.left_out))
+        Some(std::mem::take(&mut state.suppressed))
     }
 
-    /// Writes a warning if it is let through.
+    /// Logs a warning, unless the rate limit is exceeded.
     pub fn warn(&self, line: fmt::Arguments<'_>) {
         self.log(Level::Warn, line);
     }
 
-    /// Writes a line of any level if it is let through.
+    /// Logs a line at `level`, unless the rate limit is exceeded.
     pub fn log(&self, level: Level, line: fmt::Arguments<'_>) {
-        let line = shown(line).up_to(LINE_LETTERS_MAX);
+        let line = shown(line).up_to(LINE_CHARS_MAX);
         match self.admit(Instant::now()) {
             None => {}
             Some(0) => log::log!(target: self.logger, level, "{line}"),
-            Some(left_out) => log::log!(
+            Some(suppressed) => log::log!(
                 target: self.logger,
                 level,
-                "{line} ({left_out} lines like it were left out)"
+                "{line} ({suppressed} similar lines were suppressed)"
             ),
         }
     }
@@ -85,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_beyond_the_rate_are_counted_and_told_with_the_next() {
+    fn suppressed_lines_are_counted_and_reported_with_the_next() {
         let warnings = RateLimitedWarnings::new("milena", Duration::from_secs(1));
         let start = Instant::now();
         let after = |ms| warnings.admit(start + Duration::from_millis(ms));

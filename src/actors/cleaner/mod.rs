@@ -1,12 +1,12 @@
-//! The broker's cleaner: compacts logs on threads of its own, a log to a thread (Kafka's
-//! `LogCleaner`).
+//! The log cleaner: compacts logs on its own threads, one log per thread (Kafka's `LogCleaner`).
 //!
-//! One actor for all log directories. It has the compacted logs looked at, gives the dirtiest to
-//! free threads, and looks again when one is done, or after `log.cleaner.backoff.ms` when there was
-//! nothing to do. Logs are asked by message to begin and to put cleaned segments in the place of old
-//! ones; what lies between touches nothing of theirs. Deleting what lies below the start of a
-//! compacted log is done by the rounds of its directory. Invariants: no log is with two threads; a
-//! log that fails is named, counted and tried again; when a stop was answered no thread works.
+//! One actor serves all log directories. It scans the compacted logs and assigns the dirtiest to
+//! free threads. It scans again when a cleaning ends, or after `log.cleaner.backoff.ms` if there
+//! was nothing to do. Only the start of a cleaning and the segment swaps go through the log actor.
+//! Segments below the start offset of a compacted log are deleted by retention.
+//!
+//! Invariants: a log is cleaned by at most one thread; a log that fails is logged, counted and
+//! retried; no thread is running once a stop has been acknowledged.
 
 mod schedule;
 pub mod settings;
@@ -32,63 +32,60 @@ use milena_telemetry::cleaner_metrics::CleanerMetrics;
 use milena_wire::model::TopicPartition;
 use schedule::{Dirt, Schedule};
 use settings::{CleanerSettings, CleanerSettingsSource};
-use throttle::Reins;
-use work::{Candidate, Cleaned, Crew, Outcome, Seen};
+use throttle::SharedThrottle;
+use work::{Candidate, Cleaned, CleanerPool, Outcome, ScannedLog};
 
-/// What the cleaner is made of.
+/// The dependencies of a [`CleanerActor`].
 pub struct CleanerParts {
-    /// Where logs live.
     pub dirs: Arc<LogDirs>,
-    /// The time.
     pub clock: Clock,
-    /// What counts before any metadata is known.
+    /// The settings until the first metadata image arrives.
     pub settings: CleanerSettings,
-    /// What counts under an image.
+    /// Resolves the settings under an image.
     pub source: CleanerSettingsSource,
-    /// Where it shows what it does.
     pub metrics: CleanerMetrics,
-    /// Sixteen random bytes, so that nobody can choose keys that collide.
+    /// Returns the seed of the offset map's hash, so that producers cannot choose colliding keys.
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
-    /// Where its threads come from. Without them nothing is throttled.
+    /// The source of the cleaner's threads. Without real threads, nothing is throttled.
     pub threads: ThreadSource,
 }
 
-/// See the module.
+/// Schedules the compaction of all logs of a broker.
 pub struct CleanerActor {
     parts: CleanerParts,
-    crew: Option<Arc<Crew>>,
+    pool: Option<Arc<CleanerPool>>,
     /// The newest metadata.
     image: Arc<Image>,
     schedule: Schedule,
-    looking: bool,
+    scanning: bool,
     timer: Option<SpawnHandle>,
-    /// Who waits for the end.
+    /// Set during shutdown: the callers that wait for it to complete.
     ending: Option<Vec<oneshot::Sender<()>>>,
 }
 
-/// Stop cleaning, within a batch; answers when every thread has ended.
+/// Stops cleaning at the next batch, and replies when all threads have exited.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct StopCleaning;
 
 impl CleanerActor {
-    /// A cleaner that starts its threads when there is something to clean.
+    /// Creates a cleaner, which starts its threads only when there is a log to scan.
     pub fn new(parts: CleanerParts) -> CleanerActor {
         CleanerActor {
             parts,
-            crew: None,
+            pool: None,
             image: Arc::default(),
             schedule: Schedule::default(),
-            looking: false,
+            scanning: false,
             timer: None,
             ending: None,
         }
     }
 
-    /// The threads, started when there are none.
-    fn crew(&mut self) -> Option<Arc<Crew>> {
-        if let Some(crew) = &self.crew {
-            return Some(Arc::clone(crew));
+    /// Returns the thread pool, starting it if necessary.
+    fn pool(&mut self) -> Option<Arc<CleanerPool>> {
+        if let Some(pool) = &self.pool {
+            return Some(Arc::clone(pool));
         }
         let settings = &self.parts.settings;
         let threads = self
@@ -96,17 +93,17 @@ impl CleanerActor {
             .threads
             .start_behind("milena-cleaner", settings.threads);
         let threads = threads
-            .inspect_err(|error| log::error!("a thread of the cleaner cannot be started: {error}"))
+            .inspect_err(|error| log::error!("could not start a log cleaner thread: {error}"))
             .ok()?;
         let rate = settings.bytes_per_second_max;
-        let crew = Arc::new(Crew {
+        let pool = Arc::new(CleanerPool {
             threads,
-            reins: Reins::new(rate, self.parts.clock, self.parts.threads.has_threads()),
+            throttle: SharedThrottle::new(rate, self.parts.clock, self.parts.threads.has_threads()),
             dedupe_bytes: settings.dedupe_bytes_per_thread(),
             load_factor: settings.load_factor,
         });
-        self.crew = Some(Arc::clone(&crew));
-        Some(crew)
+        self.pool = Some(Arc::clone(&pool));
+        Some(pool)
     }
 
     fn free_threads(&self) -> usize {
@@ -114,13 +111,13 @@ impl CleanerActor {
         threads.saturating_sub(self.schedule.busy())
     }
 
-    /// Looks after the back-off.
+    /// Schedules the next scan after the backoff.
     fn arm(&mut self, ctx: &mut Context<Self>) {
         self.disarm(ctx);
         let after = self.parts.settings.backoff.max(BACKOFF_MIN);
         self.timer = Some(ctx.run_later(after, |actor, ctx| {
             actor.timer = None;
-            actor.look(ctx);
+            actor.scan(ctx);
         }));
     }
 
@@ -130,9 +127,9 @@ impl CleanerActor {
         }
     }
 
-    /// Has a thread look which logs are dirty.
-    fn look(&mut self, ctx: &mut Context<Self>) {
-        let idle = self.looking || self.ending.is_some() || self.free_threads() == 0;
+    /// Starts a scan for dirty logs on a cleaner thread.
+    fn scan(&mut self, ctx: &mut Context<Self>) {
+        let idle = self.scanning || self.ending.is_some() || self.free_threads() == 0;
         if idle || !self.parts.settings.enabled {
             return;
         }
@@ -140,41 +137,46 @@ impl CleanerActor {
         let wall = self.parts.clock.wall();
         self.parts.metrics.last_run_timestamp_ms.set(wall.0);
         let candidates = self.candidates();
-        let crew = match candidates.is_empty() {
-            true => None,
-            false => self.crew(),
+        let pool = if candidates.is_empty() {
+            None
+        } else {
+            self.pool()
         };
-        let Some(crew) = crew else {
+        let Some(pool) = pool else {
             self.parts.metrics.max_dirty_percent.set(0);
             return self.arm(ctx);
         };
-        self.looking = true;
-        let look = work::look(crew, candidates, wall).into_actor(self);
-        ctx.spawn(look.map(|seen, actor, ctx| actor.looked(seen, ctx)));
+        self.scanning = true;
+        let scan = work::scan(pool, candidates, wall).into_actor(self);
+        ctx.spawn(scan.map(|scanned, actor, ctx| actor.handle_scan(scanned, ctx)));
     }
 
-    /// The logs that may be looked at.
+    /// Returns the compacted logs that are not being cleaned, moved or backed off.
     fn candidates(&mut self) -> Vec<Candidate> {
         let dirs = self.parts.dirs.all();
-        let dirs = dirs.iter().filter(|dir| !dir.device.is_offline());
-        let logs = dirs.flat_map(|dir| {
-            let logs = dir.logs.compacted().into_iter();
-            logs.map(|(name, log)| Candidate {
-                is_under_replicated: self.is_under_replicated(&name),
-                name,
-                dir: Arc::clone(dir),
-                log,
+        let mut logs: Vec<Candidate> = dirs
+            .iter()
+            .filter(|dir| !dir.device.is_offline())
+            .flat_map(|dir| {
+                dir.logs
+                    .compacted()
+                    .into_iter()
+                    .map(|(name, log)| Candidate {
+                        is_under_replicated: self.is_under_replicated(&name),
+                        name,
+                        dir: Arc::clone(dir),
+                        log,
+                    })
             })
-        });
-        let mut logs: Vec<Candidate> = logs.collect();
+            .collect();
         if self.schedule.has_pauses() {
             let names: BTreeSet<_> = logs.iter().map(|log| &log.name).collect();
             self.schedule.forget_unless(|name| names.contains(name));
         }
-        self.show_uncleanable();
+        self.publish_uncleanable();
         let now = self.parts.clock.now();
         let moving = self.parts.dirs.moving();
-        logs.retain(|log| !moving.contains(&log.name) && self.schedule.may_look(&log.name, now));
+        logs.retain(|log| !moving.contains(&log.name) && self.schedule.may_scan(&log.name, now));
         logs
     }
 
@@ -184,14 +186,15 @@ impl CleanerActor {
         partition.is_some_and(|partition| partition.isr.len() < partition.replicas.len())
     }
 
-    fn looked(&mut self, seen: Vec<Seen>, ctx: &mut Context<Self>) {
-        self.looking = false;
+    fn handle_scan(&mut self, scanned: Vec<ScannedLog>, ctx: &mut Context<Self>) {
+        self.scanning = false;
         if self.ended(ctx) {
             return;
         }
         let mut found = Vec::new();
-        let (mut dirtiest, mut longest_ms) = (0.0f64, 0);
-        for Seen { candidate, dirt } in seen {
+        let mut dirtiest = 0.0f64;
+        let mut longest_ms = 0;
+        for ScannedLog { candidate, dirt } in scanned {
             match dirt {
                 Ok(cleanable) => {
                     dirtiest = dirtiest.max(cleanable.dirty_ratio());
@@ -226,18 +229,18 @@ impl CleanerActor {
         cleanable: milena_storage::Cleanable,
         ctx: &mut Context<Self>,
     ) {
-        let Some(crew) = self.crew() else {
-            self.schedule.given_back(&candidate.name);
+        let Some(pool) = self.pool() else {
+            self.schedule.interrupted(&candidate.name);
             return;
         };
         let name = candidate.name.clone();
         let bytes = cleanable.cleanable_bytes;
         let seed = (self.parts.random)();
-        let cleaning = work::clean(crew, candidate, cleanable, seed, self.parts.clock);
+        let cleaning = work::clean(pool, candidate, cleanable, seed, self.parts.clock);
         ctx.spawn(cleaning.into_actor(self).map(move |outcome, actor, ctx| {
             actor.cleaned(&name, bytes, outcome);
             if !actor.ended(ctx) {
-                actor.look(ctx);
+                actor.scan(ctx);
             }
         }));
     }
@@ -246,31 +249,36 @@ impl CleanerActor {
         let now = self.parts.clock.now();
         match outcome {
             Outcome::Cleaned(cleaned) => {
-                self.show(name, &cleaned);
-                match cleaned.upto > cleaned.from {
-                    true => self.schedule.done(name),
-                    // Nothing would be gained by doing it again at once.
-                    false => self.schedule.rest(name, now, self.parts.settings.backoff),
+                self.report_cleaning(name, &cleaned);
+                if cleaned.upto > cleaned.from {
+                    self.schedule.done(name)
+                } else {
+                    // Without progress, an immediate retry would achieve nothing.
+                    self.schedule
+                        .back_off(name, now, self.parts.settings.backoff)
                 }
             }
-            Outcome::Nothing => self.schedule.rest(name, now, self.parts.settings.backoff),
-            Outcome::Stopped => self.schedule.given_back(name),
+            Outcome::Nothing => self
+                .schedule
+                .back_off(name, now, self.parts.settings.backoff),
+            Outcome::Stopped => self.schedule.interrupted(name),
             Outcome::Failed(why) => self.note_failure(name, bytes, &why),
         }
-        self.show_uncleanable();
+        self.publish_uncleanable();
     }
 
     fn note_failure(&mut self, name: &TopicPartition, bytes: u64, why: &str) {
-        let (now, backoff) = (self.parts.clock.now(), self.parts.settings.backoff);
+        let now = self.parts.clock.now();
+        let backoff = self.parts.settings.backoff;
         let wait = self.schedule.failed(name, bytes, now, backoff);
         self.parts.metrics.failures.inc();
         if why == work::PANICKED {
             self.parts.metrics.panics.inc();
         }
-        log::warn!("{name} was not compacted: {why}; it is tried again in {wait:?}");
+        log::warn!("compaction of {name} failed and will be retried in {wait:?}: {why}");
     }
 
-    fn show_uncleanable(&self) {
+    fn publish_uncleanable(&self) {
         let (count, bytes) = self.schedule.uncleanable();
         let metrics = &self.parts.metrics;
         let count = i64::try_from(count).unwrap_or(i64::MAX);
@@ -279,7 +287,7 @@ impl CleanerActor {
         metrics.uncleanable_bytes.set(bytes);
     }
 
-    fn show(&self, name: &TopicPartition, cleaned: &Cleaned) {
+    fn report_cleaning(&self, name: &TopicPartition, cleaned: &Cleaned) {
         let Cleaned {
             from,
             upto,
@@ -287,9 +295,10 @@ impl CleanerActor {
             took,
             was_under_replicated,
         } = cleaned;
-        let kept = match was_under_replicated {
-            true => "; tombstones and markers stay until all replicas are in sync",
-            false => "",
+        let kept = if *was_under_replicated {
+            "; tombstones and markers stay until all replicas are in sync"
+        } else {
+            ""
         };
         let CleaningStats {
             bytes_read,
@@ -315,45 +324,47 @@ impl CleanerActor {
             .set((100.0 * stats.map_utilization) as i64);
     }
 
-    /// Puts other settings in force: another rate at once, other threads as soon as those there are
-    /// have let go of what they do.
-    fn obey(&mut self, settings: CleanerSettings, ctx: &mut Context<Self>) {
+    /// Applies new settings. A new rate takes effect immediately. Other changes replace the thread
+    /// pool, once its current cleanings have stopped.
+    fn apply_settings(&mut self, settings: CleanerSettings, ctx: &mut Context<Self>) {
         let before = std::mem::replace(&mut self.parts.settings, settings);
         let settings = &self.parts.settings;
         let rate = settings.bytes_per_second_max;
-        let same_crew = CleanerSettings {
+        let same_pool = CleanerSettings {
             bytes_per_second_max: before.bytes_per_second_max,
             backoff: before.backoff,
             ..settings.clone()
         } == before;
-        if let Some(crew) = &self.crew {
-            crew.reins.set_rate(rate);
+        if let Some(pool) = &self.pool {
+            pool.throttle.set_rate(rate);
         }
-        if !same_crew && let Some(crew) = self.crew.take() {
-            crew.reins.stop();
-            actix_rt::spawn(async move { crew.threads.end().await });
+        if !same_pool && let Some(pool) = self.pool.take() {
+            pool.throttle.stop();
+            actix_rt::spawn(async move { pool.threads.end().await });
         }
-        if !self.looking {
-            self.look(ctx);
+        if !self.scanning {
+            self.scan(ctx);
         }
     }
 
-    /// Whether the cleaner is at its end; who waits for it is told when nothing is under way.
+    /// Whether the cleaner is shutting down. Completes the shutdown if no scan or cleaning is
+    /// running.
     fn ended(&mut self, ctx: &mut Context<Self>) -> bool {
         let Some(ending) = &mut self.ending else {
             return false;
         };
-        if self.looking || self.schedule.busy() > 0 {
+        if self.scanning || self.schedule.busy() > 0 {
             return true;
         }
-        let (crew, waiting) = (self.crew.take(), std::mem::take(ending));
+        let pool = self.pool.take();
+        let waiting = std::mem::take(ending);
         actix_rt::spawn(async move {
-            if let Some(crew) = crew {
-                crew.threads.end().await;
+            if let Some(pool) = pool {
+                pool.threads.end().await;
             }
-            for told in waiting {
-                // Who hung up does not wait any more.
-                let _ = told.send(());
+            for reply in waiting {
+                // The caller may have stopped waiting.
+                let _ = reply.send(());
             }
         });
         ctx.stop();
@@ -361,7 +372,7 @@ impl CleanerActor {
     }
 }
 
-/// With no back-off at all, looking would be all that is done.
+/// The minimum backoff, which keeps a backoff of zero from scanning in a busy loop.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 
 impl Actor for CleanerActor {
@@ -376,10 +387,10 @@ impl Actor for CleanerActor {
 }
 
 impl Drop for CleanerActor {
-    /// Also when the broker did not come to run.
+    /// Stops the threads even after a failed start, when no [`StopCleaning`] arrives.
     fn drop(&mut self) {
-        if let Some(crew) = &self.crew {
-            crew.reins.stop();
+        if let Some(pool) = &self.pool {
+            pool.throttle.stop();
         }
     }
 }
@@ -389,13 +400,17 @@ impl Handler<MetadataChanged> for CleanerActor {
 
     fn handle(&mut self, changed: MetadataChanged, ctx: &mut Context<Self>) {
         self.image = Arc::clone(&changed.image);
-        let mut altered = changed.delta.configs_changed.iter();
-        if !altered.any(|resource| resource.kind == ResourceKind::Broker) {
+        if !changed
+            .delta
+            .configs_changed
+            .iter()
+            .any(|resource| resource.kind == ResourceKind::Broker)
+        {
             return;
         }
         let settings = (self.parts.source)(&changed.image);
         if settings != self.parts.settings {
-            self.obey(settings, ctx);
+            self.apply_settings(settings, ctx);
         }
     }
 }
@@ -404,15 +419,15 @@ impl Handler<StopCleaning> for CleanerActor {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, _: StopCleaning, ctx: &mut Context<Self>) -> Self::Result {
-        let (told, ended) = oneshot::channel();
-        self.ending.get_or_insert_default().push(told);
+        let (reply, ended) = oneshot::channel();
+        self.ending.get_or_insert_default().push(reply);
         self.disarm(ctx);
-        if let Some(crew) = &self.crew {
-            crew.reins.stop();
+        if let Some(pool) = &self.pool {
+            pool.throttle.stop();
         }
         self.ended(ctx);
         Box::pin(async move {
-            // An actor that is gone cleans nothing.
+            // If the actor is gone, cleaning has stopped too.
             let _ = ended.await;
         })
     }

@@ -1,81 +1,82 @@
-//! Which log is cleaned next (Kafka's `LogCleanerManager`).
+//! Decides which log is cleaned next (Kafka's `LogCleanerManager`).
 //!
-//! A plain struct in the hands of the cleaner's actor. Invariants: no log is with two threads; one
-//! that could not be cleaned is tried again, later each time, and counted until it succeeds or is
-//! gone.
+//! Invariants: a log is assigned to at most one thread; a log that fails is retried with
+//! exponential backoff, and counts as uncleanable until it succeeds or is deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_wire::model::{Moment, TopicPartition};
 
-/// A log that cannot be cleaned is tried again at least this often.
+/// The maximum backoff of a failing log.
 const RETRY_MAX: Duration = Duration::from_secs(30 * 60);
-/// Without a back-off a broken log would be tried without end.
+/// The minimum backoff, so that a failing log is not retried in a busy loop.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 
-/// What one look said about a log.
+/// The result of scanning one log.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Dirt {
-    /// The part of the log that is not clean and can be cleaned now.
+    /// The share of the log that is dirty and cleanable now.
     pub(super) ratio: f64,
-    /// Whether that is enough, or has been so for too long.
+    /// Whether the ratio or the compaction lag calls for a cleaning.
     pub(super) is_due: bool,
 }
 
-/// A log that is not looked at for a while.
+/// The backoff state of a log.
 #[derive(Debug, Clone, Copy)]
 struct Pause {
-    /// How often in a row it could not be cleaned; zero when there only was nothing to do.
+    /// The number of consecutive failures. Zero if there was merely nothing to clean.
     failures: u32,
     until: Moment,
     bytes: u64,
 }
 
-/// See the module.
+/// The logs that are being cleaned, and those that are backing off.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    with_threads: BTreeSet<TopicPartition>,
+    in_progress: BTreeSet<TopicPartition>,
     pauses: BTreeMap<TopicPartition, Pause>,
 }
 
 impl Schedule {
-    /// Whether a log may be looked at: no thread has it, and no failure is too recent.
-    pub(super) fn may_look(&self, log: &TopicPartition, now: Moment) -> bool {
+    /// Whether a log is neither being cleaned nor backing off.
+    pub(super) fn may_scan(&self, log: &TopicPartition, now: Moment) -> bool {
         let pause = self.pauses.get(log);
-        !self.with_threads.contains(log) && pause.is_none_or(|pause| pause.until <= now)
+        !self.in_progress.contains(log) && pause.is_none_or(|pause| pause.until <= now)
     }
 
-    /// Takes up to `free` of the logs that were looked at, the dirtiest first.
+    /// Selects up to `free` due logs, the dirtiest first, and marks them as in progress.
     pub(super) fn choose<T>(
         &mut self,
         mut found: Vec<(TopicPartition, Dirt, T)>,
         free: usize,
     ) -> Vec<(TopicPartition, T)> {
-        found.retain(|(name, dirt, _)| dirt.is_due && !self.with_threads.contains(name));
+        found.retain(|(name, dirt, _)| dirt.is_due && !self.in_progress.contains(name));
         found.sort_by(|(_, one, _), (_, other, _)| other.ratio.total_cmp(&one.ratio));
         found.truncate(free);
         for (name, _, _) in &found {
-            self.with_threads.insert(name.clone());
+            self.in_progress.insert(name.clone());
         }
-        let chosen = found.into_iter().map(|(name, _, log)| (name, log));
-        chosen.collect()
+        found
+            .into_iter()
+            .map(|(name, _, log)| (name, log))
+            .collect()
     }
 
-    /// A log was cleaned.
+    /// Records a successful cleaning.
     pub(super) fn done(&mut self, log: &TopicPartition) {
-        self.with_threads.remove(log);
+        self.in_progress.remove(log);
         self.pauses.remove(log);
     }
 
-    /// A thread was stopped in the middle; nothing is wrong with the log.
-    pub(super) fn given_back(&mut self, log: &TopicPartition) {
-        self.with_threads.remove(log);
+    /// Records a cleaning that was interrupted through no fault of the log.
+    pub(super) fn interrupted(&mut self, log: &TopicPartition) {
+        self.in_progress.remove(log);
     }
 
-    /// Nothing came of cleaning a log, and nothing would if it were done again at once.
-    pub(super) fn rest(&mut self, log: &TopicPartition, now: Moment, backoff: Duration) {
-        self.with_threads.remove(log);
+    /// Backs off a log whose cleaning made no progress.
+    pub(super) fn back_off(&mut self, log: &TopicPartition, now: Moment, backoff: Duration) {
+        self.in_progress.remove(log);
         let pause = Pause {
             failures: 0,
             until: now + backoff.max(RETRY_MIN),
@@ -84,7 +85,7 @@ impl Schedule {
         self.pauses.insert(log.clone(), pause);
     }
 
-    /// A log could not be looked at or cleaned; how long until it is tried again.
+    /// Records a failed scan or cleaning, and returns the backoff.
     pub(super) fn failed(
         &mut self,
         log: &TopicPartition,
@@ -92,7 +93,7 @@ impl Schedule {
         now: Moment,
         backoff: Duration,
     ) -> Duration {
-        self.with_threads.remove(log);
+        self.in_progress.remove(log);
         let before = self.pauses.get(log).map_or(0, |pause| pause.failures);
         let doubled = 2u32.saturating_pow(before.min(16));
         let wait = backoff.max(RETRY_MIN).saturating_mul(doubled);
@@ -106,27 +107,29 @@ impl Schedule {
         wait
     }
 
-    /// How many logs are with threads.
+    /// The number of logs that are being cleaned.
     pub(super) fn busy(&self) -> usize {
-        self.with_threads.len()
+        self.in_progress.len()
     }
 
-    /// Whether any log is not looked at for a while.
+    /// Whether any log has a backoff entry.
     pub(super) fn has_pauses(&self) -> bool {
         !self.pauses.is_empty()
     }
 
-    /// Forgets the pauses of logs that are gone.
+    /// Drops the backoff entries of logs that no longer exist.
     pub(super) fn forget_unless(&mut self, lives: impl Fn(&TopicPartition) -> bool) {
         self.pauses.retain(|name, _| lives(name));
     }
 
-    /// How many logs cannot be cleaned, and how many bytes of them could be otherwise.
+    /// Returns the number of failing logs and their cleanable bytes.
     pub(super) fn uncleanable(&self) -> (usize, u64) {
-        let failed = self.pauses.values().filter(|pause| pause.failures > 0);
-        failed.fold((0, 0), |(count, bytes), pause| {
-            (count + 1, bytes.saturating_add(pause.bytes))
-        })
+        self.pauses
+            .values()
+            .filter(|pause| pause.failures > 0)
+            .fold((0, 0), |(count, bytes), pause| {
+                (count + 1, bytes.saturating_add(pause.bytes))
+            })
     }
 }
 
@@ -165,8 +168,8 @@ mod tests {
         ];
         assert_eq!(chosen(&mut schedule, &found, 2), [2, 3]);
         assert_eq!(schedule.busy(), 2);
-        // No log is with two threads.
-        assert!(!schedule.may_look(&log(2), Moment(0)));
+        // A log is never assigned twice.
+        assert!(!schedule.may_scan(&log(2), Moment(0)));
         assert_eq!(chosen(&mut schedule, &found, 2), [1]);
         schedule.done(&log(2));
         assert_eq!(chosen(&mut schedule, &found, 9), [2]);
@@ -192,9 +195,9 @@ mod tests {
         for seconds in [15, 30, 60, 120, 240, 480, 960, 1800, 1800] {
             let wait = schedule.failed(&log(0), 100, now, backoff);
             assert_eq!(wait, Duration::from_secs(seconds));
-            assert!(!schedule.may_look(&log(0), now));
+            assert!(!schedule.may_scan(&log(0), now));
             now = now + wait;
-            assert!(schedule.may_look(&log(0), now));
+            assert!(schedule.may_scan(&log(0), now));
         }
         assert_eq!(schedule.uncleanable(), (1, 100));
         schedule.done(&log(0));

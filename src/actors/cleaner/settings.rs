@@ -1,7 +1,7 @@
-//! What the cleaner obeys: the broker's keys under the values in force.
+//! The log cleaner's settings.
 //!
-//! Resolved at the start and at every change of the metadata: all of them but `log.cleaner.enable`
-//! change while the broker runs, as in Kafka.
+//! They are resolved at startup and whenever a broker configuration changes. As in Kafka, all but
+//! `log.cleaner.enable` are dynamic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_wire::model::BrokerId;
 
-/// Answers what the settings are under an image. `broker` makes one.
+/// Resolves the cleaner's settings under an image.
 pub type CleanerSettingsSource = Arc<dyn Fn(&Image) -> CleanerSettings + Send + Sync>;
 
-/// See the module. Kafka's `CleanerConfig`.
+/// The effective `log.cleaner.*` settings (Kafka's `CleanerConfig`).
 #[derive(Debug, Clone, PartialEq)]
 pub struct CleanerSettings {
     /// `log.cleaner.enable`.
@@ -25,8 +25,8 @@ pub struct CleanerSettings {
     pub load_factor: f64,
     /// `log.cleaner.io.max.bytes.per.second`, of all threads together.
     pub bytes_per_second_max: f64,
-    /// `log.cleaner.backoff.ms`: how long nothing is looked at when there was nothing to do, and
-    /// after how long a log that could not be cleaned is tried again at first.
+    /// `log.cleaner.backoff.ms`: the delay after a scan that found nothing, and the initial backoff
+    /// of a failing log.
     pub backoff: Duration,
 }
 
@@ -44,7 +44,7 @@ impl CleanerSettings {
         }
     }
 
-    /// Memory of one thread for remembering keys.
+    /// The size of one thread's offset map.
     pub fn dedupe_bytes_per_thread(&self) -> usize {
         self.dedupe_bytes / self.threads.max(1)
     }

@@ -1,4 +1,4 @@
-//! The cleaner beside a host, in stopped time, on a disk in memory.
+//! Tests of the cleaner with a partition host, with paused time and an in-memory disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ async fn fill(fixture: &Fixture, topic: u8) {
     }
 }
 
-/// What is left of [`fill`]: the last segment is written to and stays as it is.
+/// The records of [`fill`] after compaction, which leaves the active segment unchanged.
 fn filled() -> Vec<(i64, String)> {
     vec![
         (1, "b1".to_owned()),
@@ -72,7 +72,7 @@ fn cleaned(fixture: &Fixture) -> Vec<(TopicPartition, Offset)> {
     offsets.into_iter().collect()
 }
 
-async fn a_while(backoffs: u32) {
+async fn sleep_backoffs(backoffs: u32) {
     tokio::time::sleep(backoffs * BACKOFF + Duration::from_secs(1)).await;
 }
 
@@ -81,22 +81,22 @@ fn metrics(fixture: &Fixture) -> &milena_telemetry::cleaner_metrics::CleanerMetr
 }
 
 #[actix::test]
-async fn a_broker_left_alone_keeps_the_last_record_of_each_key_and_notes_how_far_it_came() {
+async fn compaction_keeps_the_last_record_of_each_key_and_writes_its_checkpoint() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, COMPACTED)).await;
     let cleaner = fixture.start_cleaner(settings());
     fill(&fixture, 1).await;
     assert_eq!(fixture.read_all(1).await.len(), 5);
-    a_while(1).await;
+    sleep_backoffs(1).await;
     assert_eq!(fixture.read_all(1).await, filled());
     assert_eq!(
         cleaned(&fixture),
         [(TopicPartition::new("t", 0), Offset(4))]
     );
     assert_eq!(metrics(&fixture).cleanings.get(), 1);
-    // The files of what was replaced go a minute later.
-    a_while(5).await;
+    // The files of the replaced segments are removed a minute later.
+    sleep_backoffs(5).await;
     let names = fixture.names("/logs/t-0");
     assert!(
         names.iter().all(|name| !name.ends_with(".deleted")),
@@ -105,7 +105,7 @@ async fn a_broker_left_alone_keeps_the_last_record_of_each_key_and_notes_how_far
     assert_eq!(metrics(&fixture).cleanings.get(), 1, "it is clean");
     cleaner.send(StopCleaning).await.unwrap();
     fixture.stop().await;
-    // The next start goes on from there.
+    // The next start resumes from the checkpoint.
     let fixture = Fixture::start(Arc::new(disk), &topic("t", 1, COMPACTED)).await;
     assert!(fixture.dir.startup.was_stopped_cleanly());
     assert_eq!(
@@ -115,7 +115,7 @@ async fn a_broker_left_alone_keeps_the_last_record_of_each_key_and_notes_how_far
     let _cleaner = fixture.start_cleaner(settings());
     assert_eq!(put(&fixture, 1, "b", "b5").await, 5);
     put(&fixture, 1, "a", "a6").await;
-    a_while(1).await;
+    sleep_backoffs(1).await;
     let left = [(3, "a3"), (5, "b5"), (6, "a6")];
     let left = left.map(|(offset, value)| (offset, value.to_owned()));
     assert_eq!(fixture.read_all(1).await, left);
@@ -130,7 +130,7 @@ async fn only_compacted_topics_are_cleaned_and_a_topic_that_becomes_one_is() {
     let _cleaner = fixture.start_cleaner(settings());
     fill(&fixture, 1).await;
     fill(&fixture, 2).await;
-    a_while(1).await;
+    sleep_backoffs(1).await;
     assert_eq!(fixture.read_all(1).await, filled());
     assert_eq!(fixture.read_all(2).await.len(), 5);
     let policy = MetadataRecord::Config {
@@ -142,7 +142,7 @@ async fn only_compacted_topics_are_cleaned_and_a_topic_that_becomes_one_is() {
         value: Some("compact,delete".to_owned()),
     };
     fixture.change(&[policy]).await;
-    a_while(1).await;
+    sleep_backoffs(1).await;
     assert_eq!(fixture.read_all(2).await, filled());
 }
 
@@ -152,12 +152,13 @@ async fn a_log_that_is_being_moved_is_cleaned_when_the_move_is_over() {
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, COMPACTED)).await;
     let _cleaner = fixture.start_cleaner(settings());
     fill(&fixture, 1).await;
-    let (name, stop) = (TopicPartition::new("t", 0), Arc::default());
+    let name = TopicPartition::new("t", 0);
+    let stop = Arc::default();
     fixture.dirs.note_move(&name, Arc::clone(&stop));
-    a_while(3).await;
+    sleep_backoffs(3).await;
     assert_eq!(fixture.read_all(1).await.len(), 5);
     fixture.dirs.forget_move(&name, &stop);
-    a_while(1).await;
+    sleep_backoffs(1).await;
     assert_eq!(fixture.read_all(1).await, filled());
 }
 
@@ -171,66 +172,66 @@ async fn a_log_that_cannot_be_cleaned_is_counted_and_tried_again_until_it_can() 
     let _cleaner = fixture.start_cleaner(settings());
     fill(&fixture, 1).await;
     disk.limit_space(Some(0));
-    a_while(1).await;
+    sleep_backoffs(1).await;
     let shown = metrics(&fixture).clone();
     assert_eq!(shown.uncleanable_partitions.get(), 1);
     assert!(shown.uncleanable_bytes.get() > 0);
-    a_while(2).await;
+    sleep_backoffs(2).await;
     assert!(shown.failures.get() >= 2);
     assert_eq!(fixture.read_all(1).await.len(), 5);
     disk.limit_space(None);
-    a_while(8).await;
+    sleep_backoffs(8).await;
     assert_eq!(shown.uncleanable_partitions.get(), 0);
     assert_eq!(fixture.read_all(1).await, filled());
 }
 
 #[actix::test]
-async fn a_stopped_cleaner_cleans_nothing_more_and_says_so_only_then() {
+async fn a_stopped_cleaner_cleans_nothing_more() {
     tokio::time::pause();
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, COMPACTED)).await;
     let cleaner = fixture.start_cleaner(settings());
     fill(&fixture, 1).await;
     cleaner.send(StopCleaning).await.unwrap();
-    a_while(3).await;
+    sleep_backoffs(3).await;
     assert_eq!(fixture.read_all(1).await.len(), 5);
     assert!(!cleaner.connected());
 }
 
 #[actix::test]
-async fn a_partition_deleted_while_it_is_cleaned_is_let_go_of_and_its_successor_is_cleaned() {
+async fn a_partition_deleted_during_a_cleaning_is_released_and_its_successor_is_cleaned() {
     tokio::time::pause();
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let mut fixture = Fixture::by_hand(disk, &topic("t", 1, COMPACTED)).await;
-    let answers: Vec<_> = (0..5)
+    let replies: Vec<_> = (0..5)
         .map(|number| {
             let value = number.to_string();
             fixture.append(1, keyed("a", Some(&value), fixture.clock.wall()))
         })
         .collect();
     fixture.work_all().await;
-    for answer in answers {
-        outcome(answer).await.unwrap();
+    for reply in replies {
+        outcome(reply).await.unwrap();
     }
     let _cleaner = fixture.start_cleaner(settings());
-    // The log was asked to begin, and its directory's threads are busy.
-    a_while(1).await;
-    let told = fixture.send_change(&[MetadataRecord::RemoveTopic { id: topic_id(1) }]);
+    // `BeginCleaning` is sent, and waits because the directory's disk jobs are not being run.
+    sleep_backoffs(1).await;
+    let applied = fixture.send_change(&[MetadataRecord::RemoveTopic { id: topic_id(1) }]);
     fixture.work_all().await;
-    told.wait().await;
+    applied.wait().await;
     assert_eq!(cleaned(&fixture), []);
-    let told = fixture.send_change(&topic("t", 2, COMPACTED));
+    let applied = fixture.send_change(&topic("t", 2, COMPACTED));
     fixture.work_all().await;
-    told.wait().await;
-    let answers: Vec<_> = (0..3)
+    applied.wait().await;
+    let replies: Vec<_> = (0..3)
         .map(|number| {
             let value = format!("new {number}");
             fixture.append(2, keyed("a", Some(&value), fixture.clock.wall()))
         })
         .collect();
     fixture.work_all().await;
-    drop(answers);
+    drop(replies);
     for _ in 0..4 {
-        a_while(1).await;
+        sleep_backoffs(1).await;
         fixture.work_all().await;
     }
     let left = [(1, "new 1".to_owned()), (2, "new 2".to_owned())];
@@ -249,7 +250,7 @@ fn broker_config(key: &str, value: &str) -> Vec<MetadataRecord> {
     }]
 }
 
-async fn tell(cleaner: &Addr<CleanerActor>, records: &[MetadataRecord]) {
+async fn apply_metadata(cleaner: &Addr<CleanerActor>, records: &[MetadataRecord]) {
     let mut image = Image::default();
     records.iter().for_each(|record| image.replay(record));
     let delta = Arc::new(Delta::between(&Image::default(), &image));
@@ -269,24 +270,24 @@ async fn its_settings_change_while_it_runs() {
     };
     let cleaner = fixture.start_cleaner(slow);
     fill(&fixture, 1).await;
-    a_while(3).await;
+    sleep_backoffs(3).await;
     assert_eq!(fixture.read_all(1).await.len(), 5);
-    // It looks when it is told, and every second from then on.
-    tell(&cleaner, &broker_config("log.cleaner.backoff.ms", "1000")).await;
+    // The cleaner scans on the change, and every second from then on.
+    apply_metadata(&cleaner, &broker_config("log.cleaner.backoff.ms", "1000")).await;
     fixture.settle().await;
     assert_eq!(fixture.read_all(1).await, filled());
-    tell(&cleaner, &broker_config("log.cleaner.threads", "2")).await;
+    apply_metadata(&cleaner, &broker_config("log.cleaner.threads", "2")).await;
     for _ in 0..3 {
         put(&fixture, 1, "a", "again").await;
     }
-    a_while(1).await;
+    sleep_backoffs(1).await;
     let left =
         [4, 6, 7].map(|offset| (offset, if offset == 4 { "b4" } else { "again" }.to_owned()));
     assert_eq!(fixture.read_all(1).await, left);
 }
 
 #[actix::test]
-async fn a_checkpoint_beyond_the_end_is_not_believed() {
+async fn a_checkpoint_beyond_the_log_end_is_ignored() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, COMPACTED)).await;
@@ -299,6 +300,6 @@ async fn a_checkpoint_beyond_the_end_is_not_believed() {
     .unwrap();
     let fixture = Fixture::start(Arc::new(disk), &topic("t", 1, COMPACTED)).await;
     let _cleaner = fixture.start_cleaner(settings());
-    a_while(1).await;
+    sleep_backoffs(1).await;
     assert_eq!(fixture.read_all(1).await, filled());
 }

@@ -1,8 +1,9 @@
-//! How fast the cleaner may read and write, all of its threads together
-//! (`log.cleaner.io.max.bytes.per.second`; Kafka's `Throttler`), and when it must let go.
+//! Limits the combined I/O rate of the cleaner's threads (`log.cleaner.io.max.bytes.per.second`,
+//! Kafka's `Throttler`), and signals them to stop.
 //!
-//! [`Throttle`] decides, [`Reins`] makes threads wait. Invariant: over any second in which somebody
-//! waits, what was moved is at most a second's worth and what one call brought.
+//! [`Throttle`] computes the delay, and [`SharedThrottle`] blocks the threads. Invariant: in any
+//! second in which a thread waits, the bytes transferred are at most the rate plus those of one
+//! call.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -15,10 +16,10 @@ use crate::runtime::clock::Clock;
 use milena_storage::{CleaningStopped, Pace};
 use milena_wire::model::Moment;
 
-/// A waiting thread looks again at least so often: the rate may have changed.
+/// The longest sleep before a thread checks again, because the rate may have changed.
 const WAIT_MAX: Duration = Duration::from_millis(300);
 
-/// What has been moved and not been waited for yet.
+/// The bytes that were transferred ahead of the rate.
 #[derive(Debug)]
 pub(super) struct Throttle {
     bytes_per_second: f64,
@@ -35,24 +36,24 @@ impl Throttle {
         }
     }
 
-    /// Another rate from now on, also for what is owed already.
+    /// Sets a new rate, which also applies to the outstanding bytes.
     pub(super) fn set_rate(&mut self, bytes_per_second: f64, now: Moment) {
         self.settle(now);
         self.bytes_per_second = bytes_per_second;
     }
 
-    /// So much was moved.
+    /// Accounts for transferred bytes.
     #[expect(clippy::cast_precision_loss, reason = "a rate is not exact")]
     pub(super) fn note(&mut self, bytes: u64, now: Moment) {
         self.settle(now);
         self.owed += bytes as f64;
     }
 
-    /// How long until nothing is owed.
+    /// Returns the time until the rate has caught up.
     pub(super) fn wait(&mut self, now: Moment) -> Duration {
         self.settle(now);
         let seconds = self.owed / self.bytes_per_second;
-        // Less than the clock can tell is nothing.
+        // Ignore delays below the clock's resolution.
         if seconds < 0.001 {
             return Duration::ZERO;
         }
@@ -66,19 +67,19 @@ impl Throttle {
     }
 }
 
-/// Holds all threads of the cleaner: how fast they go, and that they stop.
-pub(super) struct Reins {
+/// The throttle and the stop flag that all cleaner threads share.
+pub(super) struct SharedThrottle {
     throttle: Mutex<Throttle>,
     woken: Condvar,
     stopped: AtomicBool,
     clock: Clock,
-    /// Whether threads wait. Work that is done on an arbiter, in tests, must not.
+    /// Whether callers may block. In tests the work runs on an arbiter, which must not.
     waits: bool,
 }
 
-impl Reins {
-    pub(super) fn new(bytes_per_second: f64, clock: Clock, waits: bool) -> Reins {
-        Reins {
+impl SharedThrottle {
+    pub(super) fn new(bytes_per_second: f64, clock: Clock, waits: bool) -> SharedThrottle {
+        SharedThrottle {
             throttle: Mutex::new(Throttle::new(bytes_per_second, clock.now())),
             woken: Condvar::new(),
             stopped: AtomicBool::new(false),
@@ -87,16 +88,16 @@ impl Reins {
         }
     }
 
-    /// Another rate; who waits for the old one looks again.
+    /// Sets a new rate and wakes the waiting threads.
     pub(super) fn set_rate(&self, bytes_per_second: f64) {
         self.lock().set_rate(bytes_per_second, self.clock.now());
         self.woken.notify_all();
     }
 
-    /// Everybody stops at the next batch.
+    /// Makes all threads stop at their next batch.
     pub(super) fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
-        // Under the lock, so that nobody is between looking and waiting.
+        // Take the lock, so that no thread is between checking the flag and waiting.
         drop(self.lock());
         self.woken.notify_all();
     }
@@ -126,18 +127,19 @@ impl Reins {
     }
 }
 
-/// The pace of the cleaning of one log: that of all, as long as the log lives.
+/// Throttles the cleaning of one log, and stops it if the log's actor has stopped.
 pub(super) struct LogPace<'a> {
-    pub(super) reins: &'a Reins,
+    pub(super) throttle: &'a SharedThrottle,
     pub(super) log: &'a Addr<LogActor>,
 }
 
 impl Pace for LogPace<'_> {
     fn moved(&mut self, bytes: u64) -> Result<(), CleaningStopped> {
-        // The actor of a partition that was deleted or moved away has ended.
-        match self.log.connected() {
-            true => self.reins.moved(bytes),
-            false => Err(CleaningStopped),
+        // The actor stops when its partition is deleted or reassigned.
+        if self.log.connected() {
+            self.throttle.moved(bytes)
+        } else {
+            Err(CleaningStopped)
         }
     }
 }
@@ -147,20 +149,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_moved_is_paid_for_with_time() {
+    fn transferred_bytes_delay_the_caller() {
         let mut throttle = Throttle::new(1000.0, Moment(0));
         throttle.note(500, Moment(0));
         throttle.note(500, Moment(0));
         assert_eq!(throttle.wait(Moment(0)), Duration::from_secs(1));
         assert_eq!(throttle.wait(Moment(400)), Duration::from_millis(600));
         assert_eq!(throttle.wait(Moment(1000)), Duration::ZERO);
-        // Idle time buys nothing.
+        // Idle time earns no credit.
         throttle.note(1000, Moment(60_000));
         assert_eq!(throttle.wait(Moment(60_000)), Duration::from_secs(1));
     }
 
     #[test]
-    fn a_new_rate_counts_for_what_is_owed_and_the_greatest_one_never_waits() {
+    fn a_new_rate_applies_to_outstanding_bytes_and_the_maximum_never_waits() {
         let mut throttle = Throttle::new(1.0, Moment(0));
         throttle.note(2_000_000, Moment(0));
         throttle.set_rate(1_000_000.0, Moment(0));
@@ -171,12 +173,12 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_waits_for_its_turn_is_told_to_stop() {
+    fn a_stop_interrupts_a_throttled_thread() {
         let clock = Clock::system();
-        let reins = std::sync::Arc::new(Reins::new(1.0, clock, true));
-        let held = std::sync::Arc::clone(&reins);
+        let throttle = std::sync::Arc::new(SharedThrottle::new(1.0, clock, true));
+        let held = std::sync::Arc::clone(&throttle);
         let thread = std::thread::spawn(move || held.moved(1 << 40).is_err());
-        reins.stop();
+        throttle.stop();
         assert!(thread.join().unwrap());
     }
 }

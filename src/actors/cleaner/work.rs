@@ -1,13 +1,13 @@
-//! What is done on the cleaner's threads: a look at all logs, and the cleaning of one, step by step.
+//! The jobs of the cleaner's threads: scanning all logs, and cleaning one log step by step.
 //!
-//! Between the steps the log's actor puts in place what a step made. Invariant: a job that panics
-//! costs the cleaning of one log, never a thread or the cleaner.
+//! After each step, the log actor swaps in the cleaned segments. Invariant: a panic fails the
+//! cleaning of one log, never a thread or the cleaner.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::throttle::{LogPace, Reins};
+use super::throttle::{LogPace, SharedThrottle};
 use crate::log::cleaning::{BeginCleaning, ReplaceSegments};
 use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
@@ -18,72 +18,78 @@ use milena_storage::{
 };
 use milena_wire::model::{Moment, Offset, Timestamp, TopicPartition};
 
-/// The threads under one set of settings.
-pub(super) struct Crew {
+/// The cleaner's thread pool, with the settings that it was started with.
+pub(super) struct CleanerPool {
     pub(super) threads: DiskThreads,
-    pub(super) reins: Reins,
-    /// Memory of each for remembering keys.
+    pub(super) throttle: SharedThrottle,
+    /// The size of each thread's offset map.
     pub(super) dedupe_bytes: usize,
     pub(super) load_factor: f64,
 }
 
-/// A log that is to be compacted, and where it lives.
+/// A compacted log and its directory.
 pub(super) struct Candidate {
     pub(super) name: TopicPartition,
     pub(super) dir: Arc<LogDir>,
     pub(super) log: OpenLog,
-    /// One of the partition's replicas is not in sync.
+    /// Whether a replica of the partition is outside the ISR.
     pub(super) is_under_replicated: bool,
 }
 
-/// A log that was looked at.
-pub(super) struct Seen {
+/// The result of scanning one log.
+pub(super) struct ScannedLog {
     pub(super) candidate: Candidate,
-    /// What can be cleaned of it, or why it could not be looked at.
+    /// The cleanable range, or an error message.
     pub(super) dirt: Result<Cleanable, String>,
 }
 
-/// How the cleaning of a log ended.
+/// The outcome of cleaning a log.
 pub(super) enum Outcome {
     Cleaned(Cleaned),
-    /// There was nothing to clean any more.
+    /// There was no longer anything to clean.
     Nothing,
     /// The cleaner was stopped, or the log is gone.
     Stopped,
     Failed(String),
 }
 
-/// What a cleaning came to.
+/// The result of a completed cleaning.
 pub(super) struct Cleaned {
     pub(super) from: Offset,
     pub(super) upto: Offset,
     pub(super) stats: CleaningStats,
     pub(super) took: Duration,
-    /// Tombstones and markers stayed whatever their age.
+    /// Whether tombstones and markers were kept regardless of their age.
     pub(super) was_under_replicated: bool,
 }
 
-/// Why a cleaning failed whose job panicked.
-pub(super) const PANICKED: &str = "the cleaner panicked; see the panic's message above";
+/// The error message of a job that panicked.
+pub(super) const PANICKED: &str = "the cleaner panicked; see the panic message above";
 
-/// Looks at logs on a cleaner thread.
-pub(super) async fn look(crew: Arc<Crew>, candidates: Vec<Candidate>, now: Timestamp) -> Vec<Seen> {
-    let held = Arc::clone(&crew);
+/// Scans the candidates on a cleaner thread.
+pub(super) async fn scan(
+    pool: Arc<CleanerPool>,
+    candidates: Vec<Candidate>,
+    now: Timestamp,
+) -> Vec<ScannedLog> {
+    let held = Arc::clone(&pool);
     let job = move || {
-        let look = |candidate: Candidate| {
-            let dirt = catch_unwind(AssertUnwindSafe(|| look_at(&candidate, now)));
+        let scan = |candidate: Candidate| {
+            let dirt = catch_unwind(AssertUnwindSafe(|| scan_log(&candidate, now)));
             let dirt = dirt.unwrap_or_else(|_| Err(PANICKED.to_owned()));
-            Seen { candidate, dirt }
+            ScannedLog { candidate, dirt }
         };
-        let candidates = candidates.into_iter();
-        let candidates = candidates.take_while(|_| !held.reins.is_stopped());
-        candidates.map(look).collect()
+        candidates
+            .into_iter()
+            .take_while(|_| !held.throttle.is_stopped())
+            .map(scan)
+            .collect()
     };
-    // Threads that have ended see nothing.
-    crew.threads.run(job).await.unwrap_or_default()
+    // A stopped pool yields no results.
+    pool.threads.run(job).await.unwrap_or_default()
 }
 
-fn look_at(candidate: &Candidate, now: Timestamp) -> Result<Cleanable, String> {
+fn scan_log(candidate: &Candidate, now: Timestamp) -> Result<Cleanable, String> {
     let log = &candidate.log;
     let cleaned = candidate.dir.logs.cleaned(&candidate.name);
     let upper = log.gauges.last_stable_offset();
@@ -91,26 +97,26 @@ fn look_at(candidate: &Candidate, now: Timestamp) -> Result<Cleanable, String> {
     cleanable.map_err(|error| error.to_string())
 }
 
-/// A cleaning on its way from step to step.
-struct UnderWay {
+/// The state that a cleaning carries from step to step.
+struct CleaningTask {
     cleaning: Cleaning,
     candidate: Candidate,
     from: Offset,
     begun: Moment,
     seed: [u8; 16],
-    /// Made with the first step.
+    /// Built by the first step.
     map: Option<OffsetMap>,
 }
 
-/// What a step came to.
+/// The result of one step.
 enum Step {
-    Replace(Box<UnderWay>, Replacement),
+    Replace(Box<CleaningTask>, Replacement),
     End(Outcome),
 }
 
 /// Cleans a log.
 pub(super) async fn clean(
-    crew: Arc<Crew>,
+    pool: Arc<CleanerPool>,
     candidate: Candidate,
     cleanable: Cleanable,
     seed: [u8; 16],
@@ -124,13 +130,13 @@ pub(super) async fn clean(
         Ok(Ok(Some(cleaning))) => cleaning,
         Ok(Ok(None)) => return Outcome::Nothing,
         Ok(Err(error)) => return failed(&dir, &error),
-        // Its actor is gone; it may be listed for long.
+        // The log's actor has stopped, but the log may stay listed for long, so back off.
         Err(_) => return Outcome::Nothing,
     };
     if candidate.is_under_replicated {
         cleaning.keep_for_replicas();
     }
-    let mut under_way = Box::new(UnderWay {
+    let mut task = Box::new(CleaningTask {
         cleaning,
         candidate,
         from,
@@ -139,18 +145,18 @@ pub(super) async fn clean(
         map: None,
     });
     loop {
-        let held = Arc::clone(&crew);
+        let held = Arc::clone(&pool);
         let job = move || {
-            let step = catch_unwind(AssertUnwindSafe(|| under_way.step(&held, clock)));
+            let step = catch_unwind(AssertUnwindSafe(|| task.step(&held, clock)));
             step.unwrap_or_else(|_| Step::End(Outcome::Failed(PANICKED.to_owned())))
         };
-        let replacement = match crew.threads.run(job).await {
+        let replacement = match pool.threads.run(job).await {
             Ok(Step::Replace(rest, replacement)) => {
-                under_way = rest;
+                task = rest;
                 replacement
             }
             Ok(Step::End(outcome)) => return outcome,
-            // Others have come in their place.
+            // The pool was replaced after a change of settings.
             Err(_) => return Outcome::Stopped,
         };
         match actor.send(ReplaceSegments(replacement)).await {
@@ -161,23 +167,24 @@ pub(super) async fn clean(
     }
 }
 
-/// The log could not do its part; a device that failed takes its directory offline.
+/// Handles a storage error from the log actor. A device error fails the directory.
 fn failed(dir: &LogDir, error: &StorageError) -> Outcome {
     dir.device.fail_if_device(error);
     Outcome::Failed(error.to_string())
 }
 
-impl UnderWay {
-    fn step(mut self: Box<Self>, crew: &Crew, clock: Clock) -> Step {
-        match self.next_replacement(crew) {
+impl CleaningTask {
+    fn step(mut self: Box<Self>, pool: &CleanerPool, clock: Clock) -> Step {
+        match self.next_replacement(pool) {
             Ok(Some(replacement)) => Step::Replace(self, replacement),
             Ok(None) => Step::End(Outcome::Cleaned(self.finish(clock))),
             Err(CleaningError::Stopped) => Step::End(Outcome::Stopped),
-            // Retention was quicker, for example.
+            // For example, retention has deleted the segments in the meantime.
             Err(CleaningError::Changed) => Step::End(Outcome::Nothing),
             Err(error) => {
                 if let CleaningError::Damaged { offset, .. } = error {
-                    // The scrubber finds out how far it goes, and readers are told.
+                    // The scrubber determines the extent of the corruption and marks it for
+                    // readers.
                     self.candidate.log.reader.suspect(offset);
                 }
                 Step::End(Outcome::Failed(error.to_string()))
@@ -185,18 +192,22 @@ impl UnderWay {
         }
     }
 
-    fn next_replacement(&mut self, crew: &Crew) -> Result<Option<Replacement>, CleaningError> {
+    fn next_replacement(
+        &mut self,
+        pool: &CleanerPool,
+    ) -> Result<Option<Replacement>, CleaningError> {
         let mut pace = LogPace {
-            reins: &crew.reins,
+            throttle: &pool.throttle,
             log: &self.candidate.log.actor,
         };
         let map = match &mut self.map {
             Some(map) => map,
             None => {
-                // After a crash the producers are read from the log behind the recovery point that
-                // was noted, and from a snapshot below it: what compaction takes must be below, too.
+                // Recovery rebuilds producer state from a snapshot below the checkpointed recovery
+                // point and from the log above it. Checkpoint first, so that compaction only
+                // removes records below that point.
                 self.candidate.dir.logs.write_checkpoints(false)?;
-                let map = OffsetMap::new(crew.dedupe_bytes, crew.load_factor, self.seed);
+                let map = OffsetMap::new(pool.dedupe_bytes, pool.load_factor, self.seed);
                 let map = self.map.insert(map);
                 self.cleaning.fill(map, &mut pace)?;
                 map
@@ -205,14 +216,16 @@ impl UnderWay {
         self.cleaning.next_replacement(map, &mut pace)
     }
 
-    /// Everything is in place: notes up to where.
+    /// Records the cleaner checkpoint after all segments have been swapped in.
     fn finish(self, clock: Clock) -> Cleaned {
         let Candidate { name, dir, log, .. } = &self.candidate;
         let upto = self.cleaning.clean_until();
         if dir.logs.note_cleaned(name, &log.actor, upto)
             && let Err(error) = dir.logs.write_cleaner_checkpoint()
         {
-            log::warn!("{name}: what was compacted is compacted again after a crash: {error}");
+            log::warn!(
+                "{name}: could not write the cleaner checkpoint, so a crash would repeat this compaction: {error}"
+            );
         }
         Cleaned {
             from: self.from,

@@ -1,7 +1,7 @@
-//! Carrying out the tasks of a fetcher that take more than one step. Appending what came takes one: the
-//! fetcher itself hands it to the partition.
+//! Runs the fetcher tasks that take several steps: reading a log's position, truncating and
+//! realigning. The fetcher sends appends to the partition itself.
 //!
-//! Invariant: whatever became of a task, the answer says where the log stands afterwards, or nothing.
+//! Each task returns the log's new position, or an error message for the log line.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use milena_net::connector::Connector;
 use milena_replication::fetcher::{Position, Step, Task};
 use milena_replication::truncation_offset;
 
-/// The partition that a task is for, and the two who know of it.
+/// The context of a task: the local partition and the connection to its leader.
 pub(super) struct FollowedLog {
     pub(super) topic: Arc<str>,
     pub(super) router: PartitionRouter,
@@ -30,16 +30,13 @@ pub(super) struct FollowedLog {
 }
 
 impl FollowedLog {
-    /// Does what is to be done.
-    ///
-    /// # Errors
-    /// A sentence.
-    pub(super) async fn carry_out(&self, task: &Task) -> Result<Position, String> {
+    /// Runs a task and returns the log's new position, or an error message.
+    pub(super) async fn run(&self, task: &Task) -> Result<Position, String> {
         match task.step {
             Step::Look | Step::Append { .. } => {
                 self.router.opened(task.key).await;
                 // A fetcher that follows an outdated epoch must not replace the current one.
-                let view = self.look(task).await?;
+                let view = self.fetch_view(task).await?;
                 let fetched_by = FetchedBy(self.fetcher.clone());
                 self.router.send(vec![(task.key, fetched_by)]);
                 Ok(position(&view))
@@ -49,13 +46,14 @@ impl FollowedLog {
                     log,
                     high_watermark,
                     ..
-                } = self.look(task).await?;
+                } = self.fetch_view(task).await?;
                 let own = log.end_offset_for_epoch(diverging.0);
                 let to = truncation_offset(diverging, own, log.log_end_offset());
                 if to < high_watermark {
-                    let (topic, (_, index)) = (&self.topic, task.key);
+                    let topic = &self.topic;
+                    let (_, index) = task.key;
                     log::error!(
-                        "{topic}-{index} gives up the committed records from offset {to} to {high_watermark}: its leader was elected uncleanly, or has lost them"
+                        "{topic}-{index} must discard the committed records from offset {to} to {high_watermark}: its leader was elected uncleanly, or has lost them"
                     );
                 }
                 self.truncate(task, Truncation::To(to)).await
@@ -65,10 +63,11 @@ impl FollowedLog {
                 let bounds =
                     requests::bounds(&self.leader, self.replica, &self.topic, index, task.epoch);
                 let (start, end) = bounds.await?;
-                let log_end = self.look(task).await?.log.log_end_offset();
-                let to = match log_end < start {
-                    true => Truncation::RestartAt(start),
-                    false => Truncation::To(end),
+                let log_end = self.fetch_view(task).await?.log.log_end_offset();
+                let to = if log_end < start {
+                    Truncation::RestartAt(start)
+                } else {
+                    Truncation::To(end)
                 };
                 self.truncate(task, to).await
             }
@@ -76,46 +75,48 @@ impl FollowedLog {
     }
 
     async fn truncate(&self, task: &Task, to: Truncation) -> Result<Position, String> {
-        let (topic, (_, index), epoch) = (&self.topic, task.key, task.epoch);
-        log::info!("{topic}-{index} is cut back for its leader in epoch {epoch}: {to:?}");
-        taken(self.ask(task, |slot| Truncate { to, epoch, slot }).await)
+        let topic = &self.topic;
+        let (_, index) = task.key;
+        let epoch = task.epoch;
+        log::info!("truncating {topic}-{index} to match its leader in epoch {epoch}: {to:?}");
+        task_result(self.call(task, |slot| Truncate { to, epoch, slot }).await)
     }
 
-    /// Where the log stands, if it is followed in the epoch of the task.
-    async fn look(&self, task: &Task) -> Result<View, String> {
-        let look = |slot| Look {
+    /// Returns a view of the partition if it is still in the task's leader epoch.
+    async fn fetch_view(&self, task: &Task) -> Result<View, String> {
+        let fetch_view = |slot| Look {
             current_epoch: None,
             any_replica: true,
             slot,
         };
-        match self.ask(task, look).await {
+        match self.call(task, fetch_view).await {
             Some(Ok(view)) if view.leader_epoch == task.epoch => Ok(view),
-            Some(Ok(_)) => Err("it is in another leader epoch".to_owned()),
+            Some(Ok(_)) => Err("the leader epoch has changed".to_owned()),
             Some(Err(refusal)) => Err(refusal.to_string()),
-            None => Err("it is offline".to_owned()),
+            None => Err("the partition is offline".to_owned()),
         }
     }
 
-    /// Asks the partition; nothing comes back when it is gone.
-    async fn ask<M, A>(&self, task: &Task, question: impl FnOnce(Slot<A>) -> M) -> Option<A>
+    /// Sends a request to the partition. Returns `None` if it is offline or deleted.
+    async fn call<M, A>(&self, task: &Task, request: impl FnOnce(Slot<A>) -> M) -> Option<A>
     where
         M: Question,
         PartitionActor: Handler<M>,
         <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
     {
         let (mut slots, gathered) = gather(1);
-        let question = slots.pop().map(|slot| (task.key, question(slot)));
-        self.router.send(question.into_iter().collect());
+        let request = slots.pop().map(|slot| (task.key, request(slot)));
+        self.router.send(request.into_iter().collect());
         gathered.all().await.pop().flatten()
     }
 }
 
-/// Where the log stands after what was asked of it.
-pub(super) fn taken(reply: Option<FollowerReply>) -> Result<Position, String> {
+/// Converts a partition's reply into a task result.
+pub(super) fn task_result(reply: Option<FollowerReply>) -> Result<Position, String> {
     match reply {
         Some(Ok(position)) => Ok(position),
         Some(Err(refusal)) => Err(refusal.to_string()),
-        None => Err("its log failed".to_owned()),
+        None => Err("the local log has failed".to_owned()),
     }
 }
 

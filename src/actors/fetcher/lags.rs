@@ -1,6 +1,6 @@
-//! How many committed records the partitions of one fetcher have yet to copy, added up for people to see.
+//! One fetcher's contribution to the replica lag gauge, in committed records not yet replicated.
 //!
-//! Invariant: what was counted is taken back when the fetcher ends.
+//! The contribution is subtracted when the fetcher stops.
 
 use std::collections::BTreeMap;
 
@@ -8,40 +8,40 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use crate::partition::messages::PartitionKey;
 
-/// See the module. Most partitions have nothing to copy, and are not in it.
+/// The lag of each partition that is behind. Most are not, and have no entry.
 pub(super) struct Lags {
-    shown: Gauge,
-    each: BTreeMap<PartitionKey, i64>,
+    gauge: Gauge,
+    by_partition: BTreeMap<PartitionKey, i64>,
 }
 
 impl Lags {
-    pub(super) fn new(shown: Gauge) -> Lags {
+    pub(super) fn new(gauge: Gauge) -> Lags {
         Lags {
-            shown,
-            each: BTreeMap::new(),
+            gauge,
+            by_partition: BTreeMap::new(),
         }
     }
 
-    /// How many records a partition was behind last.
+    /// Returns the last known lag of a partition.
     pub(super) fn of(&self, key: &PartitionKey) -> i64 {
-        self.each.get(key).copied().unwrap_or(0)
+        self.by_partition.get(key).copied().unwrap_or(0)
     }
 
-    /// A partition is so many records behind now.
+    /// Sets a partition's lag and updates the gauge.
     pub(super) fn set(&mut self, key: PartitionKey, lag: i64) {
         let before = match lag {
-            ..=0 => self.each.remove(&key),
-            _ => self.each.insert(key, lag),
+            ..=0 => self.by_partition.remove(&key),
+            _ => self.by_partition.insert(key, lag),
         };
         let change = lag.max(0) - before.unwrap_or(0);
         if change != 0 {
-            self.shown.inc_by(change);
+            self.gauge.inc_by(change);
         }
     }
 }
 
 impl Drop for Lags {
     fn drop(&mut self) {
-        self.shown.dec_by(self.each.values().sum());
+        self.gauge.dec_by(self.by_partition.values().sum());
     }
 }

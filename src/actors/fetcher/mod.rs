@@ -1,9 +1,10 @@
-//! Followers' copies: which partitions this broker copies, and from whom.
+//! Assigns the partitions that this broker follows to replica fetchers (Kafka's
+//! `ReplicaFetcherManager`).
 //!
-//! Told of the metadata after the hosts of partitions. Each leader has `num.replica.fetchers`
-//! [`ReplicaFetcher`]s at the most, each with a connection of its own; a partition always has the same.
-//! Invariant: a fetcher is there only while it has something to copy, so a broker that follows nothing
-//! connects to nobody. One that panics is started anew. Source: Kafka's `ReplicaFetcherManager`.
+//! It receives each metadata change after the partition hosts. Each leader has up to
+//! `num.replica.fetchers` [`ReplicaFetcher`]s with one connection each, and a partition always maps
+//! to the same one. A fetcher exists only while it has partitions, so a broker that follows nothing
+//! opens no connection. A fetcher that panics is restarted.
 
 mod copying;
 mod lags;
@@ -41,81 +42,75 @@ use milena_wire::model::{BrokerId, ClusterId, LeaderEpoch};
 /// Returns `num.replica.fetchers` under a metadata image.
 pub type FetcherCount = Arc<dyn Fn(&Image) -> usize + Send + Sync>;
 
-/// What fetchers are made of.
+/// The dependencies and settings of the replica fetchers.
 #[derive(Clone)]
 pub struct FetcherParts {
-    /// This broker.
     pub broker: BrokerId,
     /// The cluster that other brokers must belong to.
     pub cluster_id: ClusterId,
-    /// The way to its partitions.
     pub router: PartitionRouter,
-    /// The time.
     pub clock: Clock,
-    /// Over which leaders are reached.
     pub network: Arc<dyn Network>,
-    /// For the pauses between attempts to connect.
+    /// Provides the jitter for the reconnect backoff.
     pub random: Random,
-    /// What fetches ask for.
     pub limits: FetchLimits,
     /// `num.replica.fetchers`.
     pub fetchers_per_leader: FetcherCount,
-    /// `replica.socket.timeout.ms`: how long a leader may take for an answer.
+    /// `replica.socket.timeout.ms`: the request timeout.
     pub timeout: Duration,
-    /// The listener through which brokers reach each other.
+    /// The name of the inter-broker listener.
     pub listener: Arc<str>,
-    /// Where fetchers live.
+    /// The arbiters over which fetchers are spread.
     pub places: Vec<Placement>,
-    /// About leaders that do not answer, and logs that take nothing.
+    /// Rate-limits the warnings about failed fetches and appends.
     pub warnings: Arc<RateLimitedWarnings>,
-    /// Replication that is slowed down, and the rates.
+    /// The replication throttles, and the source of their rates.
     pub throttles: (Arc<Throttles>, Rates),
-    /// Where it is shown how far followers are behind.
+    /// The gauge for the total replica lag.
     pub lag_records: Gauge,
-    /// Told of panics.
     pub on_panic: OnPanic,
 }
 
-/// One of a leader's fetchers.
+/// A leader, and the index of one of its fetchers.
 type FetcherId = (BrokerId, usize);
-/// Where a leader listens.
+/// A leader's host and port.
 type Address = (String, u16);
 
-struct Running {
+struct RunningFetcher {
     fetcher: Addr<ReplicaFetcher>,
     partitions: BTreeSet<PartitionKey>,
 }
 
-/// See the module.
+/// The actor that starts, updates and stops a broker's replica fetchers.
 pub struct ReplicaFetchers {
     parts: FetcherParts,
     /// The number of fetchers per leader that the partitions are distributed over now.
     fetchers_per_leader: usize,
-    /// The epoch in which this broker is registered, as its fetches name it.
+    /// This broker's epoch, which its fetch requests carry.
     broker_epoch: Arc<AtomicI64>,
     followed: BTreeMap<PartitionKey, (BrokerId, LeaderEpoch)>,
-    /// The leaders that are fetched from.
+    /// The address that is in use for each leader.
     leaders: BTreeMap<BrokerId, Address>,
-    running: BTreeMap<FetcherId, Running>,
+    running: BTreeMap<FetcherId, RunningFetcher>,
     /// The newest metadata.
     image: Arc<Image>,
     is_stopped: bool,
-    /// Those who repair what is damaged here, until they are begun.
+    /// Held until the actor starts.
     repairers: Vec<Repairer>,
-    repairs: Vec<Repairing>,
+    repairs: Vec<RepairTask>,
 }
 
-/// A repairer at work; it ends with this.
-struct Repairing(actix_rt::task::JoinHandle<()>);
+/// The task of a running repairer. Dropping this aborts it.
+struct RepairTask(actix_rt::task::JoinHandle<()>);
 
-impl Drop for Repairing {
+impl Drop for RepairTask {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 impl ReplicaFetchers {
-    /// Nobody is followed yet.
+    /// Creates a manager without fetchers.
     pub fn new(parts: FetcherParts) -> ReplicaFetchers {
         ReplicaFetchers {
             fetchers_per_leader: (parts.fetchers_per_leader)(&Image::default()),
@@ -131,12 +126,13 @@ impl ReplicaFetchers {
         }
     }
 
-    /// The same, with somebody for the damages in each log directory.
+    /// Adds the repairers of the log directories, which run until fetching stops.
     pub fn repairing(self, repairers: Vec<Repairer>) -> ReplicaFetchers {
         ReplicaFetchers { repairers, ..self }
     }
 
-    /// Whom the metadata has this broker follow for a partition, and in which epoch.
+    /// Returns the leader and epoch to follow for a partition, if this broker is a follower and the
+    /// leader's address is known.
     fn leader_of(&self, image: &Image, key: &PartitionKey) -> Option<(BrokerId, LeaderEpoch)> {
         let (_, partition) = find(image, key)?;
         let leader = partition.leader;
@@ -149,40 +145,48 @@ impl ReplicaFetchers {
 
     fn address_of(&self, image: &Image, leader: BrokerId) -> Option<Address> {
         let endpoints = &image.brokers.get(&leader)?.endpoints;
-        let mut endpoints = endpoints.iter();
-        let endpoint = endpoints.find(|endpoint| *endpoint.listener == *self.parts.listener)?;
+        let endpoint = endpoints
+            .iter()
+            .find(|endpoint| *endpoint.listener == *self.parts.listener)?;
         Some((endpoint.host.clone(), endpoint.port))
     }
 
-    /// The partitions whose leader may be another one now.
+    /// Returns the partitions whose leader may have changed.
     fn changed(&mut self, delta: &Delta, image: &Image) -> BTreeSet<PartitionKey> {
-        let topics = delta.topics_deleted.iter().chain(&delta.topics_created);
-        let of_topics = topics.flat_map(|topic| {
-            let indexes = (0..).zip(&topic.partitions);
-            indexes.map(|(index, _)| (topic.id, index))
-        });
-        let changed = delta.partitions_changed.iter();
-        let changed = changed.map(|changed| (changed.topic.id, changed.partition));
+        let of_topics = delta
+            .topics_deleted
+            .iter()
+            .chain(&delta.topics_created)
+            .flat_map(|topic| {
+                (0..)
+                    .zip(&topic.partitions)
+                    .map(|(index, _)| (topic.id, index))
+            });
+        let changed = delta
+            .partitions_changed
+            .iter()
+            .map(|changed| (changed.topic.id, changed.partition));
         let mut keys: BTreeSet<_> = of_topics.chain(changed).collect();
         for broker in &delta.brokers_changed {
             let address = self.address_of(image, *broker);
             if self.leaders.get(broker) == address.as_ref() {
                 continue;
             }
-            // It is elsewhere now, or is known now at all: whoever follows it begins again.
+            // The broker's address is new or has changed, so restart its fetchers.
             self.leaders.remove(broker);
-            self.forget(*broker);
+            self.stop_fetchers_of(*broker);
             let led = image.topics.values().flat_map(|topic| {
-                let partitions = (0..).zip(&topic.partitions);
-                let led = partitions.filter(|(_, partition)| partition.leader == *broker);
-                led.map(|(index, _)| (topic.id, index))
+                (0..)
+                    .zip(&topic.partitions)
+                    .filter(|(_, partition)| partition.leader == *broker)
+                    .map(|(index, _)| (topic.id, index))
             });
             keys.extend(led);
         }
         keys
     }
 
-    fn forget(&mut self, leader: BrokerId) {
+    fn stop_fetchers_of(&mut self, leader: BrokerId) {
         let ids = (leader, 0)..=(leader, usize::MAX);
         let ids: Vec<FetcherId> = self.running.range(ids).map(|(id, _)| *id).collect();
         for running in ids.iter().filter_map(|id| self.running.remove(id)) {
@@ -193,8 +197,9 @@ impl ReplicaFetchers {
         }
     }
 
-    /// Distributes the followed partitions, and those in `keys`, over a new number of fetchers per leader.
-    /// The old fetchers stop first, so that a partition never has two in the same leader epoch.
+    /// Distributes the followed partitions, and those in `keys`, over a new number of fetchers per
+    /// leader. The old fetchers stop first, so that a partition never has two in the same leader
+    /// epoch.
     fn resize(&mut self, count: usize, mut keys: BTreeSet<PartitionKey>, ctx: &mut Context<Self>) {
         log::info!(
             "num.replica.fetchers changed from {} to {count}",
@@ -224,7 +229,7 @@ impl ReplicaFetchers {
         (leader, index): FetcherId,
         image: &Image,
         ctx: &mut Context<Self>,
-    ) -> Option<Running> {
+    ) -> Option<RunningFetcher> {
         let address = self.address_of(image, leader)?;
         self.leaders.insert(leader, address.clone());
         let watch = self.watch((leader, index), ctx);
@@ -233,19 +238,24 @@ impl ReplicaFetchers {
             index,
             address,
         };
-        let (parts, epoch) = (self.parts.clone(), Arc::clone(&self.broker_epoch));
+        let parts = self.parts.clone();
+        let epoch = Arc::clone(&self.broker_epoch);
         let turn = usize::try_from(leader.id.0).unwrap_or(0) + index;
-        let place = parts.places.get(turn % parts.places.len().max(1));
-        let place = place.cloned().unwrap_or(Placement::Here);
-        Some(Running {
+        let place = parts
+            .places
+            .get(turn % parts.places.len().max(1))
+            .cloned()
+            .unwrap_or(Placement::Here);
+        Some(RunningFetcher {
             fetcher: place.start(move |_| ReplicaFetcher::new(parts, leader, epoch, watch)),
             partitions: BTreeSet::new(),
         })
     }
 
-    /// Has a fetcher that panics started anew.
+    /// Returns the watch that restarts a fetcher after a panic.
     fn watch(&self, id: FetcherId, ctx: &mut Context<Self>) -> PanicWatch {
-        let (on_panic, fetchers) = (Arc::clone(&self.parts.on_panic), ctx.address().downgrade());
+        let on_panic = Arc::clone(&self.parts.on_panic);
+        let fetchers = ctx.address().downgrade();
         let (leader, index) = id;
         let name = format!("replica fetcher {index} of broker {leader}");
         let lost = move |name: &str| {
@@ -257,14 +267,17 @@ impl ReplicaFetchers {
         PanicWatch::new(name, Arc::new(lost))
     }
 
-    /// Starts a fetcher that panicked anew, unless another one has taken its place.
+    /// Restarts a fetcher that panicked, unless another one has replaced it.
     fn restart(&mut self, id: FetcherId, ctx: &mut Context<Self>) {
         let lost = self.running.get(&id);
         if lost.is_none_or(|running| running.fetcher.connected()) {
             return;
         }
-        let keys = self.running.remove(&id).map(|running| running.partitions);
-        let keys = keys.unwrap_or_default();
+        let keys = self
+            .running
+            .remove(&id)
+            .map(|running| running.partitions)
+            .unwrap_or_default();
         for key in &keys {
             self.followed.remove(key);
         }
@@ -277,7 +290,7 @@ impl ReplicaFetchers {
         for key in keys {
             let leader = self.leader_of(image, &key);
             let before = self.followed.get(&key).copied();
-            // Others are in sync now: that concerns the leader alone.
+            // An ISR change alone does not concern the follower.
             if leader == before {
                 continue;
             }
@@ -288,17 +301,24 @@ impl ReplicaFetchers {
             }
             if let (Some((leader, epoch)), Some((topic, _))) = (leader, find(image, &key)) {
                 self.followed.insert(key, (leader, epoch));
-                let (id, topic) = (self.fetcher_of(leader, &key), Arc::clone(&topic.name));
+                let id = self.fetcher_of(leader, &key);
+                let topic = Arc::clone(&topic.name);
                 let follow = Follow { key, topic, epoch };
                 changes.entry(id).or_default().follow.push(follow);
             }
         }
         for (id, change) in changes {
-            self.tell(id, change, image, ctx);
+            self.send_change(id, change, image, ctx);
         }
     }
 
-    fn tell(&mut self, id: FetcherId, change: Change, image: &Image, ctx: &mut Context<Self>) {
+    fn send_change(
+        &mut self,
+        id: FetcherId,
+        change: Change,
+        image: &Image,
+        ctx: &mut Context<Self>,
+    ) {
         let running = self.running.remove(&id);
         let Some(mut running) = running.or_else(|| self.start(id, image, ctx)) else {
             return;
@@ -306,8 +326,9 @@ impl ReplicaFetchers {
         for key in &change.unfollow {
             running.partitions.remove(key);
         }
-        let follow = change.follow.iter();
-        running.partitions.extend(follow.map(|follow| follow.key));
+        running
+            .partitions
+            .extend(change.follow.iter().map(|follow| follow.key));
         if running.partitions.is_empty() {
             return running.fetcher.do_send(Stop);
         }
@@ -320,8 +341,10 @@ impl Actor for ReplicaFetchers {
     type Context = Context<Self>;
 
     fn started(&mut self, _: &mut Context<Self>) {
-        let repairers = self.repairers.drain(..);
-        let begun = repairers.map(|repairer| Repairing(actix_rt::spawn(repairer.run())));
+        let begun = self
+            .repairers
+            .drain(..)
+            .map(|repairer| RepairTask(actix_rt::spawn(repairer.run())));
         self.repairs = begun.collect();
     }
 }
@@ -360,7 +383,7 @@ impl Handler<FetcherLost> for ReplicaFetchers {
     type Result = ();
 
     fn handle(&mut self, FetcherLost(id): FetcherLost, ctx: &mut Context<Self>) {
-        // What made it panic may be there still.
+        // Back off, because the cause of the panic may persist.
         ctx.run_later(self.parts.limits.backoff, move |fetchers, ctx| {
             if !fetchers.is_stopped {
                 fetchers.restart(id, ctx);
@@ -369,7 +392,7 @@ impl Handler<FetcherLost> for ReplicaFetchers {
     }
 }
 
-/// Copy nothing any more: the broker stops.
+/// Stops all fetchers and repairers during shutdown.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct StopFetching;

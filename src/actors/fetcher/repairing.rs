@@ -1,8 +1,8 @@
-//! Repairing what is damaged in a log directory: another replica is asked for the same batches.
+//! Repairs corrupt log ranges by fetching the same batches from another replica.
 //!
-//! One [`Repairer`] for each log directory, woken by its scrubber. It asks as a consumer does, so that it gets
-//! committed records only, and from any replica. Invariants: one range at a time; what cannot be
-//! repaired now is tried again ever more seldom; a partition without another replica stays as it is.
+//! Each log directory has one [`Repairer`], which its scrubber wakes. It fetches as a consumer, so
+//! it gets only committed records and can use any ISR member. It repairs one range at a time and
+//! retries with exponential backoff. A partition without another replica is skipped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,66 +22,64 @@ use milena_storage::Damage;
 use milena_wire::model::{BrokerId, ClusterId, Offset, TopicPartition};
 use milena_wire::record::batches;
 
-/// The first pause, so that a start is over and a scrubber has found all of a segment; and the longest.
-const PAUSES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(3600)];
-/// The longest range that is repaired: it is held in memory.
+/// The initial and the maximum backoff. The initial one lets startup end and the scrubber finish a
+/// segment.
+const BACKOFFS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(3600)];
+/// The largest range that is repaired, because it is held in memory.
 const REPAIR_BYTES_MAX: u64 = 128 << 20;
 
-/// What a repairer is made of.
+/// The dependencies of a [`Repairer`].
 #[derive(Clone)]
 pub struct RepairerParts {
-    /// This broker.
     pub broker: BrokerId,
     /// The cluster that other brokers must belong to.
     pub cluster_id: ClusterId,
-    /// The listener through which brokers reach each other.
+    /// The name of the inter-broker listener.
     pub listener: Arc<str>,
     /// The newest metadata.
     pub image: Arc<ArcSwap<Image>>,
-    /// Over which the other replicas are reached.
     pub network: Arc<dyn Network>,
-    /// For the pauses between attempts to connect.
+    /// Provides the jitter for the reconnect backoff.
     pub random: Random,
-    /// How long one may take for an answer.
+    /// The request timeout.
     pub timeout: Duration,
 }
 
-/// See the module.
+/// The background task that repairs the logs of one directory.
 pub struct Repairer {
     dir: Arc<LogDir>,
     parts: RepairerParts,
 }
 
 impl Repairer {
-    /// The repairer of a log directory.
     pub fn new(dir: Arc<LogDir>, parts: RepairerParts) -> Repairer {
         Repairer { dir, parts }
     }
 
-    /// Works until it is dropped.
+    /// Runs until the future is dropped.
     pub(super) async fn run(self) {
-        let [first, longest] = PAUSES;
-        let mut pause = first;
+        let [first, longest] = BACKOFFS;
+        let mut backoff = first;
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(backoff).await;
             if self.repair_all().await {
                 tokio::select! {
                     biased;
-                    () = self.dir.logs.damaged() => pause = first,
-                    () = tokio::time::sleep(pause) => pause = (pause * 2).min(longest),
+                    () = self.dir.logs.damaged() => backoff = first,
+                    () = tokio::time::sleep(backoff) => backoff = (backoff * 2).min(longest),
                 }
             } else {
                 self.dir.logs.damaged().await;
-                pause = first;
+                backoff = first;
             }
         }
     }
 
-    /// Repairs what can be; whether something is left that may be repaired later.
+    /// Tries to repair all known ranges. Returns whether any is left for a retry.
     async fn repair_all(&self) -> bool {
         let mut is_left = false;
         for (name, ranges) in self.dir.logs.known_damages() {
-            if self.is_alone(&name) {
+            if self.is_only_replica(&name) {
                 continue;
             }
             let others = self.others(&name);
@@ -92,15 +90,15 @@ impl Repairer {
         is_left
     }
 
-    /// Whether nobody else has a replica. Before the metadata is there nobody knows.
-    fn is_alone(&self, name: &TopicPartition) -> bool {
+    /// Whether the partition has only one replica. `false` if it is not in the metadata yet.
+    fn is_only_replica(&self, name: &TopicPartition) -> bool {
         let image = self.parts.image.load();
         let topic = image.topic(&name.topic);
         let partition = topic.and_then(|topic| topic.partition(name.partition));
         partition.is_some_and(|partition| partition.replicas.len() == 1)
     }
 
-    /// The live brokers that have another replica in sync, the leader first.
+    /// Returns the other unfenced ISR members, with the leader first.
     fn others(&self, name: &TopicPartition) -> Vec<(PartitionKey, BrokerId, (String, u16))> {
         let image = self.parts.image.load();
         let Some(topic) = image.topic(&name.topic) else {
@@ -111,14 +109,16 @@ impl Repairer {
         };
         let mut others = partition.isr.to_vec();
         others.sort_by_key(|broker| *broker != partition.leader);
-        let others = others.into_iter().filter(|id| *id != self.parts.broker);
-        let found = others.filter_map(|id| {
-            let broker = image.brokers.get(&id).filter(|broker| !broker.fenced)?;
-            let endpoint = broker.endpoint(&self.parts.listener)?;
-            let key = (topic.id, name.partition);
-            Some((key, id, (endpoint.host.clone(), endpoint.port)))
-        });
-        found.collect()
+        others
+            .into_iter()
+            .filter(|id| *id != self.parts.broker)
+            .filter_map(|id| {
+                let broker = image.brokers.get(&id).filter(|broker| !broker.fenced)?;
+                let endpoint = broker.endpoint(&self.parts.listener)?;
+                let key = (topic.id, name.partition);
+                Some((key, id, (endpoint.host.clone(), endpoint.port)))
+            })
+            .collect()
     }
 
     async fn repair(
@@ -131,10 +131,10 @@ impl Repairer {
             return false;
         };
         for (key, id, (host, port)) in others {
-            let found = match self.ask(*key, damage, *id, (host, *port)).await {
+            let found = match self.fetch_range(*key, damage, *id, (host, *port)).await {
                 Ok(found) => found,
                 Err(why) => {
-                    log::info!("{name}: broker {id} does not help with damaged bytes: {why}");
+                    log::info!("{name}: could not fetch the corrupt range from broker {id}: {why}");
                     continue;
                 }
             };
@@ -146,20 +146,24 @@ impl Repairer {
             };
             match actor.send(repair).await {
                 Ok(Ok(true)) => {
-                    log::warn!("{name}: damaged bytes were replaced by those of broker {id}");
+                    log::warn!("{name}: repaired a corrupt range with batches from broker {id}");
                     self.dir.logs.suspects().look_again(suspect);
                     return true;
                 }
-                Ok(Ok(false)) => log::info!("{name}: broker {id} has other batches there"),
-                Ok(Err(error)) => log::warn!("{name}: damaged bytes cannot be replaced: {error}"),
+                Ok(Ok(false)) => {
+                    log::info!("{name}: the batches of broker {id} do not fit the corrupt range")
+                }
+                Ok(Err(error)) => {
+                    log::warn!("{name}: could not overwrite a corrupt range: {error}")
+                }
                 Err(_) => return false,
             }
         }
         false
     }
 
-    /// The batches another replica has where ours are damaged.
-    async fn ask(
+    /// Fetches the batches of a corrupt range from another broker.
+    async fn fetch_range(
         &self,
         key: PartitionKey,
         damage: &Damage,
@@ -168,17 +172,17 @@ impl Repairer {
     ) -> Result<Bytes, String> {
         let wanted = damage.end.saturating_sub(damage.position);
         if wanted > REPAIR_BYTES_MAX {
-            return Err(format!("{wanted} bytes are too many"));
+            return Err(format!(
+                "the range of {wanted} bytes exceeds the limit of {REPAIR_BYTES_MAX}"
+            ));
         }
         let options = ConnectorOptions {
             client_id: format!("broker-{}-repairer", self.parts.broker),
             request_timeout: self.parts.timeout,
             ..ConnectorOptions::default()
         };
-        let (network, random) = (
-            Arc::clone(&self.parts.network),
-            Arc::clone(&self.parts.random),
-        );
+        let network = Arc::clone(&self.parts.network);
+        let random = Arc::clone(&self.parts.random);
         let check = PeerCheck::broker(&self.parts.cluster_id, broker);
         let connector = Connector::start_checked(network, address, check, options, random);
         let mut found = BytesMut::new();
@@ -186,9 +190,10 @@ impl Repairer {
         while offset < damage.next_offset {
             let room = wanted.saturating_sub(found.len() as u64);
             let request = requests::read(key, offset, room);
-            let answer = connector.send_encoded(request, self.parts.timeout).await;
-            let more = requests::batches(answer)?;
-            // What lies behind the range is right here; compaction may have left a hole before it.
+            let response = connector.send_encoded(request, self.parts.timeout).await;
+            let more = requests::batches(response)?;
+            // Stop at batches past the range, which are intact here. Compaction may have left a gap
+            // before them.
             let Some((_, next)) = offsets(&more).filter(|(first, _)| *first < damage.next_offset)
             else {
                 break;
@@ -203,7 +208,7 @@ impl Repairer {
     }
 }
 
-/// Where these batches begin, and where a log goes on behind them.
+/// Returns the base offset of the first batch and the offset after the last.
 fn offsets(bytes: &Bytes) -> Option<(Offset, Offset)> {
     let (first, _) = batches(bytes).next()?.ok()?;
     let (last, _) = batches(bytes).last()?.ok()?;

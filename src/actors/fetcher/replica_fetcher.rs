@@ -1,9 +1,9 @@
-//! One conversation with one leader: fetches, hands the answers to the partitions, fetches on.
+//! The actor that fetches from one leader over one connection and passes the responses to the
+//! partitions (Kafka's `ReplicaFetcherThread`).
 //!
-//! What is asked when and what an answer means decides `replication::fetcher`. Invariant: one request
-//! is under way at a time, because a broker serves the fetches of a connection one after the other; and
-//! each ends with a message to the fetcher, also when whoever was at it has panicked. Source: Kafka's
-//! `ReplicaFetcherThread`.
+//! The [`Fetcher`] state machine decides what to request and what a response means. Invariants: one
+//! fetch is in flight at a time, because a broker serves the fetches of a connection in sequence;
+//! every request and task ends with a message to this actor, even if it panicked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use actix::prelude::*;
 use bytes::Bytes;
 
-use super::copying::{FollowedLog, taken};
+use super::copying::{FollowedLog, task_result};
 use super::lags::Lags;
-use super::requests::Answers;
+use super::requests::DecodedFetch;
 use super::{Address, FetcherParts, requests};
 use crate::log::following::Replicate;
 use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
@@ -26,10 +26,10 @@ use milena_replication::fetcher::{Fetch, FetchEnd, Fetcher, Position, Step, Task
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment};
 use milena_wire::record::BatchHeader;
 
-/// Whom a fetcher copies from.
+/// The leader of a fetcher.
 pub(super) struct Leader {
     pub(super) id: BrokerId,
-    /// Which of its fetchers this is.
+    /// The index of this fetcher among those for the leader.
     pub(super) index: usize,
     pub(super) address: Address,
 }
@@ -41,7 +41,7 @@ pub(super) struct Follow {
     pub(super) epoch: LeaderEpoch,
 }
 
-/// Other partitions are to be followed; those that are to be left come first.
+/// Changes the followed partitions. `unfollow` is applied first.
 #[derive(Default, Message)]
 #[rtype(result = "()")]
 pub(super) struct Change {
@@ -49,17 +49,17 @@ pub(super) struct Change {
     pub(super) follow: Vec<Follow>,
 }
 
-/// Nothing is left to follow here.
+/// Stops the fetcher.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Stop;
 
-/// What a leader said of the partitions of a fetch, or why it said nothing.
+/// The response to a fetch, or an error message.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Fetched(Result<Answers, String>);
+struct Fetched(Result<DecodedFetch, String>);
 
-/// What became of a task: where the log stands now, or a sentence.
+/// The result of a task: the log's new position, or an error message.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Done {
@@ -67,32 +67,32 @@ struct Done {
     position: Result<Position, String>,
 }
 
-/// What is said of whoever ended without a word.
-const GONE: &str = "whoever was at it is gone";
-/// How long a partition is held back before its throttle is asked again, which may have been raised.
-const HELD_MAX: Duration = Duration::from_secs(1);
+/// The error of a request or task that ended without a result.
+const GONE: &str = "the task ended without a result";
+/// The longest delay before the throttle is checked again, because its rate may have been raised.
+const THROTTLE_RECHECK: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Drives one [`Fetcher`] state machine.
 pub(super) struct ReplicaFetcher {
     parts: FetcherParts,
     leader: BrokerId,
     connector: Connector,
     broker_epoch: Arc<AtomicI64>,
     fetcher: Fetcher,
-    /// The names of the topics that are followed, for what Kafka asks by name.
+    /// The topic name of each followed partition, for ListOffsets, throttles and log lines.
     topics: BTreeMap<PartitionKey, Arc<str>>,
     lags: Lags,
     /// The last logged error of each partition that has not been appended to since.
     logged_errors: BTreeMap<PartitionKey, String>,
-    /// Until when throttled partitions are held back.
-    held: BTreeSet<(Moment, PartitionKey)>,
-    /// The one real timer of this actor and the moment it fires.
+    /// The throttled partitions, with the time of their next check.
+    throttled_until: BTreeSet<(Moment, PartitionKey)>,
+    /// The actor's only timer, with its deadline.
     timer: Option<(Moment, SpawnHandle)>,
     _watch: PanicWatch,
 }
 
 impl ReplicaFetcher {
-    /// A fetcher on this thread; it connects with its first fetch.
+    /// Creates a fetcher on the current thread. It connects with its first fetch.
     pub(super) fn new(
         parts: FetcherParts,
         leader: Leader,
@@ -102,11 +102,12 @@ impl ReplicaFetcher {
         let options = ConnectorOptions {
             client_id: format!("broker-{}-fetcher-{}", parts.broker, leader.index),
             request_timeout: parts.timeout,
-            // The first batch comes whole, and the leader's limits decided how large that may be.
+            // The first batch is returned whole, and only the leader's limits bound its size.
             answer_bytes_max: i32::MAX as usize,
             ..ConnectorOptions::default()
         };
-        let (network, random) = (Arc::clone(&parts.network), Arc::clone(&parts.random));
+        let network = Arc::clone(&parts.network);
+        let random = Arc::clone(&parts.random);
         let (host, port) = leader.address;
         let check = PeerCheck::broker(&parts.cluster_id, leader.id);
         ReplicaFetcher {
@@ -118,7 +119,7 @@ impl ReplicaFetcher {
             broker_epoch,
             topics: BTreeMap::new(),
             logged_errors: BTreeMap::new(),
-            held: BTreeSet::new(),
+            throttled_until: BTreeSet::new(),
             timer: None,
             _watch: watch,
         }
@@ -131,25 +132,29 @@ impl ReplicaFetcher {
         }
     }
 
-    /// Begins whatever can be begun now.
-    fn go_on(&mut self, ctx: &mut Context<Self>) {
+    /// Starts all tasks and requests that are due, and re-arms the timer.
+    fn advance(&mut self, ctx: &mut Context<Self>) {
         let now = self.parts.clock.now();
         for task in self.fetcher.due(now) {
-            self.begin(task, ctx);
+            self.start_task(task, ctx);
         }
-        while let Some(&(until, key)) = self.held.first()
+        while let Some(&(until, key)) = self.throttled_until.first()
             && until <= now
         {
-            self.held.pop_first();
-            self.obey_throttle(&key, now);
+            self.throttled_until.pop_first();
+            self.apply_throttle(&key, now);
         }
         if let Some(fetch) = self.fetcher.next_fetch(now) {
             self.fetch(&fetch, ctx);
         } else if self.fetcher.hurries(now) {
-            let (connector, timeout) = (self.connector.clone(), self.parts.timeout);
+            let connector = self.connector.clone();
+            let timeout = self.parts.timeout;
             actix_rt::spawn(async move {
-                // Its answer says nothing; one that does not come delays a fetch at the most.
-                let _ = connector.send_encoded(requests::hurry(), timeout).await;
+                // The response is empty. If the request fails, the pending fetch just waits for its
+                // timeout.
+                let _ = connector
+                    .send_encoded(requests::wake_fetch(), timeout)
+                    .await;
             });
         }
         self.rearm(ctx);
@@ -157,18 +162,19 @@ impl ReplicaFetcher {
 
     fn fetch(&self, fetch: &Fetch, ctx: &mut Context<Self>) {
         let request = requests::fetch(fetch, &self.parts.limits, self.replica());
-        let (connector, fetcher) = (self.connector.clone(), ctx.address());
+        let connector = self.connector.clone();
+        let fetcher = ctx.address();
         let timeout = self.parts.limits.wait_max + self.parts.timeout;
-        let slot = Slot::calling(move |answers: Option<_>| {
-            fetcher.do_send(Fetched(answers.unwrap_or_else(|| Err(GONE.to_owned()))));
+        let slot = Slot::calling(move |decoded: Option<_>| {
+            fetcher.do_send(Fetched(decoded.unwrap_or_else(|| Err(GONE.to_owned()))));
         });
         actix_rt::spawn(async move {
-            let answer = connector.send_encoded(request, timeout).await;
-            slot.answer(requests::answers(answer));
+            let response = connector.send_encoded(request, timeout).await;
+            slot.answer(requests::decode_fetch(response));
         });
     }
 
-    fn begin(&self, task: Task, ctx: &mut Context<Self>) {
+    fn start_task(&self, task: Task, ctx: &mut Context<Self>) {
         let Some(topic) = self.topics.get(&task.key) else {
             return;
         };
@@ -184,10 +190,11 @@ impl ReplicaFetcher {
             let position = position.unwrap_or_else(|| Err(GONE.to_owned()));
             fetcher.do_send(Done { task, position });
         });
-        actix_rt::spawn(async move { slot.answer(copy.carry_out(&task).await) });
+        actix_rt::spawn(async move { slot.answer(copy.run(&task).await) });
     }
 
-    /// What the partition is asked that takes these records; it answers to this fetcher.
+    /// Builds the partition request for an append task, or returns `None` for other tasks. The
+    /// reply comes back as [`Done`].
     fn replicate(&self, task: Task, bytes: Bytes, ctx: &mut Context<Self>) -> Option<Replicate> {
         let Step::Append {
             high_watermark,
@@ -203,7 +210,7 @@ impl ReplicaFetcher {
             high_watermark,
             log_start_offset: log_start,
             slot: Slot::calling(move |reply| {
-                let position = taken(reply);
+                let position = task_result(reply);
                 fetcher.do_send(Done { task, position });
             }),
         })
@@ -228,21 +235,21 @@ impl ReplicaFetcher {
         name.is_some_and(|name| throttles.follower.applies_to(name, *partition))
     }
 
-    /// A throttled partition that lacks committed records goes on when it may.
-    fn obey_throttle(&mut self, key: &PartitionKey, now: Moment) {
+    /// Delays a throttled partition that lags, if the follower throttle is exceeded.
+    fn apply_throttle(&mut self, key: &PartitionKey, now: Moment) {
         let (throttles, _) = &self.parts.throttles;
         if self.lags.of(key) > 0
             && self.is_throttled(key)
             && let Some(free_at) = throttles.follower.free_at(now)
         {
-            let until = free_at.min(now + HELD_MAX);
+            let until = free_at.min(now + THROTTLE_RECHECK);
             self.fetcher.hold_back(*key, until);
-            self.held.insert((until, *key));
+            self.throttled_until.insert((until, *key));
         }
     }
 
-    /// Sees to it that the timer fires no later than the machine wants to go on. One that fires early
-    /// finds nothing due and is armed anew.
+    /// Ensures that the timer fires no later than the state machine's next deadline. A timer that
+    /// fires early finds nothing due and is re-armed.
     fn rearm(&mut self, ctx: &mut Context<Self>) {
         let Some(at) = self.fetcher.next_timeout() else {
             return;
@@ -255,7 +262,7 @@ impl ReplicaFetcher {
         }
         let timer = ctx.run_later(self.parts.clock.until(at), |actor, ctx| {
             actor.timer = None;
-            actor.go_on(ctx);
+            actor.advance(ctx);
         });
         self.timer = Some((at, timer));
     }
@@ -278,48 +285,50 @@ impl Handler<Change> for ReplicaFetcher {
         let now = self.parts.clock.now();
         for Follow { key, topic, epoch } in change.follow {
             self.topics.insert(key, topic);
-            let look = self.fetcher.follow(key, epoch, now);
-            self.begin(look, ctx);
+            let task = self.fetcher.follow(key, epoch, now);
+            self.start_task(task, ctx);
         }
-        self.go_on(ctx);
+        self.advance(ctx);
     }
 }
 
 impl Handler<Fetched> for ReplicaFetcher {
     type Result = ();
 
-    fn handle(&mut self, Fetched(answers): Fetched, ctx: &mut Context<Self>) {
+    fn handle(&mut self, Fetched(decoded): Fetched, ctx: &mut Context<Self>) {
         let now = self.parts.clock.now();
-        let answers = answers.unwrap_or_else(|why| {
+        let decoded = decoded.unwrap_or_else(|why| {
             let leader = self.leader;
             let warnings = &self.parts.warnings;
-            warnings.warn(format_args!("broker {leader} answers no fetch: {why}"));
-            Answers {
+            warnings.warn(format_args!(
+                "replica fetch from broker {leader} failed and will be retried: {why}"
+            ));
+            DecodedFetch {
                 end: FetchEnd::Failed,
                 partitions: Vec::new(),
             }
         });
         let mut replicates = Vec::new();
-        for (key, answer, records) in answers.partitions {
-            let Some(task) = self.fetcher.handle_answer(key, &answer, now) else {
+        for (key, response, records) in decoded.partitions {
+            let Some(task) = self.fetcher.handle_answer(key, &response, now) else {
                 continue;
             };
             if !records.is_empty() && self.is_throttled(&key) {
                 let (throttles, _) = &self.parts.throttles;
                 let is_in_sync = BatchHeader::parse(&records)
-                    .is_ok_and(|first| first.base_offset >= answer.high_watermark);
+                    .is_ok_and(|first| first.base_offset >= response.high_watermark);
                 throttles.follower.count(records.len(), is_in_sync, now);
             }
             match self.replicate(task, records, ctx) {
                 Some(replicate) => replicates.push((key, replicate)),
-                None => self.begin(task, ctx),
+                None => self.start_task(task, ctx),
             }
         }
         if !replicates.is_empty() {
             self.parts.router.send(replicates);
         }
-        self.fetcher.handle_fetched(answers.end, now);
-        self.go_on(ctx);
+        self.fetcher.handle_fetched(decoded.end, now);
+        self.advance(ctx);
     }
 }
 
@@ -338,9 +347,9 @@ impl Handler<Done> for ReplicaFetcher {
             self.logged_errors.remove(&task.key);
             self.lags
                 .set(task.key, high_watermark.0 - position.log_end.0);
-            self.obey_throttle(&task.key, now);
+            self.apply_throttle(&task.key, now);
         }
-        self.go_on(ctx);
+        self.advance(ctx);
     }
 }
 
@@ -349,7 +358,7 @@ impl Handler<LogStartMoved> for ReplicaFetcher {
 
     fn handle(&mut self, LogStartMoved(key): LogStartMoved, ctx: &mut Context<Self>) {
         self.fetcher.handle_log_start_moved(key);
-        self.go_on(ctx);
+        self.advance(ctx);
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a follower asks its leader, as requests of Kafka's.
+//! Encodes a follower's Fetch and ListOffsets requests, and decodes their responses.
 
 use bytes::Bytes;
 
@@ -15,17 +15,16 @@ use milena_wire::protocol::messages::list_offsets_request::{
 use milena_wire::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
 use milena_wire::protocol::{ProtocolError, api_key, encode_body};
 
-/// The first version in which a follower tells who it is as it does here (KIP-903), and the last one
-/// that is known.
+/// The supported Fetch versions. Version 15 is the first with the replica's broker epoch (KIP-903).
 const FETCH_VERSIONS: (i16, i16) = (15, 18);
-/// About how many bytes of a request a partition has.
+/// The approximate size of one partition in a request.
 const PARTITION_BYTES: usize = 64;
 /// The epoch of a fetch outside any session (KIP-227).
 const NO_SESSION: i32 = -1;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// The request for a fetch.
+/// Encodes a follower's fetch request.
 pub(super) fn fetch(
     fetch: &Fetch,
     limits: &FetchLimits,
@@ -33,33 +32,36 @@ pub(super) fn fetch(
 ) -> EncodedRequest {
     let partitions = &fetch.partitions;
     let bytes = PARTITION_BYTES * partitions.len();
-    let of_one_topic = partitions.chunk_by(|(a, ..), (b, ..)| a.0 == b.0);
-    let topics = of_one_topic.filter_map(|partitions| {
-        let ((topic, _), ..) = partitions.first()?;
-        let partitions = partitions.iter().map(|((_, index), epoch, position)| {
-            let last_epoch = position.last_epoch.unwrap_or(LeaderEpoch::NONE);
-            message!(FetchPartition {
-                partition: *index,
-                current_leader_epoch: epoch.0,
-                fetch_offset: position.log_end.0,
-                last_fetched_epoch: last_epoch.0,
-                log_start_offset: position.log_start.0,
-                partition_max_bytes: limits.partition_bytes_max,
-            })
+    let topics = partitions
+        .chunk_by(|(a, ..), (b, ..)| a.0 == b.0)
+        .filter_map(|partitions| {
+            let ((topic, _), ..) = partitions.first()?;
+            let partitions = partitions.iter().map(|((_, index), epoch, position)| {
+                let last_epoch = position.last_epoch.unwrap_or(LeaderEpoch::NONE);
+                message!(FetchPartition {
+                    partition: *index,
+                    current_leader_epoch: epoch.0,
+                    fetch_offset: position.log_end.0,
+                    last_fetched_epoch: last_epoch.0,
+                    log_start_offset: position.log_start.0,
+                    partition_max_bytes: limits.partition_bytes_max,
+                })
+            });
+            Some(message!(FetchTopic {
+                topic_id: wire_uuid(*topic),
+                partitions: partitions.collect(),
+            }))
         });
-        Some(message!(FetchTopic {
-            topic_id: wire_uuid(*topic),
-            partitions: partitions.collect(),
-        }))
-    });
-    let forgotten = fetch.forgotten.chunk_by(|(a, _), (b, _)| a == b);
-    let forgotten = forgotten.filter_map(|partitions| {
-        let (topic, _) = partitions.first()?;
-        Some(message!(ForgottenTopic {
-            topic_id: wire_uuid(*topic),
-            partitions: partitions.iter().map(|(_, index)| *index).collect(),
-        }))
-    });
+    let forgotten = fetch
+        .forgotten
+        .chunk_by(|(a, _), (b, _)| a == b)
+        .filter_map(|partitions| {
+            let (topic, _) = partitions.first()?;
+            Some(message!(ForgottenTopic {
+                topic_id: wire_uuid(*topic),
+                partitions: partitions.iter().map(|(_, index)| *index).collect(),
+            }))
+        });
     let mut request = message!(FetchRequest {
         max_wait_ms: i32::try_from(limits.wait_max.as_millis()).unwrap_or(i32::MAX),
         min_bytes: limits.bytes_min,
@@ -74,7 +76,7 @@ pub(super) fn fetch(
     encoded(request, bytes)
 }
 
-/// The request of a consumer for so many bytes of one partition, from an offset on.
+/// Encodes a consumer's fetch request for up to `bytes` of one partition.
 pub(super) fn read((topic, index): PartitionKey, offset: Offset, bytes: u64) -> EncodedRequest {
     let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
     let partition = message!(FetchPartition {
@@ -94,8 +96,9 @@ pub(super) fn read((topic, index): PartitionKey, offset: Offset, bytes: u64) -> 
     encoded(request, PARTITION_BYTES)
 }
 
-/// A request that asks for nothing. A leader that finds one behind a fetch answers that fetch at once.
-pub(super) fn hurry() -> EncodedRequest {
+/// Encodes an empty fetch request. A leader that finds it queued behind a delayed fetch completes
+/// that fetch immediately.
+pub(super) fn wake_fetch() -> EncodedRequest {
     let request = message!(FetchRequest {
         session_epoch: NO_SESSION
     });
@@ -111,21 +114,19 @@ fn encoded(request: FetchRequest, bytes: usize) -> EncodedRequest {
     }
 }
 
-/// What became of a fetch.
-pub(super) struct Answers {
-    /// How it ended.
+/// A decoded fetch response.
+pub(super) struct DecodedFetch {
     pub(super) end: FetchEnd,
-    /// What was said of partitions.
     pub(super) partitions: Vec<(PartitionKey, FetchAnswer, Bytes)>,
 }
 
-/// What a leader answered.
-///
-/// # Errors
-/// A sentence, when the answer makes no sense or refuses the whole request.
-pub(super) fn answers(answer: Result<EncodedAnswer, CallError>) -> Result<Answers, String> {
-    let answer = answer.map_err(|error| error.to_string())?;
-    let response = FetchResponse::decode(answer.body, answer.version);
+/// Decodes a fetch response. Returns an error message if it is malformed or rejects the whole
+/// request.
+pub(super) fn decode_fetch(
+    response: Result<EncodedAnswer, CallError>,
+) -> Result<DecodedFetch, String> {
+    let response = response.map_err(|error| error.to_string())?;
+    let response = FetchResponse::decode(response.body, response.version);
     let response = response.map_err(|error: ProtocolError| error.to_string())?;
     let end = match response.error_code {
         ErrorCode::None => FetchEnd::Answered(response.session_id),
@@ -134,13 +135,17 @@ pub(super) fn answers(answer: Result<EncodedAnswer, CallError>) -> Result<Answer
         | ErrorCode::FetchSessionTopicIdError => FetchEnd::SessionLost,
         other => return Err(other.to_string()),
     };
-    let partitions = response.partitions.into_iter().map(answer_of).collect();
-    Ok(Answers { end, partitions })
+    let partitions = response
+        .partitions
+        .into_iter()
+        .map(decode_partition)
+        .collect();
+    Ok(DecodedFetch { end, partitions })
 }
 
-fn answer_of(partition: FetchedPartition) -> (PartitionKey, FetchAnswer, Bytes) {
+fn decode_partition(partition: FetchedPartition) -> (PartitionKey, FetchAnswer, Bytes) {
     let diverging = partition.diverging_epoch;
-    let answer = FetchAnswer {
+    let response = FetchAnswer {
         error: partition.error_code,
         high_watermark: partition.high_watermark,
         log_start: partition.log_start_offset,
@@ -148,26 +153,20 @@ fn answer_of(partition: FetchedPartition) -> (PartitionKey, FetchAnswer, Bytes) 
         has_records: !partition.records.is_empty(),
     };
     let key = (partition.topic_id, partition.index);
-    (key, answer, partition.records)
+    (key, response, partition.records)
 }
 
-/// The batches of the one partition that was asked for.
-///
-/// # Errors
-/// A sentence.
-pub(super) fn batches(answer: Result<EncodedAnswer, CallError>) -> Result<Bytes, String> {
-    let found = answers(answer)?.partitions.pop();
+/// Returns the batches of a single-partition fetch response, or an error message.
+pub(super) fn batches(response: Result<EncodedAnswer, CallError>) -> Result<Bytes, String> {
+    let found = decode_fetch(response)?.partitions.pop();
     match found {
-        Some((_, answer, batches)) if answer.error == ErrorCode::None => Ok(batches),
-        Some((_, answer, _)) => Err(answer.error.to_string()),
-        None => Err("its answer to Fetch is empty".to_owned()),
+        Some((_, response, batches)) if response.error == ErrorCode::None => Ok(batches),
+        Some((_, response, _)) => Err(response.error.to_string()),
+        None => Err("the Fetch response has no partition".to_owned()),
     }
 }
 
-/// Where the log of a leader begins and ends.
-///
-/// # Errors
-/// A sentence.
+/// Requests the leader's log start and end offsets. Returns an error message on failure.
 pub(super) async fn bounds(
     leader: &Connector,
     replica: FetchingReplica,
@@ -175,7 +174,7 @@ pub(super) async fn bounds(
     index: i32,
     epoch: LeaderEpoch,
 ) -> Result<(Offset, Offset), String> {
-    let ask = async |timestamp| {
+    let list_offset = async |timestamp| {
         let partition = message!(ListOffsetsPartition {
             partition_index: index,
             current_leader_epoch: epoch.0,
@@ -188,16 +187,18 @@ pub(super) async fn bounds(
                 partitions: vec![partition],
             })],
         });
-        let answer = leader.send(request).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let topics = answer.topics.first();
-        let partition = topics.and_then(|topic| topic.partitions.first());
-        let partition = partition.ok_or("its answer to ListOffsets is empty")?;
+        let response = leader.send(request).await;
+        let response = response.map_err(|error| error.to_string())?;
+        let partition = response
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first())
+            .ok_or("the ListOffsets response has no partition")?;
         match ErrorCode::from_code(partition.error_code) {
             Some(ErrorCode::None) => Ok(Offset(partition.offset)),
             error => Err(error.unwrap_or(ErrorCode::UnknownServerError).to_string()),
         }
     };
-    // The same request may not name a partition twice.
-    Ok((ask(EARLIEST).await?, ask(LATEST).await?))
+    // Two requests, because one may not list a partition twice.
+    Ok((list_offset(EARLIEST).await?, list_offset(LATEST).await?))
 }

@@ -1,11 +1,11 @@
-//! A fetcher that panics, for tests of whole brokers.
+//! Injects a panic into the replica fetchers, for tests of whole brokers.
 
 use actix::prelude::*;
 
 use super::ReplicaFetchers;
 use super::replica_fetcher::ReplicaFetcher;
 
-/// Let every fetcher panic.
+/// Makes every fetcher panic.
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Panic;
@@ -24,6 +24,6 @@ impl Handler<Panic> for ReplicaFetcher {
     type Result = ();
 
     fn handle(&mut self, _: Panic, _: &mut Context<Self>) {
-        panic!("as the test wants it");
+        panic!("expected in this test");
     }
 }

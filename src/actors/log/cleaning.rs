@@ -1,8 +1,8 @@
-//! What the cleaner asks of a log: to begin, and to put cleaned segments in the place of old ones.
+//! Handles the log cleaner's requests to begin a cleaning and to swap in cleaned segments.
 //!
-//! Sent by `cleaner`. Both run on the directory's disk threads and are short; what takes long is
-//! done by the cleaner's own threads, with files of their own, while the log is appended to and
-//! read. Invariant: a log that was closed or deleted is not touched any more.
+//! Both are short jobs on the directory's disk threads. The compaction itself runs on the cleaner's
+//! threads with its own files, while appends and reads continue. Invariant: a closed or deleted log
+//! is not modified.
 
 use std::sync::Arc;
 
@@ -10,16 +10,16 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::upkeep::unlink_later;
-use super::{LogActor, show};
+use super::{LogActor, publish_gauges};
 use milena_storage::{Cleanable, Cleaning, Replacement, StorageError};
 
-/// Begin to clean; `None` when there is nothing to clean any more.
+/// Begins a cleaning. Returns `None` if there is no longer anything to clean.
 #[derive(Message)]
 #[rtype(result = "Result<Option<Cleaning>, StorageError>")]
 pub struct BeginCleaning(pub Cleanable);
 
-/// Put cleaned segments in the place of those they were made from; those go later. Nothing happens
-/// when these are not all there any more.
+/// Replaces segments with their cleaned versions, and deletes the originals after a delay. Does
+/// nothing if one of the originals no longer exists.
 #[derive(Message)]
 #[rtype(result = "Result<(), StorageError>")]
 pub struct ReplaceSegments(pub Replacement);
@@ -37,16 +37,16 @@ impl Handler<BeginCleaning> for LogActor {
         }
         let now = self.clock.wall();
         let gauges = Arc::clone(&self.gauges);
-        let (told, begun) = oneshot::channel();
+        let (reply, begun) = oneshot::channel();
         self.on_disk_thread(
             move |log| {
                 let begun = log.begin_cleaning(&cleanable, now);
-                show(log, &gauges);
-                let _ = told.send(begun);
+                publish_gauges(log, &gauges);
+                let _ = reply.send(begun);
             },
             ctx,
         );
-        // A log that was lost with its job has told so.
+        // If the job panicked, the actor has already reported it.
         Box::pin(async move { begun.await.unwrap_or(Ok(None)) })
     }
 }
@@ -63,16 +63,17 @@ impl Handler<ReplaceSegments> for LogActor {
             return Box::pin(std::future::ready(Ok(())));
         }
         let gauges = Arc::clone(&self.gauges);
-        let (told, replaced) = oneshot::channel();
+        let (reply, replaced) = oneshot::channel();
         self.on_disk_thread(
             move |log| {
                 let replaced = log.replace_segments(replacement);
-                show(log, &gauges);
-                let _ = told.send(replaced);
+                publish_gauges(log, &gauges);
+                let _ = reply.send(replaced);
             },
             ctx,
         );
-        let (delay, device) = (self.file_delete_delay(), Arc::clone(&self.device));
+        let delay = self.file_delete_delay();
+        let device = Arc::clone(&self.device);
         Box::pin(async move {
             let deleted = replaced.await.unwrap_or(Ok(Vec::new()))?;
             if !deleted.is_empty() {

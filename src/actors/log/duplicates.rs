@@ -1,9 +1,9 @@
-//! A partition that was found in more than one log directory: which log is the right one.
+//! Chooses the authoritative log of a partition that was found in several log directories.
 //!
-//! That happens when the broker ended in the middle of the last step of a move, or when somebody
-//! copied a directory. In the step nothing is written until one of both has another name
-//! (`log/switch`), so the one that was written to in a later leader epoch, or else reaches further,
-//! has all there is. Invariant: the other one is never deleted, only set aside.
+//! This happens after a crash in the last step of a move, or when an operator copied a directory.
+//! During that step neither log is written until one has been renamed (see `switch`), so the log
+//! with the higher last leader epoch, or else the higher end offset, has all records. Invariant:
+//! the other logs are renamed to `-stray`, never deleted.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,29 +15,29 @@ use milena_storage::partition_metadata::read_partition_metadata;
 use milena_storage::{Log, StorageError};
 use milena_wire::model::{LeaderEpoch, Offset, Uuid};
 
-/// How far a log reaches; `None` is the log of another topic, or none.
-type Reach = Option<(LeaderEpoch, Offset)>;
+/// The last leader epoch and the end offset of a log. `None` if it belongs to another topic id.
+type LogEnd = Option<(LeaderEpoch, Offset)>;
 
 impl LogSite {
-    /// Decides for one directory and sets what the others have aside.
+    /// Selects the directory with the most recent log, and sets the other logs aside.
     pub(crate) fn settle_duplicates(&mut self) -> Result<(), StorageError> {
         if self.duplicates.is_empty() {
             return Ok(());
         }
         let mut candidates = vec![Arc::clone(&self.dir)];
         candidates.append(&mut self.duplicates);
-        let mut best: (Reach, usize) = (None, 0);
+        let mut best: (LogEnd, usize) = (None, 0);
         for (index, dir) in candidates.iter().enumerate() {
-            let reach = self.reach(dir)?;
-            if reach > best.0 {
-                best = (reach, index);
+            let log_end = self.log_end(dir)?;
+            if log_end > best.0 {
+                best = (log_end, index);
             }
         }
-        let right = candidates.swap_remove(best.1);
+        let chosen = candidates.swap_remove(best.1);
         for dir in candidates {
-            self.set_aside(&dir, &right)?;
+            self.set_aside(&dir, &chosen)?;
         }
-        self.dir = right;
+        self.dir = chosen;
         Ok(())
     }
 
@@ -45,22 +45,22 @@ impl LogSite {
         dir.device.path().join(current_directory_name(&self.name))
     }
 
-    fn reach(&self, dir: &Arc<LogDir>) -> Result<Reach, StorageError> {
+    fn log_end(&self, dir: &Arc<LogDir>) -> Result<LogEnd, StorageError> {
         let path = self.path_in(dir);
         let disk = dir.device.disk();
         if read_partition_metadata(disk.as_ref(), &path)?.is_some_and(|id| id != self.topic_id) {
             return Ok(None);
         }
-        let there = LogSite {
+        let site = LogSite {
             dir: Arc::clone(dir),
             duplicates: Vec::new(),
             name: self.name.clone(),
             config: Arc::clone(&self.config),
             ..*self
         };
-        // As after a crash, whatever the clean-shutdown files say: what is compared is what is
-        // there.
-        let mut input = there.input(true);
+        // Recover as after a crash, regardless of the clean-shutdown file, to compare the actual
+        // contents.
+        let mut input = site.input(true);
         input.clean_shutdown = false;
         let config = Arc::clone(&self.config);
         let (log, _) = Log::open(Arc::clone(disk), path, config, &input, self.clock.wall())?;
@@ -69,7 +69,7 @@ impl LogSite {
         Ok(Some((last.unwrap_or(LeaderEpoch::NONE), end)))
     }
 
-    fn set_aside(&self, dir: &LogDir, right: &LogDir) -> Result<(), StorageError> {
+    fn set_aside(&self, dir: &LogDir, chosen: &LogDir) -> Result<(), StorageError> {
         let name = current_directory_name(&self.name);
         let unique = Uuid(self.random);
         let role = DirectoryRole::Stray;
@@ -77,11 +77,11 @@ impl LogSite {
         let aside = rename_partition(disk, dir.device.path(), &name, &self.name, role, unique)?;
         disk.sync_dir(dir.device.path())?;
         log::warn!(
-            "{} is in {} and {}; the one in {} reaches further and is used, the other was set aside as {aside}",
+            "{} exists in both {} and {}; using the more recent log in {}, the other was set aside as {aside}",
             self.name,
             dir.device.path().display(),
-            right.device.path().display(),
-            right.device.path().display()
+            chosen.device.path().display(),
+            chosen.device.path().display()
         );
         Ok(())
     }

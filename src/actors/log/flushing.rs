@@ -1,9 +1,8 @@
-//! When a log's files are put on the device, and what the partition hears of it.
+//! Schedules the flushes of a log and reports them to its partition.
 //!
-//! Used by the log's actor. A flush runs on the directory's disk threads, one at a time, and
-//! everything appended until it starts shares it. Invariant: the partition is told that the log is on
-//! disk up to an offset only after it was told of what lies before it, and never of offsets that were
-//! given back meanwhile.
+//! Flushes run on the directory's disk threads, one at a time, and each covers everything appended
+//! before it starts. Invariant: the partition learns of a flush only after the appends that it
+//! covers, and never of offsets that were truncated in the meantime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,20 +14,22 @@ use super::{LogActor, Ownership};
 use milena_storage::{Flushed, Log};
 use milena_wire::model::Offset;
 
-/// How long a flush waits that found too many files open.
+/// The delay before retrying a flush that hit the limit on open files.
 const FLUSH_RETRY: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// The flush state of one log.
 #[derive(Default)]
 pub(super) struct FlushState {
-    under_way: bool,
-    /// Asked for while one was under way or the log was away: started as soon as that is over.
+    in_progress: bool,
+    /// A flush was requested while another was running or the log was on a disk thread. It starts
+    /// afterwards.
     pub(super) wanted: bool,
-    /// `flush.ms` runs.
+    /// The timer for `flush.ms`.
     pub(super) timer: Option<SpawnHandle>,
-    /// The partition waits to hear that the log is on disk up to here.
+    /// The partition is waiting for a flush up to this offset.
     owed: Option<Offset>,
-    /// How often the log was cut back: a flush from before says nothing of what came after it.
+    /// The number of truncations. A flush that began before one does not cover the records appended
+    /// after it.
     truncations: u64,
 }
 
@@ -46,32 +47,33 @@ impl LogActor {
         }));
     }
 
-    /// Flushes on a disk thread. Everything appended until it starts shares it: group commit.
+    /// Starts a flush on a disk thread. It covers all appends so far (group commit).
     pub(super) fn start_flush(&mut self, ctx: &mut Context<Self>) {
         let Ownership::Here(log) = &mut self.ownership else {
             self.flush.wanted = true;
             return;
         };
-        self.flush.wanted = self.flush.under_way;
-        if self.flush.under_way {
+        self.flush.wanted = self.flush.in_progress;
+        if self.flush.in_progress {
             return;
         }
         let Some(job) = log.flush_job() else {
-            let (left, upto) = (log.unflushed_messages() > 0, log.recovery_point());
+            let left = log.unflushed_messages() > 0;
+            let upto = log.recovery_point();
             match log.refuse_if_poisoned() {
                 Err(error) => self.fail(&error),
                 Ok(()) if left => {
                     ctx.run_later(FLUSH_RETRY, LogActor::start_flush);
                 }
-                // The cleaner flushed it, or a move did.
-                Ok(()) => self.tell_on_disk(upto),
+                // The cleaner or a directory move has already flushed it.
+                Ok(()) => self.notify_flushed(upto),
             }
             return;
         };
-        self.flush.under_way = true;
+        self.flush.in_progress = true;
         let device = Arc::clone(&self.device);
         let threads = device.threads().clone();
-        let on_its_way = self
+        let in_flight = self
             .device
             .count_on_its_way(std::mem::take(&mut self.bytes_unflushed));
         let seconds = self.device.metrics().log_flush_seconds.clone();
@@ -80,13 +82,13 @@ impl LogActor {
             let begun = tokio::time::Instant::now();
             let result = threads.run(move || job.run()).await;
             seconds.observe(begun.elapsed().as_secs_f64());
-            drop(on_its_way);
+            drop(in_flight);
             result
         };
         ctx.spawn(run.into_actor(self).map(move |result, actor, ctx| {
-            actor.flush.under_way = false;
+            actor.flush.in_progress = false;
             if !Arc::ptr_eq(&device, &actor.device) {
-                // The log has moved meanwhile, and all of it was flushed where it is now.
+                // The log has moved in the meantime, and the move flushed all of it.
                 return actor.start_flush(ctx);
             }
             match result {
@@ -95,13 +97,14 @@ impl LogActor {
                     actor.with_log(Log::flush_failed);
                     actor.fail(&error);
                 }
-                Err(_) => actor.lose(ctx),
+                Err(_) => actor.handle_job_panic(ctx),
             }
         }));
     }
 
     fn flushed(&mut self, flushed: Flushed, truncations: u64, ctx: &mut Context<Self>) {
-        let (end, gauges) = (flushed.upto, Arc::clone(&self.gauges));
+        let end = flushed.upto;
+        let gauges = Arc::clone(&self.gauges);
         self.with_log(move |log: &mut Log| {
             log.flushed(&flushed);
             gauges.set_recovery_point(log.recovery_point());
@@ -118,8 +121,8 @@ impl LogActor {
         }
     }
 
-    /// Nothing is left to flush: tells so if somebody waits for it.
-    fn tell_on_disk(&mut self, upto: Offset) {
+    /// Notifies a waiting partition that nothing is left to flush.
+    fn notify_flushed(&mut self, upto: Offset) {
         if self.flush.owed.take().is_some()
             && let Some(partition) = &self.partition
         {
@@ -127,8 +130,8 @@ impl LogActor {
         }
     }
 
-    /// Batches were written; up to `owed` the partition waits for the disk. Said behind what it is told
-    /// of them: it must not hear of the flush before it hears of the batches.
+    /// Accounts for appended batches. `owed` is the offset up to which the partition needs a flush.
+    /// Call this after reporting the batches, so that the partition sees them before their flush.
     pub(super) fn count_for_flush(
         &mut self,
         bytes: usize,
@@ -140,7 +143,7 @@ impl LogActor {
         self.count_for_write_back(bytes, owed.is_some() || rolled, ctx);
     }
 
-    /// The log was cut back and ends there. What is owed of the rest is flushed anew.
+    /// Accounts for a truncation to `end`, and flushes again if the partition is still waiting.
     pub(super) fn count_truncation(&mut self, end: Offset, ctx: &mut Context<Self>) {
         self.flush.truncations += 1;
         self.flush.owed = self.flush.owed.map(|owed| owed.min(end));
@@ -149,8 +152,8 @@ impl LogActor {
         }
     }
 
-    /// Has a disk thread write back early, so that the kernel never has to stop this arbiter for it;
-    /// or at once.
+    /// Starts a flush if `at_once` is set or enough bytes are dirty. Early write-back keeps the
+    /// kernel from throttling the arbiter.
     fn count_for_write_back(&mut self, bytes: usize, at_once: bool, ctx: &mut Context<Self>) {
         self.bytes_unflushed += bytes as u64;
         if at_once || self.bytes_unflushed >= self.device.write_back_bytes() {

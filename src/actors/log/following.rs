@@ -1,8 +1,7 @@
-//! What the log of a follower is asked: to take what the leader sent, and to go back to where both
-//! logs are the same.
+//! The follower operations of a log: appending the leader's batches, and truncating.
 //!
-//! Sent by the partition's actor. Invariants: what was decided in one leader epoch is not done in
-//! another; what is refused has changed nothing.
+//! Sent by the partition actor. Invariants: an operation runs only in the leader epoch for which it
+//! was decided, and a rejected operation changes nothing.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use bytes::Bytes;
 
 use super::messages::{FromLog, Replicated, transactions_of};
 use super::upkeep::unlink_later;
-use super::{Done, LogActor, Ownership, Waiting, Written, show};
+use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges};
 use crate::runtime::gather::Slot;
 use milena_replication::fetcher::Position;
 use milena_replication::{Leadership, Role, Transactions};
@@ -20,61 +19,59 @@ use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{LeaderEpoch, Offset};
 use milena_wire::record::BatchHeader;
 
-/// What a leader answered to this replica's fetch: append the batches, as they are.
+/// Appends the batches of a leader's fetch response unchanged.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Replicate {
-    /// The batches, from the end of this log on. There may be none.
+    /// The batches, starting at the log end offset. May be empty.
     pub bytes: Bytes,
     /// The leader epoch in which they were fetched.
     pub epoch: LeaderEpoch,
-    /// Up to where the leader knows records to be committed.
+    /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// Where the leader's log begins.
+    /// The leader's log start offset.
     pub log_start_offset: Offset,
-    /// Where the answer goes, once the batches are as safe as the topic's flush policy demands.
+    /// Receives the reply once the batches satisfy the topic's flush policy.
     pub slot: Slot<FollowerReply>,
 }
 
-/// Cut the log back, because the leader has another history.
+/// Truncates a log that diverges from the leader's.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Truncate {
-    /// How far.
     pub to: Truncation,
-    /// The leader epoch in which that was decided.
+    /// The leader epoch in which the truncation was decided.
     pub epoch: LeaderEpoch,
-    /// Where the answer goes.
     pub slot: Slot<FollowerReply>,
 }
 
-/// How far a log is cut back.
+/// The extent of a truncation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Truncation {
-    /// What is at or above this offset goes, with the whole batch that has it.
+    /// Removes the batch that contains this offset and everything after it.
     To(Offset),
-    /// Everything goes; the log begins at this offset, as the leader's does.
+    /// Removes everything and restarts the log at this offset, which is the leader's log start.
     RestartAt(Offset),
 }
 
-/// Where the log stands now.
+/// The log's position after a follower operation.
 pub type FollowerReply = Result<Position, NotFollowed>;
 
-/// Why a follower's log is as it was.
+/// The reason why a follower operation was not applied.
 #[derive(Debug, thiserror::Error)]
 pub enum NotFollowed {
-    /// The leader epoch is another one, or this broker leads now.
-    #[error("this broker does not follow in that leader epoch")]
+    /// The leader epoch has changed, or this broker is the leader now.
+    #[error("this broker is not a follower in that leader epoch")]
     OtherEpoch,
-    /// The log refused it, or failed.
+    /// The log rejected the operation or failed.
     #[error(transparent)]
     Log(#[from] AppendError),
 }
 
-/// Something that is done in its turn, and of which the partition hears in that order, too.
+/// A queued log operation whose result is reported to the partition in queue order.
 pub(super) type Step = Box<dyn FnOnce(&mut Log) -> Stepped + Send>;
 
-/// What came of a step.
+/// The result of a [`Step`].
 pub(super) enum Stepped {
     Written(Box<Written>),
     Led(LeaderEpoch, Offset),
@@ -97,34 +94,34 @@ impl LogActor {
         !self.retired && self.leadership == Some(Leadership { role, epoch })
     }
 
-    /// Takes a step now when the log is here and nothing waits, else in its turn; on a disk thread
-    /// when it may block.
+    /// Runs a step immediately if the log is local and the queue is empty, and queues it otherwise.
+    /// A step that `blocks` runs on a disk thread.
     pub(super) fn take_step(&mut self, blocks: bool, step: Step, ctx: &mut Context<Self>) {
         match &mut self.ownership {
-            Ownership::Here(log) if self.waiting.is_empty() && !blocks => {
+            Ownership::Here(log) if self.queue.is_empty() && !blocks => {
                 let stepped = step(log);
-                self.settle_step(stepped, ctx);
+                self.report_step(stepped, ctx);
             }
             _ => {
-                self.waiting.push_back(Waiting::Step(step));
+                self.queue.push_back(Queued::Step(step));
                 if blocks {
-                    self.send_away(ctx);
+                    self.lend_to_disk_thread(ctx);
                 }
             }
         }
     }
 
-    /// Tells the partition what came of a step.
-    pub(super) fn settle_step(&mut self, stepped: Stepped, ctx: &mut Context<Self>) {
+    /// Reports the result of a step to the partition.
+    pub(super) fn report_step(&mut self, stepped: Stepped, ctx: &mut Context<Self>) {
         match stepped {
-            Stepped::Written(written) => self.settle_all(vec![Done::Written(*written)], ctx),
-            Stepped::Led(epoch, end) => self.tell(FromLog::Led { epoch, end }),
+            Stepped::Written(written) => self.report_results(vec![Done::Written(*written)], ctx),
+            Stepped::Led(epoch, end) => self.notify_partition(FromLog::Led { epoch, end }),
             Stepped::Replicated {
                 result: Err(error),
                 replicated,
                 ..
             } => {
-                self.note_refusal(&error);
+                self.handle_append_error(&error);
                 replicated.slot.answer(Err(error.into()));
             }
             Stepped::Replicated {
@@ -133,7 +130,7 @@ impl LogActor {
                 unflushed_messages,
             } => {
                 if stored.bytes == 0 {
-                    return self.tell(FromLog::Replicated(replicated));
+                    return self.notify_partition(FromLog::Replicated(replicated));
                 }
                 self.device.note_written();
                 self.written_to = true;
@@ -141,7 +138,7 @@ impl LogActor {
                 topic.add(TopicCount::ReplicationBytesIn, stored.bytes as u64);
                 replicated.flush_owed = unflushed_messages >= self.config.flush_messages;
                 let owed = replicated.flush_owed.then_some(replicated.end);
-                self.tell(FromLog::Replicated(replicated));
+                self.notify_partition(FromLog::Replicated(replicated));
                 self.count_for_flush(stored.bytes, owed, stored.rolled, ctx);
             }
             Stepped::Truncated {
@@ -150,7 +147,7 @@ impl LogActor {
                 ..
             } => {
                 let error = AppendError::Storage(error);
-                self.note_refusal(&error);
+                self.handle_append_error(&error);
                 slot.answer(Err(error.into()));
             }
             Stepped::Truncated {
@@ -159,11 +156,12 @@ impl LogActor {
                 transactions,
                 slot,
             } => {
-                self.tell(FromLog::Transactions(transactions));
-                self.tell(FromLog::Truncated { end, slot });
+                self.notify_partition(FromLog::Transactions(transactions));
+                self.notify_partition(FromLog::Truncated { end, slot });
                 self.count_truncation(end, ctx);
                 if !deleted.is_empty() {
-                    let (delay, device) = (self.file_delete_delay(), Arc::clone(&self.device));
+                    let delay = self.file_delete_delay();
+                    let device = Arc::clone(&self.device);
                     actix_rt::spawn(unlink_later(deleted, device, delay));
                 }
             }
@@ -181,7 +179,8 @@ impl Handler<Replicate> for LogActor {
         if !self.follows_in(epoch) {
             return slot.answer(Err(NotFollowed::OtherEpoch));
         }
-        let (now, gauges) = (self.clock.wall(), Arc::clone(&self.gauges));
+        let now = self.clock.wall();
+        let gauges = Arc::clone(&self.gauges);
         let blocks = !self.device.keeps_up() || self.makes_files_for(&bytes);
         let step = move |log: &mut Log| {
             let start = log.log_end_offset();
@@ -205,7 +204,7 @@ impl Handler<Replicate> for LogActor {
 }
 
 impl LogActor {
-    /// Whether these batches may need another segment.
+    /// Whether appending these batches may create a segment.
     fn makes_files_for(&self, bytes: &[u8]) -> bool {
         let (Ownership::Here(log), Ok(first)) = (&self.ownership, BatchHeader::parse(bytes)) else {
             return false;
@@ -226,13 +225,14 @@ impl Handler<Truncate> for LogActor {
         if !self.follows_in(epoch) {
             return slot.answer(Err(NotFollowed::OtherEpoch));
         }
-        let (now, gauges) = (self.clock.wall(), Arc::clone(&self.gauges));
+        let now = self.clock.wall();
+        let gauges = Arc::clone(&self.gauges);
         let step = move |log: &mut Log| {
             let result = match to {
                 Truncation::To(offset) => log.truncate_to(offset, now),
                 Truncation::RestartAt(offset) => log.restart_at(offset),
             };
-            show(log, &gauges);
+            publish_gauges(log, &gauges);
             Stepped::Truncated {
                 result,
                 end: log.log_end_offset(),

@@ -1,8 +1,9 @@
-//! A replica that has less than the last run left of it: its directory was removed, its end was cut, or it was on
-//! its way from a log directory that is not here.
+//! Checks a log for data loss when it is opened: its directory was removed, its tail is missing, or
+//! it was being moved from a log directory that is now missing.
 //!
-//! Asked by `opening`, on a disk thread. Invariant: such a replica stays offline until another one leads, unless it is
-//! the last in sync and has some records left, or the only one. As a leader it would have all others cut their logs back.
+//! Called by `opening`, on a disk thread. Invariant: a replica that lost records stays offline
+//! until another one leads, because as the leader it would make all others truncate. The exceptions
+//! are the only replica, and the last ISR member if it has some records left.
 
 use std::ops::Range;
 use std::path::Path;
@@ -15,20 +16,21 @@ use milena_storage::partition_metadata::read_partition_metadata;
 use milena_wire::model::Offset;
 
 impl LogSite {
-    /// There is no directory at `path`: refuses to begin an empty log in the place of one that had records.
+    /// Fails if the missing directory at `path` had records, so that no empty log replaces it.
     pub(super) fn refuse_if_missing(&self, path: &Path) -> Result<(), StorageError> {
         for copy in self.dir.startup.copies_of(&self.name) {
             if self.elsewhere != Elsewhere::All && self.has_records(&copy)? {
                 let copy = copy.display();
                 return Err(self.refusal(path, &format!(
-                    "it was being moved here from a log directory that is missing; where no other replica leads, bring that back, or give {copy} this name and lose what it lacks"
+                    "the partition was being moved here from a log directory that is now missing; if no other replica can lead, restore that directory, or rename {copy} to this path and lose the records that it lacks"
                 )));
             }
         }
         self.refuse_if_short(path, Offset::ZERO..Offset::ZERO)
     }
 
-    /// The log at `path` has these offsets: refuses it if it lacks committed records that other replicas may have.
+    /// Fails if the log at `path`, which has the offsets `found`, lacks committed records that
+    /// other replicas may have.
     pub(super) fn refuse_if_short(
         &self,
         path: &Path,
@@ -37,32 +39,36 @@ impl LogSite {
         let startup = &self.dir.startup;
         let was_refused = startup.lost().contains(&self.key());
         if was_refused && self.elsewhere == Elsewhere::All && !self.is_led {
-            // Else an unclean election could choose it.
+            // Otherwise an unclean election could choose this replica.
             return Err(self.refusal(
                 path,
-                "it has lost records, and waits for another replica to lead",
+                "this replica has lost records and stays offline until another replica leads",
             ));
         }
         let (flushed, committed) = self.checkpointed();
-        // What was never flushed may have gone with the power, and nobody is to wait for that.
-        let expected = match startup.may_lack_records() {
-            true => flushed.min(committed),
-            false => committed,
+        // A power failure may lose unflushed records. That must not keep the replica offline.
+        let expected = if startup.may_lack_records() {
+            flushed.min(committed)
+        } else {
+            committed
         };
         if found.end >= expected {
             return Ok(());
         }
         let loss = format!(
-            "it had records up to offset {expected}, and ends at {}",
+            "log ends at offset {}, but {expected} was committed",
             found.end
         );
         let way_out = match self.elsewhere {
-            Elsewhere::InSync => "it is copied again as soon as another replica leads",
+            Elsewhere::InSync => "it will be replicated again once another replica leads",
             Elsewhere::Some if found.is_empty() => {
-                "no other replica was in sync, so bring its files back, or use milena elect-leaders --election-type unclean"
+                "no other replica was in the ISR, so restore its files or run `milena elect-leaders --election-type unclean`"
             }
             Elsewhere::Some | Elsewhere::Nothing => {
-                log::error!("{} goes on with what it has: {loss}", self.name);
+                log::error!(
+                    "data loss in {}: {loss}; no other replica is known to have the missing records",
+                    self.name
+                );
                 return Ok(());
             }
             Elsewhere::All => return Ok(()),
@@ -70,13 +76,16 @@ impl LogSite {
         Err(self.refusal(path, &format!("{loss}; {way_out}")))
     }
 
-    /// Recovery point and high watermark of the last run. For a partition that came later they are another topic's.
+    /// Returns the checkpointed recovery point and high watermark. For a partition created after
+    /// startup they would belong to an earlier topic of the same name, so they are zero.
     fn checkpointed(&self) -> (Offset, Offset) {
         let startup = &self.dir.startup;
         let is_of_last_run = !startup.has_ended() || startup.lost().contains(&self.key());
         let told = |offset: Option<&Offset>| {
-            let offset = offset.filter(|_| is_of_last_run);
-            offset.copied().unwrap_or(Offset::ZERO)
+            offset
+                .filter(|_| is_of_last_run)
+                .copied()
+                .unwrap_or(Offset::ZERO)
         };
         let checkpoints = startup.checkpoints();
         (
@@ -85,7 +94,8 @@ impl LogSite {
         )
     }
 
-    /// Whether a copy is of this topic, and not empty: a log that was never written to has no directory.
+    /// Whether a copy belongs to this topic and has records. A log that was never written has no
+    /// directory, so an empty copy proves no loss.
     fn has_records(&self, copy: &Path) -> Result<bool, StorageError> {
         let disk = self.dir.device.disk().as_ref();
         if !read_partition_metadata(disk, copy).is_ok_and(|id| id == Some(self.topic_id)) {

@@ -1,4 +1,4 @@
-//! Markers on their way into the log: each is judged alone, in its turn between the appends.
+//! Appends transaction markers. Each is validated on its own, in order with the other appends.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ impl Handler<AppendMarker> for LogActor {
         let Some(marker) = self.accept(marker) else {
             return;
         };
-        let (now, gauges) = (self.clock.wall(), Arc::clone(&self.gauges));
+        let now = self.clock.wall();
+        let gauges = Arc::clone(&self.gauges);
         let header = marker.append.batch.header;
         let makes_files = match &self.ownership {
             Ownership::Here(log) => log.makes_files(&header, now),

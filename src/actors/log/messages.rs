@@ -1,6 +1,6 @@
-//! What a partition asks its log, and what the log tells it.
+//! The messages between a partition actor and its log actor.
 //!
-//! Invariant: the log asks nothing of its partition, and all it tells comes in the order in which it
+//! Invariant: the log only sends events, never requests, and sends them in the order in which they
 //! happened.
 
 use std::sync::Arc;
@@ -16,14 +16,13 @@ use milena_storage::producer_state::SequenceError;
 use milena_storage::{Log, LogConfig, LogReader};
 use milena_wire::model::{LeaderEpoch, Moment, Offset};
 
-/// Append a batch under an epoch; the partition has judged it. Refused when the log is led in another
-/// one, or not at all.
+/// Appends a batch that the partition has accepted. Rejected unless the log is the leader's in the
+/// same epoch.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AppendToLog {
-    /// What the partition was asked.
     pub append: Append,
-    /// The leader epoch to write.
+    /// The leader epoch to write into the batch.
     pub epoch: LeaderEpoch,
     /// If the log does not know the producer, the batch must not start above this sequence.
     pub first_sequence_max: Option<i32>,
@@ -47,141 +46,132 @@ impl AppendToLog {
     }
 }
 
-/// Append the marker that ends a transaction, on the same terms.
+/// Appends a transaction marker, under the same conditions as [`AppendToLog`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AppendMarker {
-    /// The marker, and who waits for it.
     pub marker: AppendToLog,
-    /// Whether its epoch lies above that of the transaction's records (transaction version 2).
+    /// Whether the marker's producer epoch is higher than that of the transaction's records
+    /// (transaction version 2).
     pub is_raised: bool,
 }
 
-/// Move the log's start forward. The partition has judged it.
+/// Advances the log start offset. The partition has already validated the request.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct MoveLogStart {
-    /// The new start.
+    /// The new log start offset.
     pub before: Offset,
-    /// Who waits for it, if somebody does.
+    /// The DeleteRecords request, if one caused this.
     pub caller: Option<Deleter>,
 }
 
-/// Who waits until records are deleted, here and in the logs of followers.
+/// A DeleteRecords request that waits for the leader and its followers to delete the records.
 pub struct Deleter {
-    /// When it is answered all the same.
+    /// When the request times out.
     pub deadline: Moment,
-    /// Where the answer goes.
     pub slot: Slot<Result<Offset, DeleteRecordsError>>,
 }
 
-/// The topic's settings changed.
+/// Applies a new topic configuration.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reconfigure(pub Arc<LogConfig>);
 
-/// What this broker is to the partition from now on. Told by the partition's actor, in order with
-/// what it asks, so that nothing it judged in one leader epoch is done in another.
+/// Sets the log's role and leader epoch. It is ordered with the partition's other messages, so an
+/// operation that was accepted in one epoch never runs in another.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ChangeRole(pub Leadership);
 
-/// The partition, which is told of everything from now on.
+/// Registers the partition that receives the log's events.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ReportTo(pub Recipient<FromLog>);
 
-/// What a log tells its partition.
+/// An event that a log sends to its partition.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub enum FromLog {
-    /// Transactions began or ended; told before the batch that did it.
+    /// Transactions began or ended. Sent before the event for the batch that caused it.
     Transactions(Transactions),
-    /// A batch is in the log.
+    /// A producer's batch was appended.
     Appended(Appended),
-    /// The log is led in this epoch now, and ends there.
+    /// The log has switched to a new epoch as the leader.
     Led {
-        /// The leader's epoch.
         epoch: LeaderEpoch,
-        /// The offset of the next record.
+        /// The log end offset at the start of the epoch.
         end: Offset,
     },
-    /// Batches that the leader sent are in the log.
+    /// The leader's batches were appended.
     Replicated(Replicated),
-    /// The log was cut back, because the leader has another history.
+    /// The log was truncated because it diverged from the leader's.
     Truncated {
-        /// Where it ends now.
+        /// The new log end offset.
         end: Offset,
-        /// Where the answer goes.
         slot: Slot<FollowerReply>,
     },
-    /// The log is on disk up to this offset.
+    /// The log is flushed up to this offset.
     OnDisk(Offset),
-    /// The log starts here now, as it was asked to, but no checkpoint says so yet.
+    /// The log start offset has advanced, but is not checkpointed yet.
     StartMoved {
-        /// What was to be deleted.
+        /// The requested offset.
         before: Offset,
-        /// Its first offset.
+        /// The resulting log start offset.
         start: Offset,
-        /// Who waits for it.
         caller: Deleter,
     },
     /// Retention has deleted segments, which moves the log start offset.
     SegmentsDeleted,
-    /// The log lives in another log directory now.
+    /// The log has moved to another log directory.
     Moved {
-        /// Reads it there.
+        /// The reader for the new location.
         reader: LogReader,
         /// The disk threads of that directory.
         threads: DiskThreads,
     },
-    /// There was no space for a batch. There may be for the next one.
+    /// An append failed for lack of disk space. The next one may succeed.
     NoSpace,
-    /// The log failed: what waits for the disk will never be known to be safe.
+    /// The log has failed or stopped, so pending flushes will never complete.
     Failed,
-    /// The log takes nothing before the next start of the broker, though its directory may work.
+    /// The log is offline until the broker restarts, although its directory may still work.
     Broken,
 }
 
-/// A batch is in the log. The partition knows when its caller may be answered.
+/// An appended batch. The partition decides when to acknowledge it.
 pub struct Appended {
     /// The offset of its first record.
     pub start: Offset,
     /// The offset after its last record.
     pub end: Offset,
-    /// Whether the topic's flush policy wants it on disk before it counts.
+    /// Whether the topic's flush policy requires a flush before the batch counts as stored.
     pub flush_owed: bool,
-    /// As the caller asked.
     pub acks: Acks,
-    /// As the caller asked.
     pub deadline: Moment,
-    /// The leader epoch in which it was accepted.
+    /// The leader epoch in which the batch was accepted.
     pub epoch: LeaderEpoch,
-    /// How many bytes became readable; zero for a duplicate.
+    /// The bytes that became readable; zero for a duplicate.
     pub bytes: usize,
-    /// Where the answer goes.
     pub slot: Slot<AppendReply>,
-    /// The answer, once it may be given.
+    /// The reply to send once the write meets its `acks`.
     pub answer: AppendAnswer,
 }
 
-/// Batches that the leader sent are in the log. The partition knows when that may be answered.
+/// Batches appended by a follower. The partition decides when to reply to the fetcher.
 pub struct Replicated {
-    /// Where the log ended before.
+    /// The previous log end offset.
     pub start: Offset,
-    /// Where it ends now.
+    /// The new log end offset.
     pub end: Offset,
-    /// Whether the topic's flush policy wants them on disk before they count.
+    /// Whether the topic's flush policy requires a flush before the batches count as stored.
     pub flush_owed: bool,
-    /// How many bytes they are.
     pub bytes: usize,
-    /// Those there are with them; none when there were no batches.
+    /// The transactions after the append, or `None` if there were no batches.
     pub transactions: Option<Transactions>,
-    /// Where the answer goes.
     pub slot: Slot<FollowerReply>,
 }
 
-/// The transactions of a log that is committed up to `high_watermark`.
+/// Advances the log's high watermark and returns its open and uncommitted transactions.
 pub(crate) fn transactions_of(log: &mut Log, high_watermark: Offset) -> Transactions {
     log.advance_high_watermark(high_watermark);
     let producers = log.producers();

@@ -1,10 +1,12 @@
-//! The actor that owns one partition's log: the only writer of its segment files.
+//! The actor that owns one partition's log and is the only writer of its segment files.
 //!
-//! Its partition asks it to append; it writes here, on the arbiter, while the directory's disk keeps
-//! up, and through the directory's disk threads when it does not, or when files must be made, always
-//! in order. What comes in one turn of the actor is written together at its end. Flushes run on the
-//! disk threads, as does all `upkeep`. Invariant: at any moment the [`Log`] is here, and what waits
-//! is done at the end of this turn, or with exactly one job that brings it back.
+//! Appends run directly on the arbiter while the disk keeps up. They run on the directory's disk
+//! threads when it does not, or when files must be created. Either way they keep their order.
+//! Appends that arrive in one turn of the actor are written together at the end of that turn.
+//! Flushes, retention, closing and deletion run on the disk threads.
+//!
+//! Invariant: the [`Log`] is either held by the actor, which then drains its queue by the end of
+//! the turn, or lent to exactly one disk job, which returns it.
 
 pub mod cleaning;
 mod duplicates;
@@ -46,41 +48,41 @@ use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{LeaderEpoch, Timestamp};
 use milena_wire::record::{BatchHeader, TimestampType};
 
-/// Where the log is.
+/// The current holder of the log.
 pub(super) enum Ownership {
     Here(Box<Log>),
-    /// With a job on a disk thread.
+    /// Lent to a job on a disk thread.
     DiskThread,
 }
 
-/// What waits for the log to come back.
-enum Waiting {
+/// An operation that is queued for the log.
+enum Queued {
     Append(AppendToLog),
     Step(Step),
     Other(Box<dyn FnOnce(&mut Log) + Send>),
 }
 
-/// Begins something that needs the log for itself.
+/// Starts an operation that needs exclusive use of the log.
 type Begin = Box<dyn FnOnce(&mut LogActor, &mut Context<LogActor>)>;
 
-/// The step to another directory (`switch`), which comes before all that waits for the log.
+/// The state of a switch to another log directory, which takes priority over queued operations.
 #[derive(Default)]
 pub(super) struct Switching {
     pub(super) wanted: Option<Begin>,
-    /// The step is being made.
-    pub(super) under_way: bool,
-    /// The directory it leaves failed meanwhile, and nobody wants the log any more.
+    /// The switch is running.
+    pub(super) in_progress: bool,
+    /// The source directory has failed, so the actor stops when the switch ends.
     pub(super) abandoned: bool,
 }
 
-/// See the module.
+/// Owns a [`Log`] and serializes all operations on it.
 pub struct LogActor {
     pub(super) ownership: Ownership,
-    waiting: VecDeque<Waiting>,
-    /// Bytes of the batches that wait for the end of this turn.
+    queue: VecDeque<Queued>,
+    /// The bytes of the batches queued in this turn.
     gathered_bytes: usize,
     pub(super) partition: Option<Recipient<FromLog>>,
-    /// As the partition told last; until it has, nothing is appended.
+    /// The role last set by the partition. Appends are rejected until there is one.
     pub(super) leadership: Option<Leadership>,
     pub(super) switching: Switching,
     pub(super) device: Arc<Device>,
@@ -89,18 +91,18 @@ pub struct LogActor {
     flush: FlushState,
     pub(super) gauges: Arc<PartitionGauges>,
     pub(super) bytes_unflushed: u64,
-    /// Since the last round.
+    /// Whether the log was written since the last retention run.
     pub(super) written_to: bool,
     hanging: Arc<HangingTransaction>,
-    /// It was closed or deleted: nothing is written any more.
+    /// The log was closed or deleted, and accepts no more writes.
     pub(super) retired: bool,
-    /// Its failure was told.
+    /// The log has failed, and the failure was reported.
     pub(super) failed: bool,
     watch: PanicWatch,
 }
 
 impl LogActor {
-    /// An actor around an opened log.
+    /// Creates the actor for an opened log.
     pub fn new(
         log: Log,
         device: Arc<Device>,
@@ -109,7 +111,7 @@ impl LogActor {
         gauges: Arc<PartitionGauges>,
         watch: PanicWatch,
     ) -> LogActor {
-        show(&log, &gauges);
+        publish_gauges(&log, &gauges);
         let hanging = device
             .metrics()
             .partitions_with_hanging_transactions
@@ -117,7 +119,7 @@ impl LogActor {
         LogActor {
             hanging: Arc::new(HangingTransaction::new(hanging)),
             ownership: Ownership::Here(Box::new(log)),
-            waiting: VecDeque::new(),
+            queue: VecDeque::new(),
             gathered_bytes: 0,
             partition: None,
             leadership: None,
@@ -135,101 +137,103 @@ impl LogActor {
         }
     }
 
-    /// Whether the log is here and can be closed without reading or writing anything.
+    /// Whether the actor holds the log and can close it without I/O.
     pub(super) fn closes_at_once(&self) -> bool {
         matches!(&self.ownership, Ownership::Here(log) if log.closes_at_once())
     }
 
-    /// Does something with the log: now when it is here and nothing waits, else in its turn.
+    /// Runs `action` immediately if the actor holds the log and the queue is empty, and queues it
+    /// otherwise.
     pub(super) fn with_log(&mut self, action: impl FnOnce(&mut Log) + Send + 'static) {
         match &mut self.ownership {
-            Ownership::Here(log) if self.waiting.is_empty() => action(log),
-            _ => self.waiting.push_back(Waiting::Other(Box::new(action))),
+            Ownership::Here(log) if self.queue.is_empty() => action(log),
+            _ => self.queue.push_back(Queued::Other(Box::new(action))),
         }
     }
 
-    /// Does what waits, at the end of a turn or when much has come in it; what may block goes to a
-    /// disk thread.
-    fn work_off(&mut self, ctx: &mut Context<Self>) {
+    /// Runs the queued operations, at the end of a turn or when a write is full. Hands the queue to
+    /// a disk thread at the first append that may block.
+    fn drain_queue(&mut self, ctx: &mut Context<Self>) {
         self.gathered_bytes = 0;
-        while let (Ownership::Here(log), Some(first)) = (&mut self.ownership, self.waiting.front())
-        {
+        while let (Ownership::Here(log), Some(first)) = (&mut self.ownership, self.queue.front()) {
             let now = self.clock.wall();
-            if let Waiting::Append(first) = first
+            if let Queued::Append(first) = first
                 && (!self.device.keeps_up() || log.makes_files(&first.append.batch.header, now))
             {
-                return self.send_away(ctx);
+                return self.lend_to_disk_thread(ctx);
             }
-            let done = step(log, &mut self.waiting, &self.gauges, now);
-            self.settle_all(done, ctx);
+            let done = step(log, &mut self.queue, &self.gauges, now);
+            self.report_results(done, ctx);
         }
     }
 
-    /// Does something that may block, on a disk thread, in its turn.
+    /// Queues a blocking `action` and runs it on a disk thread.
     pub(super) fn on_disk_thread(
         &mut self,
         action: impl FnOnce(&mut Log) + Send + 'static,
         ctx: &mut Context<Self>,
     ) {
-        self.waiting.push_back(Waiting::Other(Box::new(action)));
-        self.send_away(ctx);
+        self.queue.push_back(Queued::Other(Box::new(action)));
+        self.lend_to_disk_thread(ctx);
     }
 
-    /// Lets a disk thread do everything that waits, in order.
-    fn send_away(&mut self, ctx: &mut Context<Self>) {
+    /// Lends the log to a disk thread, which runs all queued operations in order.
+    fn lend_to_disk_thread(&mut self, ctx: &mut Context<Self>) {
         let Ownership::Here(mut log) =
             std::mem::replace(&mut self.ownership, Ownership::DiskThread)
         else {
             return;
         };
-        let mut waiting = std::mem::take(&mut self.waiting);
-        let (now, device) = (self.clock.wall(), Arc::clone(&self.device));
+        let mut queue = std::mem::take(&mut self.queue);
+        let now = self.clock.wall();
+        let device = Arc::clone(&self.device);
         let gauges = Arc::clone(&self.gauges);
         let job = move || {
-            // The first segment makes its directory, which must not be where a disk is missing.
+            // The first segment creates the partition's directory, which must not land on the mount
+            // point of a missing disk.
             if log.segments() == 0 && device.fail_if_gone() {
                 log.flush_failed();
             }
             let mut done = Vec::new();
-            while !waiting.is_empty() {
-                done.append(&mut step(&mut log, &mut waiting, &gauges, now));
+            while !queue.is_empty() {
+                done.append(&mut step(&mut log, &mut queue, &gauges, now));
             }
             (log, done)
         };
         let threads = self.device.threads().clone();
         let job = async move { threads.run(job).await }.into_actor(self);
         ctx.spawn(job.map(|result, actor, ctx| match result {
-            Ok((log, done)) => actor.welcome_back(log, done, ctx),
-            Err(_) => actor.lose(ctx),
+            Ok((log, done)) => actor.take_back(log, done, ctx),
+            Err(_) => actor.handle_job_panic(ctx),
         }));
     }
 
-    /// A job panicked, and the log is lost with it: this partition is offline.
-    pub(super) fn lose(&mut self, ctx: &mut Context<Self>) {
+    /// Takes the partition offline after a job panicked, because the log was dropped with it.
+    pub(super) fn handle_job_panic(&mut self, ctx: &mut Context<Self>) {
         self.device.mark_unclean();
-        self.tell(FromLog::Broken);
+        self.notify_partition(FromLog::Broken);
         self.watch.report();
         ctx.stop();
     }
 
-    fn welcome_back(&mut self, log: Box<Log>, done: Vec<Done>, ctx: &mut Context<Self>) {
+    fn take_back(&mut self, log: Box<Log>, done: Vec<Done>, ctx: &mut Context<Self>) {
         self.ownership = Ownership::Here(log);
-        self.settle_all(done, ctx);
-        self.go_on(ctx);
+        self.report_results(done, ctx);
+        self.resume(ctx);
     }
 
-    /// The log is here: does what waited for it.
-    pub(super) fn go_on(&mut self, ctx: &mut Context<Self>) {
+    /// Resumes the work that waited for the log to return.
+    pub(super) fn resume(&mut self, ctx: &mut Context<Self>) {
         if self.switching.wanted.is_some() {
             self.begin_switch(ctx);
-        } else if !self.waiting.is_empty() {
-            self.send_away(ctx);
+        } else if !self.queue.is_empty() {
+            self.lend_to_disk_thread(ctx);
         } else if self.flush.wanted {
             self.start_flush(ctx);
         }
     }
 
-    /// Begins the step to another directory that is wanted, when the log is here.
+    /// Starts the pending directory switch if the actor holds the log.
     pub(super) fn begin_switch(&mut self, ctx: &mut Context<Self>) {
         if let Ownership::Here(_) = self.ownership
             && let Some(begin) = self.switching.wanted.take()
@@ -238,33 +242,34 @@ impl LogActor {
         }
     }
 
-    /// The directory has failed: ends, but not while a job has the log and its copy, which whoever
-    /// clears up after a move must not find under its hands.
+    /// Stops the actor after its directory has failed. If a switch is running, the stop waits for
+    /// it, so that the cleanup of the move does not race with the job that holds the log and its
+    /// copy.
     pub(super) fn abandon(&mut self, ctx: &mut Context<Self>) {
         self.retired = true;
         self.switching.abandoned = true;
-        if !self.switching.under_way {
+        if !self.switching.in_progress {
             ctx.stop();
         }
     }
 
-    /// Tells what became of what was done together.
-    fn settle_all(&mut self, done: Vec<Done>, ctx: &mut Context<Self>) {
+    /// Reports the results of a run of operations, and updates the metrics once.
+    fn report_results(&mut self, done: Vec<Done>, ctx: &mut Context<Self>) {
         let mut appended = AppendedRecords::default();
         for done in done {
             match done {
                 Done::Written(written) => {
                     written.count(&mut appended);
-                    self.settle(written, ctx);
+                    self.report_append(written, ctx);
                 }
-                Done::Stepped(stepped) => self.settle_step(stepped, ctx),
+                Done::Stepped(stepped) => self.report_step(stepped, ctx),
             }
         }
         self.device.metrics().records.appended(appended);
         self.gauges.topic().appended(appended);
     }
 
-    fn settle(&mut self, written: Written, ctx: &mut Context<Self>) {
+    fn report_append(&mut self, written: Written, ctx: &mut Context<Self>) {
         let Written {
             append,
             epoch,
@@ -312,10 +317,10 @@ impl LogActor {
         self.count_for_flush(bytes, flush_owed.then_some(end), appended.rolled, ctx);
     }
 
-    /// A batch was not written. Without space the next one may be; after any other failure of the
-    /// disk none will.
+    /// Rejects an append that failed. A full disk is temporary; any other storage error fails the
+    /// log.
     fn refuse(&mut self, append: Append, error: AppendError) {
-        self.note_refusal(&error);
+        self.handle_append_error(&error);
         if let AppendError::Storage(_) = error {
             let topic = self.gauges.topic();
             topic.add(TopicCount::FailedProduceRequests, 1);
@@ -323,49 +328,50 @@ impl LogActor {
         append.slot.answer(Err(WriteError::Log(error)));
     }
 
-    fn note_refusal(&mut self, error: &AppendError) {
+    fn handle_append_error(&mut self, error: &AppendError) {
         if let AppendError::Storage(storage) = error {
             if storage.is_passing() {
                 self.device.note_full(self.clock.now(), storage);
-                self.tell(FromLog::NoSpace);
+                self.notify_partition(FromLog::NoSpace);
             } else {
                 self.fail(storage);
             }
         }
     }
 
-    /// After a failed write or flush nobody knows what is on the disk: the log is offline for good.
+    /// Takes the log offline until a restart, because the state on disk is unknown after a failed
+    /// write or flush.
     fn fail(&mut self, error: &StorageError) {
         if std::mem::replace(&mut self.failed, true) {
             return;
         }
-        log::error!("{error}; the partition takes no writes until the broker is restarted");
+        log::error!("{error}; the partition rejects writes until the broker is restarted");
         self.device.mark_unclean();
         self.device.fail_if_device(error);
-        self.tell(FromLog::Failed);
-        self.tell(FromLog::Broken);
+        self.notify_partition(FromLog::Failed);
+        self.notify_partition(FromLog::Broken);
     }
 
-    pub(super) fn tell(&self, told: FromLog) {
+    pub(super) fn notify_partition(&self, event: FromLog) {
         if let Some(partition) = &self.partition {
-            partition.do_send(told);
+            partition.do_send(event);
         }
     }
 }
 
-/// What was done of all that waited.
+/// The result of a queued operation.
 enum Done {
     Written(Written),
     Stepped(Stepped),
 }
 
-/// An append that was tried.
+/// The result of an append.
 struct Written {
     append: Append,
     epoch: LeaderEpoch,
     result: Result<milena_storage::Appended, AppendError>,
     unflushed_messages: u64,
-    /// Those there are now, if it began or ended one.
+    /// The current transactions, if the batch may have begun or ended one.
     transactions: Option<Transactions>,
 }
 
@@ -384,8 +390,8 @@ impl Written {
     }
 }
 
-/// Shows what others read without asking.
-pub(super) fn show(log: &Log, gauges: &PartitionGauges) {
+/// Publishes the log's recovery point to its gauges.
+pub(super) fn publish_gauges(log: &Log, gauges: &PartitionGauges) {
     gauges.set_recovery_point(log.recovery_point());
 }
 
@@ -394,17 +400,17 @@ fn touches_transactions(header: &BatchHeader) -> bool {
     header.is_transactional() || header.is_control()
 }
 
-/// Does the first thing that waits, and with an append those behind it that go into one write.
+/// Runs the first queued operation. An append is combined with the following ones into one write.
 fn step(
     log: &mut Log,
-    waiting: &mut VecDeque<Waiting>,
+    queue: &mut VecDeque<Queued>,
     gauges: &PartitionGauges,
     now: Timestamp,
 ) -> Vec<Done> {
-    let Some(Waiting::Append(first)) = waiting.front() else {
-        return match waiting.pop_front() {
-            Some(Waiting::Step(step)) => vec![Done::Stepped(step(log))],
-            Some(Waiting::Other(action)) => {
+    let Some(Queued::Append(first)) = queue.front() else {
+        return match queue.pop_front() {
+            Some(Queued::Step(step)) => vec![Done::Stepped(step(log))],
+            Some(Queued::Other(action)) => {
                 action(log);
                 Vec::new()
             }
@@ -414,29 +420,32 @@ fn step(
     let results = if let Err(error) = first.check_first_sequence(log) {
         vec![Err(AppendError::Sequence(error))]
     } else {
-        // A batch that fails the check ends the run, and is checked again after the batches before it.
-        let appends = waiting.iter().map_while(|waiting| match waiting {
-            Waiting::Append(next) if next.check_first_sequence(log).is_ok() => {
-                Some((&next.append.batch, next.epoch))
-            }
-            _ => None,
-        });
-        let batches: Vec<_> = appends.take(RUN_BATCHES_MAX).collect();
+        // A batch that fails the check ends the run, and is checked again after the batches before
+        // it.
+        let batches: Vec<_> = queue
+            .iter()
+            .map_while(|queued| match queued {
+                Queued::Append(next) if next.check_first_sequence(log).is_ok() => {
+                    Some((&next.append.batch, next.epoch))
+                }
+                _ => None,
+            })
+            .take(RUN_BATCHES_MAX)
+            .collect();
         log.append_run_as_leader(&batches, now)
     };
-    let appends = waiting
+    queue
         .drain(..results.len())
-        .filter_map(|waiting| match waiting {
-            Waiting::Append(append) => Some(append),
-            Waiting::Step(_) | Waiting::Other(_) => None,
-        });
-    appends
+        .filter_map(|queued| match queued {
+            Queued::Append(append) => Some(append),
+            Queued::Step(_) | Queued::Other(_) => None,
+        })
         .zip(results)
         .map(|(append, result)| Done::Written(written(log, append, result, gauges)))
         .collect()
 }
 
-/// What came of an append that was just tried.
+/// Captures the result of an append, together with the log's state right after it.
 fn written(
     log: &mut Log,
     AppendToLog { append, epoch, .. }: AppendToLog,
@@ -448,7 +457,7 @@ fn written(
             .then(|| transactions_of(log, gauges.high_watermark())),
         append,
         epoch,
-        // A duplicate may wait for a flush that its original still waits for.
+        // A duplicate must wait for the same flush as its original.
         unflushed_messages: match &result {
             Ok(appended) if !appended.duplicate => {
                 let end = appended.last_offset + 1;
@@ -465,11 +474,12 @@ impl Actor for LogActor {
 }
 
 impl Drop for LogActor {
-    /// Also after a panic: who waits for this log must not wait for its deadline.
+    /// Notifies the partition, also after a panic, so that pending writes fail without waiting for
+    /// their deadlines.
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.device.mark_unclean();
-            self.tell(FromLog::Broken);
+            self.notify_partition(FromLog::Broken);
         }
         if let Some(partition) = &self.partition {
             partition.do_send(FromLog::Failed);
@@ -493,26 +503,27 @@ impl Handler<AppendToLog> for LogActor {
             return;
         };
         let size = append.append.batch.bytes.len();
-        self.waiting.push_back(Waiting::Append(append));
+        self.queue.push_back(Queued::Append(append));
         match self.ownership {
             Ownership::Here(_) if self.device.keeps_up() => self.gather(size, ctx),
-            _ => self.send_away(ctx),
+            _ => self.lend_to_disk_thread(ctx),
         }
     }
 }
 
 impl LogActor {
-    /// Refuses an append that was judged in another epoch; none is left then.
+    /// Returns the append if it was accepted in the log's current leader epoch, and rejects it
+    /// otherwise.
     fn accept(&self, append: AppendToLog) -> Option<AppendToLog> {
         if self.retired {
-            // Dropped: what is asked here belongs to a partition that is gone.
+            // The partition is gone. Dropping the slot notifies the caller.
             return None;
         }
-        let judged = Leadership {
+        let accepted_in = Leadership {
             role: Role::Leader,
             epoch: append.epoch,
         };
-        if self.leadership == Some(judged) {
+        if self.leadership == Some(accepted_in) {
             return Some(append);
         }
         let refusal = AppendRefusal::NotLeader;
@@ -520,17 +531,17 @@ impl LogActor {
         None
     }
 
-    /// Sees to it that what waits is done when the turn is over: a producer that keeps requests in
-    /// flight has more to bring in it.
+    /// Schedules the queued appends for the end of the turn, so that pipelined requests share one
+    /// write.
     fn gather(&mut self, bytes: usize, ctx: &mut Context<Self>) {
-        if self.waiting.len() == 1 {
-            // The context comes to it when its mailbox is empty.
+        if self.queue.len() == 1 {
+            // The context polls this future once its mailbox is empty.
             let turn = actix::fut::ready::<_>(());
-            ctx.spawn(turn.map(|(), actor: &mut LogActor, ctx| actor.work_off(ctx)));
+            ctx.spawn(turn.map(|(), actor: &mut LogActor, ctx| actor.drain_queue(ctx)));
         }
         self.gathered_bytes += bytes;
-        if self.waiting.len() >= RUN_BATCHES_MAX || self.gathered_bytes >= RUN_BYTES_MAX {
-            self.work_off(ctx);
+        if self.queue.len() >= RUN_BATCHES_MAX || self.gathered_bytes >= RUN_BYTES_MAX {
+            self.drain_queue(ctx);
         }
     }
 }
@@ -539,11 +550,11 @@ impl Handler<MoveLogStart> for LogActor {
     type Result = ();
 
     fn handle(&mut self, MoveLogStart { before, caller }: MoveLogStart, ctx: &mut Context<Self>) {
-        let (tell, moved) = oneshot::channel();
+        let (reply, moved) = oneshot::channel();
         self.with_log(move |log| {
-            // An offset that lies behind the start already changes nothing, as with Kafka.
+            // As in Kafka, an offset below the current log start changes nothing.
             log.advance_log_start_offset(before);
-            let _ = tell.send(log.log_start_offset());
+            let _ = reply.send(log.log_start_offset());
         });
         ctx.spawn(moved.into_actor(self).map(move |moved, actor, _| {
             if let (Ok(start), Some(caller), Some(partition)) = (moved, caller, &actor.partition) {
@@ -566,8 +577,7 @@ impl Handler<ListProducers> for LogActor {
 }
 
 fn describe(log: &Log) -> Vec<DescribedProducer> {
-    let producers = log
-        .producers()
+    log.producers()
         .iter()
         .map(|(producer_id, entry)| DescribedProducer {
             producer_id,
@@ -576,8 +586,8 @@ fn describe(log: &Log) -> Vec<DescribedProducer> {
             last_timestamp: entry.last_timestamp,
             coordinator_epoch: entry.coordinator_epoch,
             transaction_start: entry.transaction_first_offset,
-        });
-    producers.collect()
+        })
+        .collect()
 }
 
 impl Handler<Reconfigure> for LogActor {
@@ -600,7 +610,7 @@ impl Handler<ChangeRole> for LogActor {
         self.leadership = Some(leadership);
         let Leadership { role, epoch } = leadership;
         if role == Role::Leader {
-            // Behind what was accepted in the epoch before and still waits.
+            // Queue this behind the appends that were accepted in the previous epoch.
             let lead = move |log: &mut Log| {
                 log.assign_epoch(epoch);
                 Stepped::Led(epoch, log.log_end_offset())

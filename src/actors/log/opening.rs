@@ -1,8 +1,8 @@
-//! Opening the log of a partition on a disk thread: whose directory it is, what the checkpoints say
-//! of it, and the recovery itself.
+//! Opens a partition's log: checks the topic id of its directory, applies the checkpoints and runs
+//! recovery.
 //!
-//! Used by `partition/opening`; everything here may block. Invariant: a log never goes on in a
-//! directory, or with a checkpoint, of another topic of the same name.
+//! Called by the partition host on a disk thread; every function here may block. Invariant: a log
+//! never uses the directory or the checkpoints of an earlier topic with the same name.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,30 +16,26 @@ use milena_storage::partition_metadata::{read_partition_metadata, write_partitio
 use milena_storage::{ClosedLog, Log, LogConfig, RecoveryInput, RecoveryReport, StorageError};
 use milena_wire::model::{Offset, TopicId, TopicPartition, Uuid};
 
-/// A log to be opened.
+/// The location and settings of a log that is about to be opened.
 pub(crate) struct LogSite {
-    /// Where it is, or will be.
+    /// The log directory that has the log, or will have it.
     pub(crate) dir: Arc<LogDir>,
-    /// Further directories in which a log of this name was found.
+    /// Other directories that have a log of this name.
     pub(crate) duplicates: Vec<Arc<LogDir>>,
-    /// Whose it is.
     pub(crate) name: TopicPartition,
-    /// Which topic of that name.
     pub(crate) topic_id: TopicId,
-    /// What other brokers have of it.
+    /// The state of the replicas on other brokers.
     pub(crate) elsewhere: Elsewhere,
     /// Whether the partition has a leader.
     pub(crate) is_led: bool,
-    /// Its settings.
     pub(crate) config: Arc<LogConfig>,
-    /// For segment jitter, and the name of a directory that is set aside.
+    /// Random bytes for the segment jitter and for the name of a `-stray` directory.
     pub(crate) random: [u8; 16],
-    /// The time.
     pub(crate) clock: Clock,
 }
 
 impl LogSite {
-    /// Opens the log; the second value is its high watermark as last known.
+    /// Opens the log and returns it with its checkpointed high watermark.
     pub(crate) fn open(&self) -> Result<(Log, Offset), StorageError> {
         let path = self
             .dir
@@ -49,7 +45,7 @@ impl LogSite {
         let closed = self.dir.startup.take_closed(&self.name);
         let (log, is_known) = match self.reopen(&path, closed.as_ref())? {
             Some(log) => (log, true),
-            None => self.look_into(path, closed.as_ref())?,
+            None => self.recover(path, closed.as_ref())?,
         };
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
@@ -58,7 +54,7 @@ impl LogSite {
         Ok((log, high_watermark.copied().unwrap_or(Offset::ZERO)))
     }
 
-    /// Opens the log as it was closed, if it was, and if nobody touched it since.
+    /// Reopens the log from its clean-shutdown state, if there is one and the files are unchanged.
     fn reopen(&self, path: &Path, closed: Option<&ClosedLog>) -> Result<Option<Log>, StorageError> {
         let Some(closed) = closed else {
             return Ok(None);
@@ -76,33 +72,35 @@ impl LogSite {
         )
     }
 
-    /// Opens the log whatever happened to it; the second value is whether there was one.
-    fn look_into(
+    /// Opens the log with full recovery. Also returns whether it already existed.
+    fn recover(
         &self,
         path: PathBuf,
         closed: Option<&ClosedLog>,
     ) -> Result<(Log, bool), StorageError> {
         let is_known = self.is_known(&path)?;
         if !is_known {
-            self.forget_earlier_ones()?;
+            self.drop_stale_checkpoints()?;
         }
         let disk = Arc::clone(self.dir.device.disk());
         let config = Arc::clone(&self.config);
-        let told = Told {
+        let progress = Told {
             progress: self.dir.startup.progress(),
             directory: self.dir.device.path(),
             clock: self.clock,
         };
-        let (input, now) = (self.input(is_known), self.clock.wall());
+        let input = self.input(is_known);
+        let now = self.clock.wall();
         let (mut log, report) =
-            Log::open_telling(disk, path.clone(), config, &input, now, &told, closed)?;
-        tell(&self.name, &report);
+            Log::open_telling(disk, path.clone(), config, &input, now, &progress, closed)?;
+        log_recovery(&self.name, &report);
         if is_known {
             self.dir.startup.progress().note_recovered(&path, &report);
             self.refuse_if_short(&path, log.log_start_offset()..log.log_end_offset())?;
         }
         if log.log_end_offset() < input.recovery_point {
-            // Else the next recovery would believe what is appended now without looking at it.
+            // Otherwise the next recovery would skip the validation of the records appended from
+            // now on.
             self.dir.logs.forget_recovery_point(&self.name);
             self.dir.logs.write_checkpoints(false)?;
         }
@@ -110,8 +108,9 @@ impl LogSite {
         Ok((log, is_known))
     }
 
-    /// Flushes the records that a killed broker left in the page cache, if the topic's flush policy demands it. They count
-    /// as stored once the log is open: consumers read them, and a follower reports them to its leader.
+    /// Flushes the records that a killed broker left in the page cache, if the topic's flush policy
+    /// requires it. They count as stored once the log is open: consumers read them, and a follower
+    /// reports them to its leader.
     fn flush_recovered(&self, log: &mut Log) -> Result<(), StorageError> {
         let unflushed = log.unflushed_messages();
         let is_due = unflushed >= self.config.flush_messages || self.config.flush_ms < i64::MAX;
@@ -124,38 +123,40 @@ impl LogSite {
         Ok(())
     }
 
-    /// The log is open, or will not be.
+    /// Counts this log as opened or failed in the startup progress.
     pub(crate) fn note_done(&self, is_open: bool) {
         let progress = self.dir.startup.progress();
         progress.note_done(self.dir.device.path(), self.clock, is_open);
     }
 
-    /// Whether the directory holds this very topic's log. That of another topic of the same name is
-    /// set aside, for somebody to decide about.
+    /// Whether the directory holds the log of this topic id. The log of another topic with the same
+    /// name is set aside for the operator.
     fn is_known(&self, path: &Path) -> Result<bool, StorageError> {
         let disk = self.dir.device.disk().as_ref();
         match disk.look(path)? {
             None => return self.refuse_if_missing(path).map(|()| false),
             Some(found) if found.is_directory => {}
             Some(_) => {
-                // A link may lead anywhere, to what another broker writes to.
-                let what = "it is a link or a file where a partition's directory should be; move it away, or the directory here";
+                // A symbolic link could point to files that another broker writes.
+                let what = "expected a partition directory, but found a link or a file; remove it, or move the directory to this path";
                 return Err(StorageError::corrupt(path, what));
             }
         }
-        // The topic may have been deleted and made again while this broker was down, and a leader has all of this one.
+        // The topic may have been recreated while this broker was down, and the leader has all its
+        // records.
         let can_be_copied = self.elsewhere == Elsewhere::All && self.is_led;
         let other = match read_partition_metadata(disk, path) {
             Err(StorageError::Corrupt { .. }) | Ok(None) if can_be_copied => None,
-            // It was nobody's at the start: what a topic has left that was deleted while this broker was down.
+            // No partition claimed it at startup, so it is left from a topic that was deleted while
+            // this broker was down.
             Err(StorageError::Corrupt { .. }) if self.dir.startup.has_ended() => None,
             Err(StorageError::Corrupt { detail, .. }) => {
-                return self.name_topic(path, &detail).map(|()| true);
+                return self.write_topic_id(path, &detail).map(|()| true);
             }
             found => match found? {
                 None => {
                     return self
-                        .name_topic(path, "nothing says whose it is")
+                        .write_topic_id(path, "its directory has no topic id")
                         .map(|()| true);
                 }
                 Some(id) if id == self.topic_id => return Ok(true),
@@ -172,20 +173,20 @@ impl LogSite {
             Uuid(self.random),
         )?;
         disk.sync_dir(self.dir.device.path())?;
-        let whose = match other {
+        let reason = match other {
             Some(id) => format!("belongs to another topic of this name, with id {id}"),
-            None => "does not say which topic of this name it belongs to".to_owned(),
+            None => "has no readable topic id".to_owned(),
         };
-        log::warn!("{} {whose}; it was set aside as {aside}", path.display());
+        log::warn!("{} {reason}; it was set aside as {aside}", path.display());
         Ok(false)
     }
 
-    /// Takes a directory that does not say which topic's it is for this one's: it has the name, and
-    /// what is deleted or replaced is renamed first.
-    fn name_topic(&self, path: &Path, why: &str) -> Result<(), StorageError> {
-        log::warn!("{}: {why}; writing its partition.metadata anew", self.name);
+    /// Writes this topic's id into a directory that has none. That is safe because the directory of
+    /// a deleted or replaced partition is renamed first.
+    fn write_topic_id(&self, path: &Path, why: &str) -> Result<(), StorageError> {
+        log::warn!("{}: {why}; rewriting its partition.metadata", self.name);
         match write_partition_metadata(self.dir.device.disk().as_ref(), path, self.topic_id) {
-            // It is tried again at the next start.
+            // The next start retries.
             Err(error) if error.is_passing() => {
                 log::warn!("{}: {error}", self.name);
                 Ok(())
@@ -194,15 +195,16 @@ impl LogSite {
         }
     }
 
-    /// Sees to it that the checkpoints of an earlier topic of this name are never taken for this
-    /// one's: not now, and not after a crash.
-    fn forget_earlier_ones(&self) -> Result<(), StorageError> {
+    /// Durably removes the checkpoints of an earlier topic with this name, so that they are never
+    /// applied to this log, even after a crash.
+    fn drop_stale_checkpoints(&self) -> Result<(), StorageError> {
         self.dir.logs.disown(&self.name);
         if !self.dir.logs.has_checkpoints_of(&self.name) {
             return Ok(());
         }
         match self.dir.logs.write_checkpoints(false) {
-            // Nothing can be appended before there is space, and then the next round writes them.
+            // No append can succeed until there is space, and then the next periodic checkpoint
+            // writes them.
             Err(error) if error.is_passing() => {
                 log::warn!("checkpoints were not written: {error}");
                 Ok(())
@@ -221,22 +223,22 @@ impl LogSite {
             return unknown;
         }
         let checkpoints = self.dir.startup.checkpoints();
-        let told = |offset: Option<&Offset>| offset.copied().unwrap_or(Offset::ZERO);
+        let or_zero = |offset: Option<&Offset>| offset.copied().unwrap_or(Offset::ZERO);
         RecoveryInput {
-            recovery_point: told(checkpoints.recovery_points.get(&self.name)),
-            log_start_offset: told(checkpoints.log_starts.get(&self.name)),
+            recovery_point: or_zero(checkpoints.recovery_points.get(&self.name)),
+            log_start_offset: or_zero(checkpoints.log_starts.get(&self.name)),
             clean_shutdown: self.dir.startup.was_stopped_cleanly(),
             ..unknown
         }
     }
 }
 
-/// Tells of a recovery that cut or set aside something; others are not worth a line each.
-fn tell(name: &TopicPartition, report: &RecoveryReport) {
+/// Logs a warning if recovery truncated the log or set files aside.
+fn log_recovery(name: &TopicPartition, report: &RecoveryReport) {
     if report.bytes_cut > 0 {
         let why = report.cut_because.as_deref().unwrap_or("unknown");
         log::warn!(
-            "{name}: {} bytes behind the last whole batch were cut off: {why}",
+            "{name}: recovery truncated {} bytes after the last complete batch: {why}",
             report.bytes_cut
         );
     }

@@ -1,4 +1,4 @@
-//! What a log is asked when another replica has what is damaged here.
+//! Repairs a corrupt range of a log with batches from another replica.
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -7,13 +7,12 @@ use tokio::sync::oneshot;
 use super::LogActor;
 use milena_storage::{Damage, StorageError};
 
-/// Write these batches over a damaged range, if they fit; answers whether they did.
+/// Overwrites a corrupt range if the batches match it exactly. Returns whether they did.
 #[derive(Message)]
 #[rtype(result = "Result<bool, StorageError>")]
 pub struct Repair {
-    /// The range.
     pub damage: Damage,
-    /// What belongs there.
+    /// The intact batches for that range.
     pub batches: Bytes,
 }
 
@@ -24,12 +23,12 @@ impl Handler<Repair> for LogActor {
         if self.retired {
             return Box::pin(std::future::ready(Ok(false)));
         }
-        let (told, repaired) = oneshot::channel();
+        let (reply, repaired) = oneshot::channel();
         let action = move |log: &mut milena_storage::Log| {
-            let _ = told.send(log.repair(&repair.damage, &repair.batches));
+            let _ = reply.send(log.repair(&repair.damage, &repair.batches));
         };
         self.on_disk_thread(action, ctx);
-        // A log that was lost with its job has told so.
+        // If the job panicked, the actor has already reported it.
         Box::pin(async move { repaired.await.unwrap_or(Ok(false)) })
     }
 }

@@ -1,11 +1,15 @@
-//! The last step of a move: the log's actor takes the copy in place of the log.
+//! The last step of a move between log directories: replaces the log with its copy.
 //!
-//! Asked by `moving` when the copy has nearly caught up. The log is held for it: what comes
-//! meanwhile waits and is written to the copy. In this order: the rest is copied and everything put
-//! on the device of the new directory; its checkpoints say where the log begins; the copy gets the
-//! log's name; the old log gets that of a deleted one. Invariant: until the copy has the name, the
-//! old log is the log and unchanged; from then on nothing is written to it, so that whichever is
-//! found after a crash, the one that reaches further is right.
+//! Requested when the copy has nearly caught up. Appends are queued during the switch and then go
+//! to the copy. The steps are:
+//!
+//! 1. Copy the remaining records and flush the copy.
+//! 2. Write the log's offsets into the destination's checkpoints.
+//! 3. Rename the copy to the partition's directory name.
+//! 4. Rename the old log for deletion.
+//!
+//! Invariant: the old log is authoritative and unchanged until step 3, and is never written after
+//! it. If a crash leaves both, the one with the later end is therefore correct.
 
 use std::sync::Arc;
 
@@ -14,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::messages::FromLog;
 use super::upkeep::{remove_later, rename_away};
-use super::{LogActor, Ownership, show};
+use super::{LogActor, Ownership, publish_gauges};
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::device::Device;
@@ -24,47 +28,45 @@ use milena_storage::log_dir::current_directory_name;
 use milena_storage::{Blueprint, CleaningHold, CopyError, Log, LogReader, StorageError};
 use milena_wire::model::{Offset, Timestamp, TopicPartition, Uuid};
 
-/// So much is copied at most while the log is held.
+/// The maximum bytes to copy while appends are blocked.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
-/// Tell with what a copy of the log is made. The log is not compacted while the hold lives: keys
-/// that are in the copy already would lose the tombstones behind it.
+/// Returns the inputs for copying the log. Compaction is paused while the hold exists, because it
+/// could remove the tombstones of keys that are already in the copy.
 #[derive(Message)]
 #[rtype(result = "Option<(Blueprint, LogReader, CleaningHold)>")]
 pub struct DescribeCopy;
 
-/// Take this copy in place of the log.
+/// Replaces the log with its copy.
 #[derive(Message)]
 #[rtype(result = "Result<(), NotSwitched>")]
 pub struct Switch {
-    /// The copy.
     pub copy: Box<Log>,
-    /// Whose it is.
     pub name: TopicPartition,
-    /// The directory that the log is in.
+    /// The source directory, which has the log.
     pub from: Arc<LogDir>,
-    /// The directory that the copy is in.
+    /// The destination directory, which has the copy.
     pub to: Arc<LogDir>,
-    /// Remembers who lives where.
+    /// The placement of all partitions, which the switch updates.
     pub dirs: Arc<LogDirs>,
-    /// For the name of what is left.
+    /// Makes the name of the old directory unique.
     pub unique: Uuid,
 }
 
-/// Why the log is where it was.
+/// The reason why a switch did not happen.
 pub enum NotSwitched {
-    /// Too much is missing in the copy; here it is again.
+    /// The copy is too far behind, and is returned to the caller.
     Behind(Box<Log>),
-    /// The copy cannot become the log.
+    /// The copy cannot replace the log.
     Failed(CopyError),
     /// The log is closed, deleted, or has failed.
     Gone,
 }
 
-/// Answers a [`Switch`].
-type Told = oneshot::Sender<Result<(), NotSwitched>>;
+/// The reply channel of a [`Switch`].
+type SwitchReply = oneshot::Sender<Result<(), NotSwitched>>;
 
-/// Which log goes from where to where.
+/// The partition and the two directories of a move.
 struct Route {
     name: TopicPartition,
     from: Arc<LogDir>,
@@ -72,8 +74,8 @@ struct Route {
     dirs: Arc<LogDirs>,
 }
 
-/// What a step needs beside the logs.
-struct Step {
+/// The inputs of the part of the switch that runs in the destination directory.
+struct Finalizer {
     name: TopicPartition,
     to: Arc<LogDir>,
     high_watermark: Offset,
@@ -81,17 +83,17 @@ struct Step {
 }
 
 impl LogActor {
-    /// Lets the copy take the log's place. The log is here.
-    fn switch(&mut self, switch: Switch, told: Told, ctx: &mut Context<Self>) {
+    /// Runs the switch. The actor must hold the log.
+    fn switch(&mut self, switch: Switch, reply: SwitchReply, ctx: &mut Context<Self>) {
         if self.retired || self.failed {
-            let _ = told.send(Err(NotSwitched::Gone));
-            return self.go_on(ctx);
+            let _ = reply.send(Err(NotSwitched::Gone));
+            return self.resume(ctx);
         }
         let Ownership::Here(log) = std::mem::replace(&mut self.ownership, Ownership::DiskThread)
         else {
             return;
         };
-        self.switching.under_way = true;
+        self.switching.in_progress = true;
         probe::reach(Point::DirectorySwitching);
         let Switch { copy, unique, .. } = switch;
         let route = Route {
@@ -100,17 +102,18 @@ impl LogActor {
             to: switch.to,
             dirs: switch.dirs,
         };
-        let step = Step {
+        let step = Finalizer {
             name: route.name.clone(),
             to: Arc::clone(&route.to),
             high_watermark: self.gauges.high_watermark(),
             now: self.clock.wall(),
         };
-        let (to, from) = (Arc::clone(&route.to.device), Arc::clone(&route.from.device));
+        let to = Arc::clone(&route.to.device);
+        let from = Arc::clone(&route.from.device);
         let job = async move {
             let threads = to.threads().clone();
             let settled = threads.run(move || {
-                let settled = step.settle(copy, &log);
+                let settled = step.finish(copy, &log);
                 (log, settled)
             });
             let (log, settled) = settled.await.ok()?;
@@ -119,38 +122,41 @@ impl LogActor {
                 Err(refused) => return Some((log, Err(refused))),
             };
             let threads = from.threads().clone();
-            // What is left goes away by itself when these threads have ended.
-            let left = threads.run(move || leave(log, &from, unique)).await;
+            // If these threads have stopped, the next start resolves the leftover directory.
+            let left = threads
+                .run(move || retire_old_log(log, &from, unique))
+                .await;
             Some((new, Ok(left.ok().flatten())))
         };
         ctx.spawn(job.into_actor(self).map(move |done, actor, ctx| {
             let Some((log, outcome)) = done else {
-                return actor.lose(ctx);
+                return actor.handle_job_panic(ctx);
             };
-            actor.switching.under_way = false;
-            let told_what = match outcome {
+            actor.switching.in_progress = false;
+            let result = match outcome {
                 Err(refused) => {
                     actor.ownership = Ownership::Here(log);
                     Err(refused)
                 }
-                // The next start finds the log where it is now, and what the checkpoints say of it.
+                // The next start finds the log and its checkpoints in the destination.
                 Ok(_) if actor.switching.abandoned => Err(NotSwitched::Gone),
                 Ok(left) => {
-                    actor.settle_in(log, &route, left, ctx);
+                    actor.adopt_moved_log(log, &route, left, ctx);
                     Ok(())
                 }
             };
-            // Who does not wait any more sees it in the directories.
-            let _ = told.send(told_what);
-            match actor.switching.abandoned {
-                true => ctx.stop(),
-                false => actor.go_on(ctx),
+            // A caller that has stopped waiting sees the result in `LogDirs`.
+            let _ = reply.send(result);
+            if actor.switching.abandoned {
+                ctx.stop()
+            } else {
+                actor.resume(ctx)
             }
         }));
     }
 
-    /// The log is the one in the other directory from now on.
-    fn settle_in(
+    /// Adopts the log in the destination directory.
+    fn adopt_moved_log(
         &mut self,
         mut log: Box<Log>,
         Route {
@@ -165,7 +171,7 @@ impl LogActor {
         self.device = Arc::clone(&to.device);
         log.set_config(Arc::clone(&self.config));
         let reader = log.reader();
-        show(&log, &self.gauges);
+        publish_gauges(&log, &self.gauges);
         self.bytes_unflushed = 0;
         self.ownership = Ownership::Here(log);
         let open_log = OpenLog {
@@ -186,10 +192,10 @@ impl LogActor {
     }
 }
 
-impl Step {
-    /// Makes the copy the log's twin under the log's name, in its directory. Blocks, on the threads
-    /// of the directory it goes to.
-    fn settle(&self, mut copy: Box<Log>, log: &Log) -> Result<Box<Log>, NotSwitched> {
+impl Finalizer {
+    /// Completes the copy and gives it the partition's directory name. Blocks; runs on the
+    /// destination's disk threads.
+    fn finish(&self, mut copy: Box<Log>, log: &Log) -> Result<Box<Log>, NotSwitched> {
         let failed = |error: CopyError| NotSwitched::Failed(error);
         let reader = log.reader();
         copy.follow_truncation(log, self.now).map_err(failed)?;
@@ -213,15 +219,15 @@ impl Step {
     }
 
     fn rename(&self, copy: &Log, log: &Log) -> Result<Box<Log>, CopyError> {
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
-        let (disk, parent) = (self.to.device.disk().as_ref(), self.to.device.path());
-        let (from, into) = (
-            copy.directory(),
-            parent.join(current_directory_name(&self.name)),
-        );
+        let start = log.log_start_offset();
+        let end = log.log_end_offset();
+        let disk = self.to.device.disk().as_ref();
+        let parent = self.to.device.path();
+        let from = copy.directory();
+        let into = parent.join(current_directory_name(&self.name));
         if disk.exists(&into)? {
             return Err(CopyError::Damaged(format!(
-                "{} is there already; move it away",
+                "{} already exists; move it away",
                 into.display()
             )));
         }
@@ -249,8 +255,11 @@ impl Step {
                 if let Err(worse) = disk.rename(&into, from)
                     && !worse.is_not_found()
                 {
-                    // Found beside the log at the next start, it will be the shorter one.
-                    log::error!("{} stays: {worse}", into.display());
+                    // The next start sees a duplicate, and this one will be the shorter.
+                    log::error!(
+                        "could not rename {} back after a failed move: {worse}",
+                        into.display()
+                    );
                 }
                 Err(error)
             }
@@ -258,9 +267,9 @@ impl Step {
     }
 }
 
-/// Gives the old log's directory the name of a deleted one; under which it is now. Blocks, on the
-/// threads of the directory it is in.
-fn leave(mut log: Box<Log>, from: &Device, unique: Uuid) -> Option<std::path::PathBuf> {
+/// Renames the old log's directory for deletion and returns its new path. Blocks; runs on the
+/// source's disk threads.
+fn retire_old_log(mut log: Box<Log>, from: &Device, unique: Uuid) -> Option<std::path::PathBuf> {
     let disk = from.disk().as_ref();
     let renamed = rename_away(&mut log, disk, unique).and_then(|path| {
         disk.sync_dir(from.path())?;
@@ -269,16 +278,16 @@ fn leave(mut log: Box<Log>, from: &Device, unique: Uuid) -> Option<std::path::Pa
     match renamed {
         Ok(path) => path,
         Err(error) => {
-            // If it is found at the next start, it is the shorter one of the two.
-            tell_left(&log, &error, from);
+            // The next start sees a duplicate, and this one will be the shorter.
+            report_rename_failure(&log, &error, from);
             None
         }
     }
 }
 
-fn tell_left(log: &Log, error: &StorageError, from: &Device) {
+fn report_rename_failure(log: &Log, error: &StorageError, from: &Device) {
     log::error!(
-        "{} was moved and could not be renamed",
+        "could not rename {} for deletion after its log was moved: {error}",
         log.directory().display()
     );
     if !error.is_passing() {
@@ -290,10 +299,10 @@ impl Handler<DescribeCopy> for LogActor {
     type Result = ResponseFuture<Option<(Blueprint, LogReader, CleaningHold)>>;
 
     fn handle(&mut self, _: DescribeCopy, _: &mut Context<Self>) -> Self::Result {
-        let (told, described) = oneshot::channel();
+        let (reply, described) = oneshot::channel();
         self.with_log(move |log| {
             let hold = log.hold_cleaning();
-            let _ = told.send((log.blueprint(), log.reader(), hold));
+            let _ = reply.send((log.blueprint(), log.reader(), hold));
         });
         Box::pin(async move { described.await.ok() })
     }
@@ -303,10 +312,10 @@ impl Handler<Switch> for LogActor {
     type Result = ResponseFuture<Result<(), NotSwitched>>;
 
     fn handle(&mut self, switch: Switch, ctx: &mut Context<Self>) -> Self::Result {
-        let (told, switched) = oneshot::channel();
-        // An earlier one that still waits is told that it does so in vain.
+        let (reply, switched) = oneshot::channel();
+        // This replaces an earlier pending switch, whose caller gets `Gone`.
         let begin = move |actor: &mut LogActor, ctx: &mut Context<LogActor>| {
-            actor.switch(switch, told, ctx);
+            actor.switch(switch, reply, ctx);
         };
         self.switching.wanted = Some(Box::new(begin));
         self.begin_switch(ctx);

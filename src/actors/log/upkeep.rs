@@ -1,8 +1,8 @@
-//! What a log is asked to do beside appending: retention's rounds, and its end.
+//! Retention, closing and deletion of a log.
 //!
-//! Sent by `log_dir` and `partition/host`. What may block runs on the directory's disk threads.
-//! Invariant: files disappear in two steps, a new name at once and the end after
-//! `file.delete.delay.ms`, so that readers in the middle keep their bytes.
+//! Requested by the log directory actor and the partition host. Blocking work runs on the
+//! directory's disk threads. Invariant: files are renamed immediately and unlinked only after
+//! `file.delete.delay.ms`, so that reads in progress can finish.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::messages::FromLog;
-use super::{LogActor, show};
+use super::{LogActor, publish_gauges};
 use crate::log_dir::device::Device;
 use milena_replication::Role;
 use milena_storage::disk::Disk;
@@ -20,7 +20,7 @@ use milena_storage::log_dir::{DirectoryRole, PartitionDirectory, rename_partitio
 use milena_storage::{ClosedLog, DeletedFiles, Log, StorageError};
 use milena_wire::model::{Offset, Uuid};
 
-/// Delete what retention allows, forget idle producers, close idle files; answers when it is done.
+/// Deletes expired segments, expires idle producers and closes idle files. Replies when done.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ApplyRetention {
@@ -28,23 +28,23 @@ pub struct ApplyRetention {
     pub high_watermark: Offset,
 }
 
-/// Close the log for a clean stop; answers when it is done, with what the next start is told of it.
-/// Nothing is written afterwards.
+/// Closes the log for a clean shutdown, and returns the state that lets the next start skip
+/// recovery. Nothing is written afterwards.
 #[derive(Message)]
 #[rtype(result = "Result<Option<ClosedLog>, StorageError>")]
 pub struct Close {
-    /// Wait for the device, too. Else the asker has it take all there is, and notes recovery
-    /// points.
+    /// Whether to flush the log. If not, the caller must sync the whole device and update the
+    /// recovery points.
     pub flush: bool,
 }
 
-/// The log belongs to a deleted partition: rename its directory at once, with this id in the name,
-/// and delete it later. Making the new name last is the asker's business.
+/// Deletes the log: renames its directory immediately, using this id, and removes it after a delay.
+/// The caller must sync the rename.
 #[derive(Message)]
 #[rtype(result = "Result<(), StorageError>")]
 pub struct Delete(pub Uuid);
 
-/// The directory of the log has failed: its actor ends, and leaves the files as they are.
+/// Stops the actor and leaves the files untouched, because the log directory has failed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Abandon;
@@ -57,7 +57,7 @@ impl Handler<Abandon> for LogActor {
     }
 }
 
-/// The actor of a deleted log ends.
+/// Stops the actor of a deleted log.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Stop;
@@ -71,7 +71,6 @@ impl LogActor {
 impl Handler<ApplyRetention> for LogActor {
     type Result = ResponseFuture<()>;
 
-    /// Retention, expiry of producers, and closing of files nobody wrote to since the last round.
     fn handle(
         &mut self,
         ApplyRetention { high_watermark }: ApplyRetention,
@@ -83,7 +82,7 @@ impl Handler<ApplyRetention> for LogActor {
         let now = self.clock.wall();
         let idle = !std::mem::replace(&mut self.written_to, false);
         let gauges = Arc::clone(&self.gauges);
-        let (told, deleted) = oneshot::channel();
+        let (reply, deleted) = oneshot::channel();
         let device = Arc::clone(&self.device);
         let hanging = Arc::clone(&self.hanging);
         let leads = self.leadership.is_some_and(|it| it.role == Role::Leader);
@@ -95,24 +94,25 @@ impl Handler<ApplyRetention> for LogActor {
                 log.expire_producers(now);
                 let deleted = log.delete_retained(now, high_watermark);
                 let deleted = deleted.unwrap_or_else(|error| {
-                    log::warn!("retention is put off: {error}");
+                    log::warn!("retention failed and will be retried: {error}");
                     device.fail_if_device(&error);
                     Vec::new()
                 });
-                tell_deleted(log, &deleted);
+                log_deleted_segments(log, &deleted);
                 if let Err(error) = log.rebuild_indexes() {
-                    log::warn!("wrong indexes stay as they are: {error}");
+                    log::warn!("could not rebuild corrupt indexes: {error}");
                 }
                 if idle && let Err(error) = log.close_idle() {
-                    log::warn!("files of an idle log stay open: {error}");
+                    log::warn!("could not close the files of an idle log: {error}");
                 }
-                show(log, &gauges);
-                // An actor that has stopped leaves the files to the next start.
-                let _ = told.send(deleted);
+                publish_gauges(log, &gauges);
+                // If the actor has stopped, the next start removes the files.
+                let _ = reply.send(deleted);
             },
             ctx,
         );
-        let (delay, device) = (self.file_delete_delay(), Arc::clone(&self.device));
+        let delay = self.file_delete_delay();
+        let device = Arc::clone(&self.device);
         let partition = self.partition.clone();
         Box::pin(async move {
             let deleted = deleted.await.unwrap_or_default();
@@ -130,8 +130,8 @@ impl Handler<ApplyRetention> for LogActor {
     }
 }
 
-/// One line for what a round took from a log.
-fn tell_deleted(log: &Log, deleted: &[DeletedFiles]) {
+/// Logs one line for all segments that a retention run deleted from a log.
+fn log_deleted_segments(log: &Log, deleted: &[DeletedFiles]) {
     let (Some(first), Some(last)) = (deleted.first(), deleted.last()) else {
         return;
     };
@@ -159,10 +159,12 @@ pub(super) async fn unlink_later(deleted: Vec<DeletedFiles>, device: Arc<Device>
         let disk = Arc::clone(device.disk());
         let unlink = move || {
             if let Err(error) = files.unlink(disk.as_ref()) {
-                log::warn!("files of a deleted segment stay until the next start: {error}");
+                log::warn!(
+                    "could not remove a deleted segment, which stays until the next start: {error}"
+                );
             }
         };
-        // Threads that have ended leave it to the next start.
+        // If the threads have stopped, the next start removes the files.
         let _ = device.threads().run(unlink).await;
     }
 }
@@ -172,7 +174,7 @@ impl Handler<Close> for LogActor {
 
     fn handle(&mut self, Close { flush }: Close, ctx: &mut Context<Self>) -> Self::Result {
         self.retired = true;
-        let (told, closed) = oneshot::channel();
+        let (reply, closed) = oneshot::channel();
         let gauges = Arc::clone(&self.gauges);
         let close = move |log: &mut Log| {
             let closed = if flush {
@@ -180,8 +182,8 @@ impl Handler<Close> for LogActor {
             } else {
                 log.close_unflushed()
             };
-            show(log, &gauges);
-            let _ = told.send(closed.and_then(|()| log.closed()));
+            publish_gauges(log, &gauges);
+            let _ = reply.send(closed.and_then(|()| log.closed()));
         };
         if self.closes_at_once() {
             self.with_log(close);
@@ -190,7 +192,7 @@ impl Handler<Close> for LogActor {
         }
         let device = Arc::clone(&self.device);
         Box::pin(async move {
-            // A job that panicked closed nothing.
+            // If the job panicked, the log was not closed.
             let closed = closed.await.unwrap_or_else(|_| {
                 let path = device.path().clone();
                 Err(StorageError::Poisoned { path })
@@ -208,17 +210,15 @@ impl Handler<Delete> for LogActor {
 
     fn handle(&mut self, Delete(unique): Delete, ctx: &mut Context<Self>) -> Self::Result {
         self.retired = true;
-        let (told, renamed) = oneshot::channel();
+        let (reply, renamed) = oneshot::channel();
         let disk = Arc::clone(self.device.disk());
         let rename = move |log: &mut Log| {
-            let _ = told.send(rename_away(log, disk.as_ref(), unique));
+            let _ = reply.send(rename_away(log, disk.as_ref(), unique));
         };
         self.on_disk_thread(rename, ctx);
-        let (delay, device, actor) = (
-            self.file_delete_delay(),
-            Arc::clone(&self.device),
-            ctx.address(),
-        );
+        let delay = self.file_delete_delay();
+        let device = Arc::clone(&self.device);
+        let actor = ctx.address();
         Box::pin(async move {
             let gone = Err(StorageError::Poisoned {
                 path: device.path().clone(),
@@ -238,25 +238,26 @@ pub(super) async fn remove_later(path: PathBuf, device: Arc<Device>, delay: Dura
     let disk = Arc::clone(device.disk());
     let remove = move || {
         if let Err(error) = disk.remove_dir_all(&path) {
-            log::warn!("the remains of a deleted partition stay: {error}");
+            log::warn!("could not remove the directory of a deleted partition: {error}");
         }
     };
-    // Threads that have ended leave it to the next start.
+    // If the threads have stopped, the next start removes the directory.
     let _ = device.threads().run(remove).await;
 }
 
-/// Gives the directory of a deleted partition the name under which it waits for its end; `None`
-/// when it was never made.
+/// Renames a log's directory for deletion and returns its new path, or `None` if it was never
+/// created.
 pub(super) fn rename_away(
     log: &mut Log,
     disk: &dyn Disk,
     unique: Uuid,
 ) -> Result<Option<PathBuf>, StorageError> {
     if let Err(error) = log.close_idle() {
-        // It is deleted anyway.
+        // The log is being deleted, so the error does not matter.
         log::debug!("closing a deleted log: {error}");
     }
-    let (parent, name) = (log.directory().parent(), log.directory().file_name());
+    let parent = log.directory().parent();
+    let name = log.directory().file_name();
     let name = name.and_then(|name| name.to_str()).unwrap_or_default();
     let parsed = PartitionDirectory::parse(name);
     let (Some(parent), Some(partition)) = (parent, parsed) else {

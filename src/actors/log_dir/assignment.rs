@@ -1,11 +1,12 @@
-//! Which partition is in which log directory, and where a new one goes (Kafka's
+//! Tracks which log directory holds each partition, and places new ones (Kafka's
 //! `LogManager.getOrCreateLog` and `nextLogDirs`).
 //!
-//! Asked by `partition/opening` when a partition comes and told when one goes; `moving` tells of
-//! partitions that went to another directory. Invariants: a partition is in one directory at a
-//! time; one whose directory is not here is not made anew in another while that could lose what it
-//! had; a name is taken from when its log is opened until that is deleted, so that a recreated topic
-//! never meets the directory of the one before it.
+//! Updated when the partition host opens or deletes a log, and when a move completes. Invariants:
+//!
+//! - A partition is in one directory at a time.
+//! - A partition whose directory is missing is not recreated in another if that could lose records.
+//! - A name is claimed from the opening of its log until its deletion, so a recreated topic never
+//!   sees its predecessor's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -24,44 +25,44 @@ use milena_metadata::Image;
 use milena_storage::log_dir::current_directory_name;
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
 
-/// How many partitions that are not here may have a requested directory; further
-/// requests are forgotten.
+/// The maximum number of preferred directories kept for partitions that do not exist here yet.
+/// Further requests are ignored.
 const REQUESTED_MAX: usize = 10_000;
 
-/// All log directories, and which partition is in which.
+/// All log directories, and the placement of partitions in them.
 pub struct LogDirs {
     dirs: Vec<Arc<LogDir>>,
-    /// Directories that could not be taken into use at the start.
+    /// Directories that could not be opened at startup.
     unusable: Vec<PathBuf>,
-    /// Directories that are gone for good, as somebody wrote.
+    /// Directories that the operator has marked as permanently lost.
     gone: BTreeSet<DirectoryId>,
     locations: Mutex<Locations>,
-    /// The broker has registered: what comes now is new, not found again.
+    /// Whether the broker has registered. Partitions that appear after that are new.
     is_started: AtomicBool,
     reporter: OnceLock<Recipient<ReplicasPlaced>>,
 }
 
 #[derive(Default)]
 struct Locations {
-    /// Directories of partitions found on disk at the start, and those chosen since.
+    /// The directories of the partitions that were found at startup or placed since.
     by_name: BTreeMap<TopicPartition, Place>,
-    /// Who waits for a name that is taken.
+    /// Guards that are dropped when a claimed name becomes free.
     awaited: BTreeMap<TopicPartition, Vec<Unfinished>>,
-    /// Further directories in which some of them were found.
+    /// Additional directories in which a partition was found.
     duplicates: BTreeMap<TopicPartition, Vec<usize>>,
-    /// How many partitions are in each directory.
+    /// The number of partitions in each directory.
     counts: Vec<usize>,
-    /// Where partitions that are not here yet shall go.
+    /// The preferred directories of partitions that do not exist here yet.
     requested: BTreeMap<TopicPartition, usize>,
-    /// Moves under way; set to stop them.
+    /// Moves in progress, each with its cancellation flag.
     moves: BTreeMap<TopicPartition, Arc<AtomicBool>>,
 }
 
-/// Where a partition is.
+/// The directory index of a partition.
 #[derive(Clone, Copy)]
 struct Place {
     dir: u32,
-    /// Its log is open, or being opened or deleted.
+    /// Whether the name is claimed: its log is open, or is being opened or deleted.
     is_taken: bool,
 }
 
@@ -78,34 +79,33 @@ impl Place {
     }
 }
 
-/// The directory of a partition.
+/// The directory in which to open a partition.
 pub(crate) struct Location {
-    /// It.
     pub(crate) dir: Arc<LogDir>,
-    /// Others in which a log of the partition was found: a move that did not come to its end.
+    /// Other directories with a log of this partition, left by an interrupted move.
     pub(crate) duplicates: Vec<Arc<LogDir>>,
-    /// What it had is gone for good, with the directory it was in.
+    /// The log starts empty, because its previous directory is permanently lost.
     pub(crate) begins_anew: bool,
 }
 
-/// What other brokers have of a partition, when this one has lost its replica.
+/// The records that other brokers have of a partition, should the local replica have lost some.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Elsewhere {
-    /// All that is committed: this broker is neither in sync nor an eligible leader.
+    /// Others have all committed records, and this broker is neither in the ISR nor an eligible
+    /// leader.
     All,
-    /// All that is committed, but this broker counts as having that, too.
+    /// Others have all committed records, but this broker is also assumed to have them.
     InSync,
-    /// Replicas that may lack records.
+    /// The other replicas may lack committed records.
     Some,
-    /// Nothing: this broker has the only replica.
+    /// This broker has the only replica.
     Nothing,
 }
 
-/// Why a partition is not opened.
+/// The reason why a partition cannot be opened now.
 pub(crate) enum NotLocated {
-    /// It is offline.
     Offline(OfflineReason),
-    /// Another one of this name is not deleted yet; when it is.
+    /// An earlier partition of this name is not deleted yet. The wait ends when it is.
     Taken(Finished),
 }
 
@@ -115,24 +115,25 @@ impl From<OfflineReason> for NotLocated {
     }
 }
 
-/// Why a partition is offline.
+/// The reason why a partition is offline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OfflineReason {
     /// Its directory has failed.
     #[error("their log directory has failed")]
     Failed,
-    /// It is known, or feared, to be in a directory that is not here.
-    #[error("their log directory is not among those that can be used")]
+    /// The partition is, or may be, in a directory that is unavailable.
+    #[error("their log directory is missing or unusable")]
     Missing,
 }
 
-/// In which directories replicas are, to be told to the controller.
+/// The directories of replicas, to be reported to the controller.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct ReplicasPlaced(pub Vec<(PartitionKey, DirectoryId)>);
 
 impl LogDirs {
-    /// The opened directories and the partitions found in each.
+    /// Creates the placement from the opened directories and the directory index of each partition
+    /// found.
     pub fn new(dirs: Vec<Arc<LogDir>>, found: BTreeMap<TopicPartition, usize>) -> LogDirs {
         let mut counts = vec![0; dirs.len()];
         for index in found.values() {
@@ -156,8 +157,8 @@ impl LogDirs {
         }
     }
 
-    /// With directories that could not be taken into use, partitions found more than once, and
-    /// directories that are gone for good.
+    /// Adds the unusable directories, the partitions that were found more than once, and the
+    /// permanently lost directories.
     pub fn with_trouble(
         mut self,
         unusable: Vec<PathBuf>,
@@ -170,22 +171,23 @@ impl LogDirs {
         self
     }
 
-    /// Every directory that could be taken into use.
+    /// The directories that were opened at startup, including any that have failed since.
     pub fn all(&self) -> &[Arc<LogDir>] {
         &self.dirs
     }
 
-    /// Directories that could not be taken into use at the start.
+    /// The directories that could not be opened at startup.
     pub fn unusable(&self) -> &[PathBuf] {
         &self.unusable
     }
 
-    /// The directory at this path.
+    /// Returns the directory with this path.
     pub fn at(&self, path: &Path) -> Option<&Arc<LogDir>> {
         self.dirs.iter().find(|dir| dir.device.path() == path)
     }
 
-    /// Whom to tell of failures and of where replicas are; said once, before any partition comes.
+    /// Sets the recipients of replica placements and directory failures. Call this once, before any
+    /// partition is opened.
     pub fn report_to(
         &self,
         placed: Recipient<ReplicasPlaced>,
@@ -197,23 +199,24 @@ impl LogDirs {
         }
     }
 
-    /// Tells the controller where replicas are, if somebody is there to do so.
+    /// Reports replica placements to the controller, if a reporter is set.
     pub(crate) fn report(&self, placed: Vec<(PartitionKey, DirectoryId)>) {
         if let Some(reporter) = self.reporter.get().filter(|_| !placed.is_empty()) {
             reporter.do_send(ReplicasPlaced(placed));
         }
     }
 
-    /// The broker has registered: partitions that come from now on are new.
+    /// Records that the broker has registered. Partitions that appear from now on are new.
     pub fn note_started(&self) {
         self.is_started.store(true, Ordering::Release);
     }
 
-    /// Partitions on disk of which the metadata knows nothing, as `log.dirs` paths and names.
+    /// Returns the paths of the partitions on disk that are not in the metadata.
     pub fn unknown(&self, image: &Image) -> Vec<String> {
         let locations = self.locations();
-        let found = locations.by_name.iter();
-        found
+        locations
+            .by_name
+            .iter()
             .filter(|(name, place)| !place.is_taken && partition_named(image, name).is_none())
             .map(|(name, place)| {
                 let path = self.dirs[place.dir()].device.path();
@@ -224,26 +227,30 @@ impl LogDirs {
             .collect()
     }
 
-    /// Those of the partitions on disk that nobody has opened and that are `wanted`. Their names are taken.
+    /// Claims and returns the unopened partitions on disk that match `wanted`.
     pub(super) fn take_unopened(
         &self,
         wanted: impl Fn(&TopicPartition) -> bool,
     ) -> Vec<(TopicPartition, Arc<LogDir>)> {
         let mut locations = self.locations();
-        let free = locations.by_name.iter_mut();
-        let strays = free.filter(|(name, place)| !place.is_taken && wanted(name));
-        let strays = strays.map(|(name, place)| {
-            place.is_taken = true;
-            (name.clone(), Arc::clone(&self.dirs[place.dir()]))
-        });
-        strays.collect()
+        locations
+            .by_name
+            .iter_mut()
+            .filter(|(name, place)| !place.is_taken && wanted(name))
+            .map(|(name, place)| {
+                place.is_taken = true;
+                (name.clone(), Arc::clone(&self.dirs[place.dir()]))
+            })
+            .collect()
     }
 
-    /// The directory of a partition: where it is already; where the metadata has it, if that is
-    /// here; else, for a new one or one that may begin anew, the requested directory, or the one with the
-    /// fewest.
-    /// `others` are the directories this broker had in its previous run. The name is taken until
-    /// [`Self::release`] or [`Self::forget`].
+    /// Selects the directory for a partition, and claims its name until [`Self::release`] or
+    /// [`Self::forget`].
+    ///
+    /// The order of preference is: the directory that has the log; the `recorded` one from the
+    /// metadata, if it is available; and, only if the log may start empty, the requested directory
+    /// or the one with the fewest partitions. `others` are the directories that this broker had in
+    /// its previous run.
     pub(crate) fn locate(
         &self,
         name: &TopicPartition,
@@ -281,7 +288,7 @@ impl LogDirs {
         })
     }
 
-    /// Takes the name of a partition that is in one of the directories.
+    /// Claims the name of a partition that already has a directory.
     fn take_found(
         &self,
         locations: &mut Locations,
@@ -316,7 +323,7 @@ impl LogDirs {
         }
         let elsewhere = recorded != LOST_DIRECTORY && !recorded.is_zero();
         if elsewhere && self.index_of(recorded).is_none() && !self.unusable.is_empty() {
-            // It may be in the directory that cannot be used, and this here an old copy.
+            // The current log may be in the unusable directory, and this one may be a stale copy.
             return Err(OfflineReason::Missing);
         }
         Ok(Location {
@@ -329,8 +336,7 @@ impl LogDirs {
         })
     }
 
-    /// Whether a partition of which nobody said where it is can be taken for one that was never
-    /// written to.
+    /// Whether a partition without a recorded directory can be assumed to have no records yet.
     fn may_be_new(&self, others: &[DirectoryId]) -> bool {
         let all_here = || {
             let is_here = |other| self.index_of(other).is_some() || self.gone.contains(&other);
@@ -339,8 +345,9 @@ impl LogDirs {
         self.is_started.load(Ordering::Acquire) || self.unusable.is_empty() && all_here()
     }
 
-    /// Whether nothing is lost, or somebody knows what is, when a partition begins anew whose directory is
-    /// not here. Where others may lack records it waits for an unclean election.
+    /// Whether a partition whose directory is missing may start empty: either no records are lost,
+    /// or the operator has accepted the loss. If the other replicas may lack records, it waits for
+    /// an unclean election.
     fn can_lose(&self, recorded: DirectoryId, elsewhere: Elsewhere) -> bool {
         let is_gone = self.gone.contains(&recorded);
         let works = |dir: &Arc<LogDir>| !dir.device.is_offline();
@@ -355,8 +362,8 @@ impl LogDirs {
         self.dirs.iter().position(|dir| dir.device.id() == id)
     }
 
-    /// Where a new partition goes: into the requested directory, else into the directory with the
-    /// fewest of those that take new ones; where none does, to the first that works.
+    /// Places a new partition in its requested directory, else in the uncordoned one with the
+    /// fewest partitions, else in the first one that is online.
     fn emptiest(&self, locations: &mut Locations, name: &TopicPartition) -> Option<usize> {
         let works = |index: &usize| !self.dirs[*index].device.is_offline();
         if let Some(requested) = locations.requested.remove(name).filter(works) {
@@ -367,29 +374,29 @@ impl LogDirs {
             *count = dir.logs.list_future().len();
         }
         let working = || (0..self.dirs.len()).filter(works);
-        let open = working().filter(|index| !self.dirs[*index].device.is_cordoned());
-        let emptiest = open.min_by_key(|index| locations.counts[*index] + future[*index]);
+        let emptiest = working()
+            .filter(|index| !self.dirs[*index].device.is_cordoned())
+            .min_by_key(|index| locations.counts[*index] + future[*index]);
         emptiest.or_else(|| working().next())
     }
 
-    /// The directory of a partition.
     pub(crate) fn directory_of(&self, name: &TopicPartition) -> Option<Arc<LogDir>> {
         let locations = self.locations();
         let place = locations.by_name.get(name)?;
         self.dirs.get(place.dir()).cloned()
     }
 
-    /// The log of a partition that is served here, and its directory.
+    /// Returns the open log of a partition, with its directory.
     pub fn open_log(&self, name: &TopicPartition) -> Option<(Arc<LogDir>, OpenLog)> {
-        // Held meanwhile, so that it does not leave the directory before it was looked for there.
+        // Hold the lock, so that the log cannot leave the directory between the two lookups.
         let locations = self.locations();
         let dir = self.dirs.get(locations.by_name.get(name)?.dir())?;
         let open_log = dir.logs.open_log(name)?;
         Some((Arc::clone(dir), open_log))
     }
 
-    /// An open log is in another directory now, whether it still lived in the one before or that has
-    /// failed meanwhile. Whoever looks for it at any moment finds it.
+    /// Moves an open log to another directory, even if the source has failed in the meantime. A
+    /// concurrent lookup always finds it in one of the two.
     pub(crate) fn move_log(
         &self,
         name: &TopicPartition,
@@ -405,7 +412,7 @@ impl LogDirs {
         from.logs.move_out(name);
     }
 
-    /// A partition is in another directory now.
+    /// Records that a partition is in another directory.
     pub(crate) fn relocate(&self, name: &TopicPartition, to: &LogDir) {
         let mut locations = self.locations();
         let Some(index) = self.index_of(to.device.id()) else {
@@ -421,7 +428,8 @@ impl LogDirs {
         locations.counts[index] += 1;
     }
 
-    /// Remembers where a partition shall go when it comes (`maybeUpdatePreferredLogDir`).
+    /// Records the preferred directory of a future partition (Kafka's
+    /// `maybeUpdatePreferredLogDir`).
     pub(crate) fn request(&self, name: &TopicPartition, to: &LogDir) {
         let mut locations = self.locations();
         if let Some(index) = self.index_of(to.device.id())
@@ -431,12 +439,12 @@ impl LogDirs {
         }
     }
 
-    /// A move of this partition is under way; `stop` ends it.
+    /// Registers a move of this partition. Setting `stop` cancels it.
     pub(crate) fn note_move(&self, name: &TopicPartition, stop: Arc<AtomicBool>) {
         self.locations().moves.insert(name.clone(), stop);
     }
 
-    /// The move with this switch is over.
+    /// Unregisters the move that has this cancellation flag.
     pub(crate) fn forget_move(&self, name: &TopicPartition, stop: &Arc<AtomicBool>) {
         let mut locations = self.locations();
         if locations
@@ -448,25 +456,25 @@ impl LogDirs {
         }
     }
 
-    /// Where a partition is, unless it is just being moved.
+    /// Returns the directory of a partition, unless it is being moved.
     pub(crate) fn resting_in(&self, name: &TopicPartition) -> Option<DirectoryId> {
         let locations = self.locations();
         let dir = self.dirs.get(locations.by_name.get(name)?.dir())?;
         (!locations.moves.contains_key(name)).then(|| dir.device.id())
     }
 
-    /// The partitions with a move under way.
+    /// Returns the partitions that are being moved.
     pub(crate) fn moving(&self) -> BTreeSet<TopicPartition> {
         self.locations().moves.keys().cloned().collect()
     }
 
-    /// How many partitions are in each directory.
+    /// Returns the number of partitions in each directory.
     #[cfg(test)]
     pub(crate) fn counts(&self) -> Vec<usize> {
         self.locations().counts.clone()
     }
 
-    /// The log of a partition was not opened; it is where it was.
+    /// Releases the name of a partition whose log was not opened. Its placement is unchanged.
     pub(crate) fn release(&self, name: &TopicPartition) {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get_mut(name) {
@@ -475,8 +483,8 @@ impl LogDirs {
         locations.awaited.remove(name);
     }
 
-    /// A partition that is offline is not wanted any more: its place is free for another one of the
-    /// name, unless that is there already.
+    /// Forgets an offline partition that is no longer assigned, unless a new partition has already
+    /// claimed its name.
     pub(crate) fn forget_offline(&self, name: &TopicPartition) {
         let place = self.locations().by_name.get(name).copied();
         if place.is_some_and(|place| !place.is_taken) {
@@ -484,7 +492,7 @@ impl LogDirs {
         }
     }
 
-    /// A partition is not in any directory any more.
+    /// Forgets a partition, frees its name and cancels its move.
     pub(crate) fn forget(&self, name: &TopicPartition) {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.remove(name) {

@@ -1,8 +1,8 @@
-//! The checkpoints of a log directory: what they should say, whether the files say it, and writing
-//! them.
+//! Computes and writes the checkpoint files of a log directory.
 //!
-//! Used by the rounds of `log_dir`, by moved log starts and at the end of a clean stop. Invariant:
-//! one writing at a time, on a disk thread; what is written was true when it began.
+//! They are written periodically, after a log start offset moves, and at the end of a clean
+//! shutdown. Invariant: one write runs at a time, on a disk thread, and contains the values from
+//! when it began.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use milena_storage::{Checkpoints, StorageError};
 use milena_wire::model::{Offset, TopicPartition};
 
 impl OpenLogs {
-    /// Brings the checkpoints up to date; blocks. `force` writes them even when nothing changed.
+    /// Writes the checkpoints that changed, or all of them if `force` is set. Blocks.
     ///
     /// # Errors
-    /// When they cannot be written. Old checkpoints are safe, only slower to recover from.
+    /// If a file cannot be written. Stale checkpoints are safe, but make recovery slower.
     pub fn write_checkpoints(&self, force: bool) -> Result<(), StorageError> {
         self.device().fail_if_gone();
         let mut written = lock(&self.written);
-        if !force && self.is_told_by(&written) {
+        if !force && self.matches_files(&written) {
             return Ok(());
         }
         let current = self.checkpoints();
@@ -33,18 +33,19 @@ impl OpenLogs {
         Ok(())
     }
 
-    /// A directory that has failed shows no logs any more: what it says then must not be written.
-    /// Asked behind the look at the logs, because it fails before they are taken out.
+    /// Fails if the directory is offline: its logs have been removed, so the computed checkpoints
+    /// would be empty. Call this after reading the logs, because the directory goes offline before
+    /// they are removed.
     fn refuse_if_offline(&self) -> Result<(), StorageError> {
-        match self.device().is_offline() {
-            true => Err(self.device().poisoned()),
-            false => Ok(()),
+        if self.device().is_offline() {
+            Err(self.device().poisoned())
+        } else {
+            Ok(())
         }
     }
 
-    /// Sees to it that log starts that were moved, and recovery points that were taken back, before this
-    /// call last over any end of the broker.
-    /// Who asks while the checkpoints are being written shares the next writing.
+    /// Makes earlier changes of log start offsets and lowered recovery points durable. Calls that
+    /// arrive during a write share the next one.
     ///
     /// # Errors
     /// As [`OpenLogs::write_checkpoints`].
@@ -60,7 +61,7 @@ impl OpenLogs {
         Ok(())
     }
 
-    /// Whether the checkpoint files know this name: of a log that is gone, when it is not here.
+    /// Whether the checkpoint files have an entry for this name, possibly from a deleted log.
     pub fn has_checkpoints_of(&self, partition: &TopicPartition) -> bool {
         let written = lock(&self.written);
         written.recovery_points.contains_key(partition)
@@ -69,7 +70,7 @@ impl OpenLogs {
             || written.cleaned.contains_key(partition)
     }
 
-    /// What the checkpoints should say now. A log that has nothing says nothing.
+    /// Computes the current checkpoints. Logs that never had a record are omitted.
     pub fn checkpoints(&self) -> Checkpoints {
         let open_logs = self.by_name();
         let mut checkpoints = lock(&self.carried).clone();
@@ -94,9 +95,9 @@ impl OpenLogs {
         checkpoints
     }
 
-    /// Whether the files say already what the logs show: compared in passing, because with 100,000
-    /// logs that lie still it is what a round costs.
-    fn is_told_by(&self, files: &Checkpoints) -> bool {
+    /// Whether `files` already matches the logs. It compares in one pass without building the
+    /// checkpoints, because this is the whole periodic cost of 100,000 idle logs.
+    fn matches_files(&self, files: &Checkpoints) -> bool {
         if *lock(&self.carried) != Checkpoints::default() || files.cleaned != self.all_cleaned() {
             return false;
         }
@@ -119,8 +120,8 @@ impl OpenLogs {
             && log_starts.next().is_none()
     }
 
-    /// A log will be here: the checkpoints say so before it does, so that a crash finds it where
-    /// it starts. Blocks.
+    /// Checkpoints a log that is about to move here, so that its log start offset survives a crash
+    /// right after the move. Blocks.
     ///
     /// # Errors
     /// As [`Self::write_checkpoints`].
@@ -141,7 +142,7 @@ impl OpenLogs {
         self.write_checkpoints(false)
     }
 
-    /// What an earlier run knew of this partition is true no more.
+    /// Drops the checkpoints that a previous run left for this partition.
     pub fn disown(&self, partition: &TopicPartition) {
         let mut carried = lock(&self.carried);
         carried.recovery_points.remove(partition);
@@ -150,15 +151,15 @@ impl OpenLogs {
         carried.cleaned.remove(partition);
     }
 
-    /// The log turned out to end before the recovery point that the checkpoint says.
+    /// Drops the checkpointed recovery point of a log that turned out to end before it.
     pub(crate) fn forget_recovery_point(&self, partition: &TopicPartition) {
         lock(&self.carried).recovery_points.remove(partition);
     }
 
-    /// Brings the checkpoint of the cleaner up to date, and no other; blocks.
+    /// Writes only the cleaner's checkpoint. Blocks.
     ///
     /// # Errors
-    /// When it cannot be written. With an old one the same is cleaned again.
+    /// If the file cannot be written. A stale checkpoint only causes repeated cleaning.
     pub fn write_cleaner_checkpoint(&self) -> Result<(), StorageError> {
         let mut written = lock(&self.written);
         let current = Checkpoints {
@@ -172,8 +173,7 @@ impl OpenLogs {
         Ok(())
     }
 
-    /// What the checkpoint of the cleaner should say: of open logs, and of those that may
-    /// still be opened.
+    /// Returns the cleaner checkpoint of the open logs and of those that may still be opened.
     fn all_cleaned(&self) -> BTreeMap<TopicPartition, Offset> {
         let mut all = lock(&self.carried).cleaned.clone();
         let cleaned = lock(&self.cleaned);
@@ -182,7 +182,7 @@ impl OpenLogs {
     }
 }
 
-/// Brings the checkpoints of a directory up to date on one of its disk threads.
+/// Writes a directory's checkpoints on one of its disk threads.
 ///
 /// # Errors
 /// As [`OpenLogs::write_checkpoints`].

@@ -1,4 +1,4 @@
-//! When rounds write checkpoints, and when they need not.
+//! Tests that checkpoints are written only when they change.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,25 +16,26 @@ const FILES: [&str; 3] = [
     RECOVERY_POINT_CHECKPOINT,
 ];
 
-/// What a file says of the partition, or none when it says nothing or is not there.
-fn said(fixture: &Fixture, file: &str) -> Option<i64> {
+/// Returns the partition's entry in a checkpoint file, or `None` if the entry or the file is
+/// missing.
+fn entry(fixture: &Fixture, file: &str) -> Option<i64> {
     let path = Path::new(DIRECTORY).join(file);
     let offsets = read_offsets(fixture.disk.as_ref(), &path).unwrap();
     offsets.get(&TopicPartition::new("t", 0)).map(|o| o.0)
 }
 
-/// A round, over files that are missing until it writes them.
+/// Removes the checkpoint files, runs one periodic write and returns the entries that it wrote.
 fn round(fixture: &Fixture) -> [Option<i64>; 3] {
     for file in FILES {
-        // The first round finds none.
+        // The files do not exist before the first write.
         let _ = fixture.disk.remove_file(&Path::new(DIRECTORY).join(file));
     }
     fixture.dir.logs.write_checkpoints(false).unwrap();
-    FILES.map(|file| said(fixture, file))
+    FILES.map(|file| entry(fixture, file))
 }
 
 #[actix::test]
-async fn a_round_writes_what_changed_and_nothing_when_logs_lie_still() {
+async fn only_changed_checkpoints_are_written() {
     tokio::time::pause();
     let configs = [("cleanup.policy", "compact,delete")];
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &configs)).await;
@@ -51,7 +52,7 @@ async fn a_round_writes_what_changed_and_nothing_when_logs_lie_still() {
     fixture.dir.logs.write_checkpoints(false).unwrap();
     let empty = |file: &&str| {
         let path = Path::new(DIRECTORY).join(file);
-        fixture.disk.exists(&path).unwrap() && said(&fixture, file).is_none()
+        fixture.disk.exists(&path).unwrap() && entry(&fixture, file).is_none()
     };
     assert!(FILES.iter().all(empty));
 }

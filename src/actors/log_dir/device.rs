@@ -1,8 +1,7 @@
-//! What a log directory lies on: its path and disk, the threads that may wait for it, what is on
-//! its way to it, and whether it works.
+//! The storage behind a log directory: its path, disk, disk threads, write backlog and health.
 //!
-//! All that a log knows of the directory it is in; it knows nothing of other logs. Invariant: what
-//! an append asks for is an atomic, and a lock is only taken when there was no space.
+//! This is all that a log knows about its directory. The append path reads only atomics here; it
+//! takes a lock only after the disk was full.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,16 +16,16 @@ use milena_storage::{OpenFiles, StorageError, log_dir};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{DirectoryId, Moment};
 
-/// Between two lines about the same full directory.
-const FULL_SAID_EVERY_MS: u64 = 10_000;
+/// The minimum interval between two log lines about the same full directory.
+const FULL_LOG_INTERVAL_MS: u64 = 10_000;
 
-/// Bounds that `broker.rs` hands in.
+/// The write-back limits of a log directory.
 #[derive(Debug, Clone, Copy)]
 pub struct LogDirLimits {
-    /// While more than this is on its way to the disk, appends go through the disk threads, which
-    /// the kernel may stop, instead of the arbiter, which it must not.
+    /// While more than this is being flushed, appends run on the disk threads. The kernel may then
+    /// throttle writers, and must not stall an arbiter.
     pub unflushed_bytes_max: u64,
-    /// How many bytes a log gathers before a disk thread begins to write them back.
+    /// The dirty bytes of a log at which a disk thread starts to flush it.
     pub write_back_bytes: u64,
 }
 
@@ -35,56 +34,52 @@ pub struct LogDirLimits {
 #[rtype(result = "()")]
 pub struct DirectoryFailed(pub DirectoryId);
 
-/// What a device is made of.
+/// The inputs for a [`Device`].
 pub struct DeviceParts {
-    /// The identity of the directory (KIP-858).
+    /// The directory id (KIP-858).
     pub id: DirectoryId,
-    /// Where the directory is.
     pub path: PathBuf,
-    /// The disk that its files are on.
     pub disk: Arc<dyn Disk>,
-    /// Where to run what can block.
+    /// The pool for blocking I/O.
     pub threads: DiskThreads,
-    /// Bounds.
     pub limits: LogDirLimits,
-    /// Bounds the open files of all logs, those of other directories included.
+    /// Limits the open files of all logs, across directories.
     pub open_files: Arc<OpenFiles>,
-    /// A file in the directory that its owner keeps open as long as the broker runs.
+    /// The directory's lock file, which stays open while the broker runs.
     pub lock: Weak<dyn DiskFile>,
-    /// Where things are counted.
     pub metrics: Metrics,
 }
 
-/// See the module.
+/// The storage and health state that all logs of a directory share.
 pub struct Device {
     pub(super) parts: DeviceParts,
-    bytes_on_their_way: AtomicU64,
+    bytes_in_flight: AtomicU64,
     offline: AtomicBool,
-    /// Takes no new partitions (KIP-1066).
+    /// Whether the directory is closed to new partitions (KIP-1066).
     cordoned: AtomicBool,
-    /// Told when the directory fails.
+    /// Notified when the directory fails.
     on_failure: OnceLock<Recipient<DirectoryFailed>>,
-    /// Something here must be recovered at the next start, however this broker stops.
+    /// Whether the next start must run recovery, even after an orderly shutdown.
     unclean: AtomicBool,
     full: Mutex<Option<FullSince>>,
-    /// Whether `full` is something.
+    /// Mirrors `full.is_some()`, so that appends need no lock.
     is_full: AtomicBool,
 }
 
-/// While a directory has no space.
+/// The state of a directory while it is full.
 struct FullSince {
-    /// When it was said last.
-    said: Moment,
-    /// How many writes were refused since.
+    /// When the condition was last logged.
+    logged_at: Moment,
+    /// The writes rejected since the directory became full.
     refused: u64,
 }
 
 impl Device {
-    /// A device that works, as far as anybody knows.
+    /// Creates a device that is online.
     pub fn new(parts: DeviceParts) -> Device {
         Device {
             parts,
-            bytes_on_their_way: AtomicU64::new(0),
+            bytes_in_flight: AtomicU64::new(0),
             offline: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
             on_failure: OnceLock::new(),
@@ -94,39 +89,36 @@ impl Device {
         }
     }
 
-    /// The identity of the directory (KIP-858).
+    /// The directory id (KIP-858).
     pub fn id(&self) -> DirectoryId {
         self.parts.id
     }
 
-    /// Where the directory is.
     pub fn path(&self) -> &PathBuf {
         &self.parts.path
     }
 
-    /// The disk that its files are on.
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.parts.disk
     }
 
-    /// Where to run what can block.
+    /// The pool for blocking I/O.
     pub fn threads(&self) -> &DiskThreads {
         &self.parts.threads
     }
 
-    /// Bounds the open files of all logs.
+    /// The limit on the open files of all logs.
     pub fn open_files(&self) -> &Arc<OpenFiles> {
         &self.parts.open_files
     }
 
-    /// Where things in here are counted.
     pub fn metrics(&self) -> &Metrics {
         &self.parts.metrics
     }
 
     /// Whether the disk keeps up, so that an append may write on the arbiter.
     pub fn keeps_up(&self) -> bool {
-        self.bytes_on_their_way.load(Ordering::Relaxed) <= self.parts.limits.unflushed_bytes_max
+        self.bytes_in_flight.load(Ordering::Relaxed) <= self.parts.limits.unflushed_bytes_max
     }
 
     /// See [`LogDirLimits::write_back_bytes`].
@@ -134,28 +126,29 @@ impl Device {
         self.parts.limits.write_back_bytes
     }
 
-    /// Counts bytes as on their way until the guard is dropped.
-    pub fn count_on_its_way(self: &Arc<Self>, bytes: u64) -> OnTheirWay {
-        self.bytes_on_their_way.fetch_add(bytes, Ordering::Relaxed);
-        OnTheirWay {
+    /// Counts `bytes` as being flushed until the guard is dropped.
+    pub fn count_on_its_way(self: &Arc<Self>, bytes: u64) -> InFlightBytes {
+        self.bytes_in_flight.fetch_add(bytes, Ordering::Relaxed);
+        InFlightBytes {
             device: Arc::clone(self),
             bytes,
         }
     }
 
-    /// A write was refused for lack of space, or of files: says so now and then.
+    /// Records a write that was rejected for lack of space or file descriptors, and logs it at a
+    /// limited rate.
     pub fn note_full(&self, now: Moment, error: &StorageError) {
         let mut full = lock(&self.full);
         let since = full.get_or_insert(FullSince {
-            said: Moment(0),
+            logged_at: Moment(0),
             refused: 0,
         });
         since.refused += 1;
-        let silent = Duration::from_millis(FULL_SAID_EVERY_MS);
-        if since.refused == 1 || now.since(since.said) >= silent {
-            since.said = now;
+        let interval = Duration::from_millis(FULL_LOG_INTERVAL_MS);
+        if since.refused == 1 || now.since(since.logged_at) >= interval {
+            since.logged_at = now;
             log::error!(
-                "{error}: writes to {} are refused with KAFKA_STORAGE_ERROR, {} so far; reads go on, and writes as soon as there is space",
+                "{error}: writes to {} are rejected with KAFKA_STORAGE_ERROR, {} so far; reads continue, and writes resume once there is space",
                 self.parts.path.display(),
                 since.refused
             );
@@ -163,13 +156,13 @@ impl Device {
         self.is_full.store(true, Ordering::Relaxed);
     }
 
-    /// A write succeeded.
+    /// Records a successful write, which ends the full state.
     pub fn note_written(&self) {
         if self.is_full.load(Ordering::Relaxed) {
             self.is_full.store(false, Ordering::Relaxed);
             if let Some(since) = lock(&self.full).take() {
                 log::info!(
-                    "{} takes writes again, {} were refused",
+                    "{} accepts writes again after rejecting {}",
                     self.parts.path.display(),
                     since.refused
                 );
@@ -177,24 +170,24 @@ impl Device {
         }
     }
 
-    /// Whether everything in here can be flushed at once.
+    /// Whether the whole directory can be flushed with one call.
     pub fn can_flush_whole(&self) -> bool {
         self.parts.lock.strong_count() > 0 && self.parts.disk.can_sync_all()
     }
 
-    /// Flushes everything written in here. Blocks.
+    /// Flushes everything written to this directory. Blocks.
     ///
     /// # Errors
-    /// When the device failed: nobody knows what is on it now.
+    /// If the device failed. Its contents are then unknown.
     pub fn flush_whole(&self) -> Result<(), StorageError> {
         let lock = self.parts.lock.upgrade().ok_or_else(|| self.poisoned())?;
         self.parts.disk.sync_all(lock.as_ref())
     }
 
-    /// Does something that may block on a disk thread.
+    /// Runs a blocking job on a disk thread.
     ///
     /// # Errors
-    /// As the job, and [`StorageError::Poisoned`] when that did not come to its end.
+    /// The job's error, or [`StorageError::Poisoned`] if it did not complete.
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
@@ -203,36 +196,40 @@ impl Device {
         done.unwrap_or_else(|_| Err(self.poisoned()))
     }
 
-    /// Nobody knows what is on the disk now.
+    /// Returns the error that marks the contents of this directory as unknown.
     pub fn poisoned(&self) -> StorageError {
         StorageError::Poisoned {
             path: self.parts.path.clone(),
         }
     }
 
-    /// Something here failed, so that the next start must recover, however this broker stops.
+    /// Forces recovery at the next start, however this broker stops.
     pub fn mark_unclean(&self) {
         if !self.unclean.swap(true, Ordering::AcqRel) {
-            let (disk, path) = (Arc::clone(&self.parts.disk), self.parts.path.clone());
+            let disk = Arc::clone(&self.parts.disk);
+            let path = self.parts.path.clone();
             let forget = move || log_dir::forget_boot(disk.as_ref(), &path);
             self.parts.threads.run_unwatched(forget);
         }
     }
 
-    /// As [`Self::mark_unclean`], and waits until a start from now on sees it.
+    /// Like [`Self::mark_unclean`], but waits until the mark is on disk.
     pub async fn distrust(&self) {
         self.unclean.store(true, Ordering::Release);
-        let (disk, path) = (Arc::clone(&self.parts.disk), self.parts.path.clone());
+        let disk = Arc::clone(&self.parts.disk);
+        let path = self.parts.path.clone();
         let forget = move || log_dir::forget_boot(disk.as_ref(), &path);
-        // Without threads nothing can be written either.
+        // If the threads have stopped, no log can be written either.
         let _ = self.parts.threads.run(forget).await;
     }
 
-    /// Leaves word that only a loss of power loses what is written here, unless something failed. Blocks.
+    /// Records the machine's boot id, so that the next start can distinguish a killed process from
+    /// a power failure. The record is removed if the directory is unclean. Blocks.
     pub fn note_boot(&self, broker_epoch: i64) {
-        let (disk, path) = (self.parts.disk.as_ref(), &self.parts.path);
+        let disk = self.parts.disk.as_ref();
+        let path = &self.parts.path;
         if let Err(error) = log_dir::note_boot(disk, path, broker_epoch) {
-            log::debug!("after a crash this broker may have to wait for others: {error}");
+            log::debug!("could not record the boot id, so a crash may count as data loss: {error}");
         }
         if self.is_unclean() {
             log_dir::forget_boot(disk, path);
@@ -249,15 +246,14 @@ impl Device {
         self.offline.load(Ordering::Acquire)
     }
 
-    /// The disk failed in here: from now on nothing in it is served, until the broker is started
-    /// again. Says so once.
+    /// Takes the directory offline until the broker restarts. Only the first call logs and reports.
     pub fn fail(&self, error: &StorageError) {
         self.mark_unclean();
         if self.offline.swap(true, Ordering::AcqRel) {
             return;
         }
         log::error!(
-            "the log directory {} has failed: {error}; its partitions are offline until a start with a directory that works; after a failed flush restart the machine, not the broker alone",
+            "the log directory {} has failed: {error}; its partitions are offline until the broker is restarted with a working directory; after a failed flush, reboot the machine instead of restarting only the broker",
             self.parts.path.display()
         );
         if let Some(reporter) = self.on_failure.get() {
@@ -265,9 +261,8 @@ impl Device {
         }
     }
 
-    /// What failed was the device, not one file: with it goes all that lies in here, as in Kafka,
-    /// where any input or output that fails does so (KIP-112). So it does when the directory is
-    /// gone.
+    /// Fails the whole directory if `error` concerns the device rather than one file, or if the
+    /// directory has disappeared. Kafka does so on any I/O error (KIP-112).
     pub fn fail_if_device(&self, error: &StorageError) {
         if error.is_of_device() {
             self.fail(error);
@@ -276,7 +271,7 @@ impl Device {
         }
     }
 
-    /// Who is told when the directory fails; said once, at the start.
+    /// Sets the recipient of the failure notification. Called once, at startup.
     pub fn report_failure_to(&self, reporter: Recipient<DirectoryFailed>) {
         let reporter = self.on_failure.get_or_init(|| reporter);
         if self.is_offline() {
@@ -284,7 +279,7 @@ impl Device {
         }
     }
 
-    /// Whether the directory takes no new partitions.
+    /// Whether the directory is closed to new partitions.
     pub fn is_cordoned(&self) -> bool {
         self.cordoned.load(Ordering::Acquire)
     }
@@ -295,20 +290,21 @@ impl Device {
     }
 }
 
-/// Bytes counted as on their way to the disk.
-pub struct OnTheirWay {
+/// A guard for bytes that are being flushed.
+pub struct InFlightBytes {
     device: Arc<Device>,
     bytes: u64,
 }
 
-impl Drop for OnTheirWay {
+impl Drop for InFlightBytes {
     fn drop(&mut self) {
-        let on_their_way = &self.device.bytes_on_their_way;
-        on_their_way.fetch_sub(self.bytes, Ordering::Relaxed);
+        let in_flight = &self.device.bytes_in_flight;
+        in_flight.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
-/// All that is locked in a log directory is right at every step, whoever panicked.
+/// Locks a mutex and ignores poisoning. A log directory's locked state is consistent after every
+/// statement.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

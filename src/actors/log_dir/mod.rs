@@ -1,9 +1,9 @@
 //! The log directories of a running broker.
 //!
-//! [`LogDir`] is one that was taken into use, shared by all who have to do with it: what it lies on
-//! (`device`), which logs are in it (`open_logs`, `checkpoints`), and what the last broker left
-//! (`startup`). [`LogDirActor`] (`rounds`) has its timers. `assignment` knows which partition is in
-//! which directory, `reporter` tells the controller.
+//! [`LogDir`] is one opened directory, shared by all its users. It consists of its storage
+//! (`device`), its logs (`open_logs`, `checkpoints`) and the state from the previous run
+//! (`startup`). [`LogDirActor`] runs its periodic tasks. [`assignment::LogDirs`] maps partitions to
+//! directories, and `reporter` sends that mapping to the controller.
 
 pub mod assignment;
 mod checkpoints;
@@ -31,16 +31,14 @@ use self::startup::{LastRun, Startup};
 
 /// A log directory in use.
 pub struct LogDir {
-    /// What it lies on, and whether that works.
+    /// The storage and its health.
     pub device: Arc<Device>,
-    /// The logs in it.
     pub logs: Arc<OpenLogs>,
-    /// What the last broker left, and this one leaves.
+    /// The state that one run of the broker passes to the next.
     pub startup: Startup,
 }
 
 impl LogDir {
-    /// A directory that was taken into use.
     pub fn new(parts: DeviceParts, last_run: LastRun) -> LogDir {
         let device = Arc::new(Device::new(parts));
         LogDir {

@@ -1,9 +1,9 @@
-//! The logs that are open in a log directory, the copies that are being made in it, and what is
-//! known of logs that are not open yet.
+//! The registry of a log directory: its open logs, incoming copies, and saved state of logs that
+//! are not open yet.
 //!
-//! Logs come when they are opened or moved here, and go when they are deleted or move away;
-//! checkpoints, rounds, the cleaner and the scrubber look here for what there is. Invariant: nothing
-//! waits while the list is locked; what is asked of a log then is what it shows of itself.
+//! A log is added when it is opened or moved here, and removed when it is deleted or moved away.
+//! Checkpointing, retention, the cleaner and the scrubber iterate over it. Invariant: nothing
+//! blocks while the registry is locked; only the published offsets of a log are read then.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -24,41 +24,39 @@ use milena_wire::model::{Offset, TopicPartition};
 /// An open log of the directory.
 #[derive(Clone)]
 pub struct OpenLog {
-    /// Shows its offsets.
     pub reader: LogReader,
-    /// Shows its high watermark.
+    /// The published high watermark and recovery point.
     pub gauges: Arc<PartitionGauges>,
-    /// Its actor.
     pub actor: Addr<LogActor>,
-    /// Its settings.
     pub config: Arc<LogConfig>,
 }
 
-/// See the module.
+/// The logs of one directory, by partition name.
 pub struct OpenLogs {
     device: Arc<Device>,
     by_name: Mutex<BTreeMap<TopicPartition, OpenLog>>,
     /// Logs that are being moved here.
     future: Mutex<BTreeMap<TopicPartition, LogReader>>,
-    /// Up to where the open logs were cleaned.
+    /// The offset up to which each open log has been compacted.
     pub(super) cleaned: Mutex<BTreeMap<TopicPartition, Offset>>,
     suspects: Arc<Suspects>,
-    /// What is known to be damaged has changed.
+    /// Notified when the set of known corrupt ranges changes.
     damaged: Notify,
-    /// What an earlier run knew to be damaged in logs that are not open.
+    /// The corrupt ranges that a previous run found in logs that are not open.
     expected_damages: Mutex<DamagedRanges>,
-    /// What the checkpoints said at the start of logs that are not open: not opened yet, failed
-    /// to open, or of topics the metadata does not know.
+    /// The startup checkpoints of logs that are not open: not opened yet, failed to open, or
+    /// unknown to the metadata.
     pub(super) carried: Mutex<Checkpoints>,
-    /// What the checkpoint files say. Locked while they are written, by disk threads only.
+    /// The contents of the checkpoint files. Only disk threads lock it, while they write them.
     pub(super) written: Mutex<Checkpoints>,
-    /// How often it was asked that moved log starts are written down, and how many of these were.
+    /// The number of `keep_bounds` calls. `bounds_kept` is how many of them a completed write
+    /// covers.
     pub(super) bounds_moved: AtomicU64,
     pub(super) bounds_kept: tokio::sync::Mutex<u64>,
 }
 
 impl OpenLogs {
-    /// No log yet, and what the last broker's checkpoints say.
+    /// Creates an empty registry with the previous run's checkpoints.
     pub(super) fn new(device: Arc<Device>, checkpoints: &Checkpoints) -> OpenLogs {
         OpenLogs {
             by_name: Mutex::default(),
@@ -75,12 +73,11 @@ impl OpenLogs {
         }
     }
 
-    /// What they lie on.
     pub fn device(&self) -> &Arc<Device> {
         &self.device
     }
 
-    /// Every open log.
+    /// Returns all open logs.
     pub fn list(&self) -> Vec<(TopicPartition, OpenLog)> {
         self.by_name()
             .iter()
@@ -88,24 +85,22 @@ impl OpenLogs {
             .collect()
     }
 
-    /// How many logs are open here.
+    /// Returns the number of open logs.
     pub fn count(&self) -> usize {
         self.by_name().len()
     }
 
-    /// The open log of a partition.
     pub fn open_log(&self, partition: &TopicPartition) -> Option<OpenLog> {
         self.by_name().get(partition).cloned()
     }
 
-    /// Reads the log of a partition, if that is open here.
+    /// Returns the reader of a partition's log, if it is open in this directory.
     pub fn reader_of(&self, partition: &TopicPartition) -> Option<LogReader> {
         let open_logs = self.by_name();
         open_logs.get(partition).map(|log| log.reader.clone())
     }
 
-    /// Looks at the logs behind `partition`, in order and at most so many, until one gives
-    /// something.
+    /// Visits up to `at_most` logs after `partition`, in name order, until `look` returns a value.
     pub fn look_behind<T>(
         &self,
         partition: Option<&TopicPartition>,
@@ -133,20 +128,23 @@ impl OpenLogs {
         }
     }
 
-    /// Logs that are to be compacted and have something in them.
+    /// Returns the non-empty logs that have compaction enabled.
     pub fn compacted(&self) -> Vec<(TopicPartition, OpenLog)> {
         let open_logs = self.by_name();
-        let compacted = open_logs.iter().filter(|(_, log)| {
-            log.config.compacts && log.reader.log_end_offset() > log.reader.log_start_offset()
-        });
-        let compacted = compacted.map(|(name, log)| (name.clone(), log.clone()));
-        compacted.collect()
+        open_logs
+            .iter()
+            .filter(|(_, log)| {
+                log.config.compacts && log.reader.log_end_offset() > log.reader.log_start_offset()
+            })
+            .map(|(name, log)| (name.clone(), log.clone()))
+            .collect()
     }
 
-    /// A log is open here from now on.
+    /// Adds a log that was opened or moved here.
     pub fn move_in(&self, partition: TopicPartition, log: OpenLog) {
         let cleaned = lock(&self.carried).cleaned.get(&partition).copied();
-        // Of a log that has lost records, and would soon be that long again.
+        // Drop a cleaner checkpoint beyond the log end. The log has lost records, and new ones
+        // would count as clean.
         let cleaned = cleaned.filter(|upto| *upto <= log.reader.log_end_offset());
         self.set_cleaned(&partition, cleaned);
         let expected = lock(&self.expected_damages).remove(&partition);
@@ -160,13 +158,13 @@ impl OpenLogs {
         self.disown(&partition);
     }
 
-    /// A log is deleted or moves away.
+    /// Removes a log that was deleted or moved away.
     pub fn move_out(&self, partition: &TopicPartition) {
         self.by_name().remove(partition);
         self.set_cleaned(partition, None);
     }
 
-    /// Forgets the open logs, since the directory has failed; how many there were.
+    /// Removes all logs after the directory has failed, and returns their number.
     pub fn vacate(&self) -> usize {
         lock(&self.future).clear();
         let mut open_logs = self.by_name();
@@ -175,7 +173,7 @@ impl OpenLogs {
         count
     }
 
-    /// Notes the settings of an open log; whether they are new to it.
+    /// Updates the configuration of an open log, and returns whether it changed.
     pub fn reconfigure(&self, partition: &TopicPartition, config: &Arc<LogConfig>) -> bool {
         let mut open_logs = self.by_name();
         let log = open_logs.get_mut(partition);
@@ -183,17 +181,17 @@ impl OpenLogs {
         log.map(|log| log.config = Arc::clone(config)).is_some()
     }
 
-    /// A log is being copied here.
+    /// Registers a future log: a copy that is being moved here.
     pub fn begin_future(&self, partition: TopicPartition, copy: LogReader) {
         lock(&self.future).insert(partition, copy);
     }
 
-    /// No log of this partition is being copied here any more.
+    /// Unregisters a partition's future log.
     pub fn end_future(&self, partition: &TopicPartition) {
         lock(&self.future).remove(partition);
     }
 
-    /// The logs that are being copied here.
+    /// Returns the future logs.
     pub fn list_future(&self) -> Vec<(TopicPartition, LogReader)> {
         let future = lock(&self.future);
         future
@@ -202,12 +200,12 @@ impl OpenLogs {
             .collect()
     }
 
-    /// Up to where a log was cleaned, if it ever was.
+    /// Returns the offset up to which a log has been compacted, if any.
     pub fn cleaned(&self, partition: &TopicPartition) -> Option<Offset> {
         lock(&self.cleaned).get(partition).copied()
     }
 
-    /// A log was cleaned up to here; a log that moves in brings what it had where it was.
+    /// Sets or clears the offset up to which a log has been compacted.
     pub fn set_cleaned(&self, partition: &TopicPartition, upto: Option<Offset>) {
         let mut cleaned = lock(&self.cleaned);
         match upto {
@@ -216,14 +214,15 @@ impl OpenLogs {
         };
     }
 
-    /// A log ends here now: what it gets from here on was not cleaned, whatever was there before.
+    /// Lowers the cleaner checkpoint after a truncation to `end`, so that new records count as
+    /// dirty.
     pub fn note_cut(&self, partition: &TopicPartition, end: Offset) {
         if let Some(upto) = lock(&self.cleaned).get_mut(partition) {
             *upto = end.min(*upto);
         }
     }
 
-    /// Notes up to where a log was cleaned, if that very log is still open here; says whether it
+    /// Sets the cleaner checkpoint if the log of `actor` is still open here, and returns whether it
     /// is.
     pub fn note_cleaned(
         &self,
@@ -235,18 +234,18 @@ impl OpenLogs {
         let Some(log) = open_logs.get(partition).filter(|log| log.actor == *actor) else {
             return false;
         };
-        // It may have been cut back since.
+        // The log may have been truncated in the meantime.
         self.set_cleaned(partition, Some(upto.min(log.reader.log_end_offset())));
         true
     }
 
-    /// How many logs have something that is not known to be on the disk.
+    /// Returns the number of logs with unflushed records.
     pub fn unflushed_logs(&self) -> usize {
         let behind = |log: &&OpenLog| log.gauges.recovery_point() < log.reader.log_end_offset();
         self.by_name().values().filter(behind).count()
     }
 
-    /// Logs that were closed are on the disk up to their ends.
+    /// Moves the recovery points of the `closed` logs to their ends, after the device was synced.
     pub fn note_flushed(&self, closed: &[TopicPartition]) {
         let open_logs = self.by_name();
         for log in closed.iter().filter_map(|name| open_logs.get(name)) {
@@ -254,17 +253,17 @@ impl OpenLogs {
         }
     }
 
-    /// Segments that must be looked at soon.
+    /// The segments that are queued for inspection.
     pub fn suspects(&self) -> &Arc<Suspects> {
         &self.suspects
     }
 
-    /// What the last broker knew to be damaged, of logs that are not opened yet.
+    /// Returns the corrupt ranges that the previous run found in logs that are not open yet.
     pub fn expected_damages(&self) -> DamagedRanges {
         lock(&self.expected_damages).clone()
     }
 
-    /// Returns when other ranges are known to be damaged than before.
+    /// Waits until the set of known corrupt ranges changes.
     pub(crate) async fn damaged(&self) {
         self.damaged.notified().await;
     }
@@ -273,7 +272,7 @@ impl OpenLogs {
         self.damaged.notify_one();
     }
 
-    /// What is known to be damaged.
+    /// Returns all known corrupt ranges.
     pub fn known_damages(&self) -> DamagedRanges {
         let mut known = self.expected_damages();
         for (name, log) in self.by_name().iter() {
@@ -289,18 +288,18 @@ impl OpenLogs {
     }
 }
 
-/// What looking at logs came to.
+/// The result of [`OpenLogs::look_behind`].
 pub struct Looked<T> {
-    /// The last one that gave nothing.
+    /// The last log that was visited without a match.
     pub last: Option<TopicPartition>,
-    /// The one that gave something, and what.
+    /// The log that matched, with its value.
     pub found: Option<(TopicPartition, T)>,
 }
 
 fn expected_damages(device: &Device) -> DamagedRanges {
     let known = read_damaged_ranges(device.disk().as_ref(), device.path());
     known.unwrap_or_else(|error| {
-        log::warn!("{error}; what is damaged must be found anew");
+        log::warn!("{error}; known corrupt ranges are forgotten until they are detected again");
         DamagedRanges::new()
     })
 }

@@ -1,8 +1,8 @@
-//! Taking the log directories into use: locked, identified, their last stop judged, their partitions
-//! listed.
+//! Opens the log directories at startup: locks and formats them, reads their shutdown state and
+//! lists their partitions.
 //!
-//! `broker/disks` calls this once, before anything else is started; it may block. Whose directories
-//! they are is judged by `survey`.
+//! The broker calls this once, before it starts anything else; it may block. `survey` first checks
+//! that the directories belong to this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,63 +18,61 @@ use milena_storage::log_dir::{
 use milena_storage::{Checkpoints, StorageError};
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId, TopicPartition, Uuid};
 
-/// A directory taken into use.
+/// A log directory that is locked and ready for use.
 pub struct TakenDirectory {
-    /// Where it is.
     pub path: PathBuf,
-    /// Its identity.
     pub id: DirectoryId,
-    /// How the last broker left it: `None` after a crash, and in a directory never used.
+    /// The clean-shutdown marker. `None` after a crash, and in a new directory.
     pub clean_shutdown: Option<CleanShutdown>,
-    /// Whether it was made now.
+    /// Whether the directory was formatted by this start.
     pub is_new: bool,
-    /// The last broker was killed, and the machine runs since, so that nothing that was written is lost: its
-    /// epoch.
+    /// The previous broker epoch, if that broker was killed and the machine has not rebooted since.
+    /// No written data is lost in that case.
     pub killed_epoch: Option<i64>,
-    /// What the checkpoints say.
     pub checkpoints: Checkpoints,
-    /// The logs as the last broker closed them, if it stopped cleanly.
+    /// The state of the logs at the previous shutdown, if it was clean.
     pub closed_logs: ClosedLogs,
     /// The partitions found.
     pub partitions: Vec<TopicPartition>,
-    /// What is there beside partitions and the broker's own files, with its path. It is left alone.
+    /// The paths of entries that are neither partitions nor the broker's files. They are left
+    /// untouched.
     pub strange: Vec<String>,
     /// Directories of deleted partitions, still to be removed.
     pub deleted: Vec<PathBuf>,
-    /// Copies of partitions of other directories, that were to be moved here.
+    /// Future logs left by unfinished moves into this directory.
     pub copies: Vec<(TopicPartition, PathBuf)>,
     /// Held as long as the broker runs.
     pub lock: Arc<dyn DiskFile>,
 }
 
 impl TakenDirectory {
-    /// Whether the last broker may have written what is not there.
+    /// Whether writes of the previous run may have been lost.
     pub fn may_lack_records(&self) -> bool {
         self.clean_shutdown.is_none() && !self.is_new && self.killed_epoch.is_none()
     }
 
-    /// The epoch of the last broker, as far as it is known.
+    /// The broker epoch of the previous run, if it is known.
     pub fn last_epoch(&self) -> Option<i64> {
-        let stopped = self.clean_shutdown.and_then(|clean| clean.broker_epoch);
-        stopped.or(self.killed_epoch)
+        self.clean_shutdown
+            .and_then(|clean| clean.broker_epoch)
+            .or(self.killed_epoch)
     }
 }
 
-/// Log directories as they were found.
+/// The result of opening all log directories.
 pub struct FoundDirectories {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// Those in use from now on.
+    /// The directories that are ready for use.
     pub taken: Vec<TakenDirectory>,
-    /// Those that cannot be used, and why: offline as long as the broker runs.
+    /// The directories that cannot be used, with the reason. They stay offline until a restart.
     pub unusable: Vec<(PathBuf, StorageError)>,
-    /// Directories of which somebody wrote that what they had is gone for good.
+    /// The directories that the operator has marked as permanently lost.
     pub gone: BTreeSet<DirectoryId>,
     /// The lock of the metadata directory; held as long as the broker runs.
     pub metadata_lock: Option<Arc<dyn DiskFile>>,
 }
 
-/// The cluster whose directories these are; none where they are new. Writes nothing.
+/// Returns the cluster id of the directories, or `None` if they are new. Writes nothing.
 ///
 /// # Errors
 /// As [`take_directories`].
@@ -83,13 +81,14 @@ pub fn find_cluster(
     configured: ConfiguredDirectories<'_>,
     node: BrokerId,
 ) -> Result<Option<ClusterId>, DirectoryRefused> {
-    Survey::judged(disk, configured, node).map(|(_, cluster)| cluster)
+    Survey::read_and_check(disk, configured, node).map(|(_, cluster)| cluster)
 }
 
-/// Takes directories into use; nothing is written before all of them were judged. Those that were
-/// used before say which cluster this is; where none was, `new_cluster_id` is this cluster's. What
-/// cannot be read or written is left out, as by Kafka, as long as there is another; what belongs to
-/// somebody else is refused.
+/// Locks, formats and reads the directories. Nothing is written until all have been checked.
+///
+/// The cluster id comes from the formatted directories, or is `new_cluster_id` if there are none.
+/// As in Kafka, an unreadable or unwritable directory is skipped if another one works. A directory
+/// of another cluster or node is an error.
 pub fn take_directories(
     disk: &dyn Disk,
     configured: ConfiguredDirectories<'_>,
@@ -97,20 +96,21 @@ pub fn take_directories(
     new_cluster_id: ClusterId,
     random: &dyn Fn() -> [u8; 16],
 ) -> Result<FoundDirectories, DirectoryRefused> {
-    let (survey, _) = Survey::judged(disk, configured, node)?;
+    let (survey, _) = Survey::read_and_check(disk, configured, node)?;
     let (locks, mut unusable) = lock_all(disk, configured.metadata, survey.owners)?;
-    // Under the locks once more: another broker may have come and gone meanwhile.
-    let (survey, cluster) = Survey::judged(disk, configured, node)?;
-    survey.tell_of_kafka();
+    // Check again under the locks: another broker may have run in the meantime.
+    let (survey, cluster) = Survey::read_and_check(disk, configured, node)?;
+    survey.warn_of_kafka_metadata();
     unusable.extend(survey.unusable);
     if survey.is_new_cluster {
         if let Some((_, error)) = unusable.pop() {
             return Err(error.into());
         }
-        // Before any directory is formatted: one that is, without a quorum, is somebody else's.
+        // Create this before formatting: a formatted directory without a quorum directory counts as
+        // foreign.
         disk.create_dir_all(&configured.metadata.join(QUORUM_DIRECTORY))?;
     }
-    let mut taking = Taking {
+    let mut opener = Opener {
         disk,
         configured,
         cluster: cluster.unwrap_or(new_cluster_id),
@@ -119,26 +119,32 @@ pub fn take_directories(
         locks,
         unusable,
     };
-    let taken = taking.take_all(survey.owners)?;
-    unless_full(remember(disk, configured, &survey.known, &taken))?;
+    let taken = opener.take_all(survey.owners)?;
+    unless_full(record_known_directories(
+        disk,
+        configured,
+        &survey.known,
+        &taken,
+    ))?;
     Ok(FoundDirectories {
         gone: survey.known.gone,
-        cluster: taking.cluster,
+        cluster: opener.cluster,
         taken,
-        unusable: taking.unusable,
-        metadata_lock: taking.locks.remove(configured.metadata),
+        unusable: opener.unusable,
+        metadata_lock: opener.locks.remove(configured.metadata),
     })
 }
 
 type Locks = BTreeMap<PathBuf, Arc<dyn DiskFile>>;
 
-/// Makes and locks directories; with those for which that cannot be done.
+/// Creates and locks the directories. Returns the locks and the directories that failed.
 fn lock_all(
     disk: &dyn Disk,
     metadata: &Path,
     owners: Vec<(PathBuf, Owner)>,
 ) -> Result<(Locks, Vec<(PathBuf, StorageError)>), DirectoryRefused> {
-    let (mut locks, mut unusable) = (Locks::new(), Vec::new());
+    let mut locks = Locks::new();
+    let mut unusable = Vec::new();
     for (path, _) in owners {
         let made = disk.create_dir_all(&path);
         match made.and_then(|()| log_dir::lock(disk, &path)) {
@@ -153,8 +159,9 @@ fn lock_all(
     Ok((locks, unusable))
 }
 
-/// Remembers which directories were formatted, but for that of the metadata, whose quorum shows it.
-fn remember(
+/// Records the ids of the formatted directories. The metadata directory is omitted, because its
+/// quorum directory identifies it.
+fn record_known_directories(
     disk: &dyn Disk,
     configured: ConfiguredDirectories<'_>,
     before: &KnownDirectories,
@@ -169,29 +176,33 @@ fn remember(
         .iter()
         .filter(|path| *path != configured.metadata)
     {
-        let taken = taken.iter().find(|dir| dir.path == *path).map(|dir| dir.id);
-        let id = taken.or_else(|| before.by_path.get(path).copied());
+        let id = taken
+            .iter()
+            .find(|dir| dir.path == *path)
+            .map(|dir| dir.id)
+            .or_else(|| before.by_path.get(path).copied());
         known.by_path.extend(id.map(|id| (path.clone(), id)));
     }
-    match known == *before {
-        true => Ok(()),
-        false => known.write(disk, configured.metadata),
+    if known == *before {
+        Ok(())
+    } else {
+        known.write(disk, configured.metadata)
     }
 }
 
-/// Goes on without what a full disk does not take.
+/// Downgrades a full disk to a warning.
 fn unless_full(result: Result<(), StorageError>) -> Result<(), StorageError> {
     match result {
         Err(error) if error.is_passing() => {
-            log::warn!("{error}; the broker starts without");
+            log::warn!("{error}; the broker starts without this file");
             Ok(())
         }
         result => result,
     }
 }
 
-/// Directories that were judged and locked, about to be taken into use.
-struct Taking<'a> {
+/// Directories that were checked and locked, and are about to be opened.
+struct Opener<'a> {
     disk: &'a dyn Disk,
     configured: ConfiguredDirectories<'a>,
     cluster: ClusterId,
@@ -201,8 +212,8 @@ struct Taking<'a> {
     unusable: Vec<(PathBuf, StorageError)>,
 }
 
-impl Taking<'_> {
-    /// The log directories, in the order of the configuration.
+impl Opener<'_> {
+    /// Opens the log directories and returns them in configuration order.
     fn take_all(
         &mut self,
         owners: Vec<(PathBuf, Owner)>,
@@ -215,7 +226,7 @@ impl Taking<'_> {
             let id = self.identify(&path, &owner);
             let place = self.configured.log_dirs.iter().position(|dir| *dir == path);
             let Some(place) = place else {
-                // The metadata directory alone.
+                // A metadata directory that is not a log directory.
                 unless_full(id.map(drop))?;
                 continue;
             };
@@ -234,7 +245,7 @@ impl Taking<'_> {
         Ok(taken.into_iter().map(|(_, directory)| directory).collect())
     }
 
-    /// The identity of a directory, which is formatted when it has none.
+    /// Returns the id of a directory, formatting the directory if it has none.
     fn identify(&self, path: &Path, owner: &Owner) -> Result<DirectoryId, StorageError> {
         let known = owner
             .properties
@@ -272,9 +283,12 @@ fn take(
         log::warn!("{error}; recovery takes longer, nothing is lost");
     })?;
     let was_killed = clean_shutdown.is_none() && !is_new;
-    let closed_logs = clean_shutdown.and_then(|clean| clean.closed_logs);
-    let closed_logs = closed_logs.map(|expected| read_closed_logs(disk, path, expected));
-    let (mut partitions, mut deleted, mut copies) = (Vec::new(), Vec::new(), Vec::new());
+    let closed_logs = clean_shutdown
+        .and_then(|clean| clean.closed_logs)
+        .map(|expected| read_closed_logs(disk, path, expected));
+    let mut partitions = Vec::new();
+    let mut deleted = Vec::new();
+    let mut copies = Vec::new();
     let listing = log_dir::list(disk, path)?;
     let mut strange = listing.unknown;
     for (name, directory) in listing.partitions {

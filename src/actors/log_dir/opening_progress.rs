@@ -1,8 +1,7 @@
-//! How far the opening of a directory's logs is, said in the log of the broker.
+//! Logs the progress of opening and recovering a directory's logs.
 //!
-//! Told by the threads that open and recover; whoever makes progress says so when nothing was said
-//! for a while, so that no timer is needed. Invariant: at a start there is one last line for each
-//! time all logs that were to be opened are.
+//! The recovery threads update it, and the one that finds the interval elapsed writes a line, so no
+//! timer is needed. During startup, each batch of logs ends with one summary line.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -11,25 +10,25 @@ use crate::runtime::clock::Clock;
 use milena_storage::{Progress, RecoveryReport};
 use milena_wire::model::Moment;
 
-/// Between two lines about one directory.
-const SAID_EVERY_MS: u64 = 3_000;
-/// Strange files of one directory that are named; the others are counted.
-const STRANGE_NAMED_MAX: u64 = 10;
+/// The minimum interval between two progress lines for one directory.
+const LOG_INTERVAL_MS: u64 = 3_000;
+/// The maximum unknown files per directory that are logged by name. The rest are counted.
+const UNKNOWN_FILES_LOGGED_MAX: u64 = 10;
 const MIB: f64 = 1_048_576.0;
 
-/// See the module.
+/// The counters of the current batch of logs in one directory.
 #[derive(Debug, Default)]
 pub(crate) struct OpeningProgress {
-    /// Whether the last broker here stopped after flushing everything.
+    /// Whether the previous run shut down cleanly.
     was_stopped_cleanly: bool,
-    /// Whether the broker does not just start.
+    /// Whether startup has finished.
     is_running: AtomicBool,
     began: AtomicU64,
-    said: AtomicU64,
+    logged_at: AtomicU64,
     logs: AtomicU64,
     done: AtomicU64,
     offline: AtomicU64,
-    /// Logs that were looked into, and what was found.
+    /// The logs that went through recovery. The following fields count its findings.
     recovered: AtomicU64,
     segments: AtomicU64,
     bytes_found: AtomicU64,
@@ -40,7 +39,6 @@ pub(crate) struct OpeningProgress {
 }
 
 impl OpeningProgress {
-    /// Of a directory that the last broker left so.
     pub(super) fn new(was_stopped_cleanly: bool) -> OpeningProgress {
         OpeningProgress {
             was_stopped_cleanly,
@@ -48,7 +46,7 @@ impl OpeningProgress {
         }
     }
 
-    /// So many more logs are to be opened.
+    /// Adds `logs` to the current batch, or starts a new batch if that one is complete.
     pub(crate) fn begin(&self, now: Moment, logs: usize) {
         if self.done.load(Relaxed) == self.logs.load(Relaxed) {
             for counter in [
@@ -65,21 +63,27 @@ impl OpeningProgress {
                 counter.store(0, Relaxed);
             }
             self.began.store(now.0, Relaxed);
-            self.said.store(now.0, Relaxed);
+            self.logged_at.store(now.0, Relaxed);
         }
         self.logs.fetch_add(logs as u64, Relaxed);
     }
 
-    /// From now on logs are opened a few at a time, and only what takes long is worth a line.
+    /// Ends startup. From now on, only batches that take long are logged.
     pub(super) fn end_start(&self, directory: &Path) {
         self.is_running.store(true, Relaxed);
-        let unnamed = self.strange.load(Relaxed).saturating_sub(STRANGE_NAMED_MAX);
+        let unnamed = self
+            .strange
+            .load(Relaxed)
+            .saturating_sub(UNKNOWN_FILES_LOGGED_MAX);
         if unnamed > 0 {
-            log::warn!("so are {unnamed} more files in {}", directory.display());
+            log::warn!(
+                "ignoring {unnamed} more unknown files in {}",
+                directory.display()
+            );
         }
     }
 
-    /// A log was looked into.
+    /// Counts the recovery of one log.
     pub(crate) fn note_recovered(&self, directory: &Path, report: &RecoveryReport) {
         self.recovered.fetch_add(1, Relaxed);
         self.segments
@@ -88,23 +92,23 @@ impl OpeningProgress {
         let indexes = report.indexes_rebuilt + report.indexes_wrong;
         self.indexes.fetch_add(indexes as u64, Relaxed);
         for name in &report.strange {
-            if self.strange.fetch_add(1, Relaxed) < STRANGE_NAMED_MAX {
+            if self.strange.fetch_add(1, Relaxed) < UNKNOWN_FILES_LOGGED_MAX {
                 let path = directory.join(name);
-                log::warn!("{} is no file of a log; it is left alone", path.display());
+                log::warn!("ignoring {}, which is not a log file", path.display());
             }
         }
     }
 
-    /// A log is open, or offline.
+    /// Counts a log as opened or offline.
     pub(crate) fn note_done(&self, directory: &Path, clock: Clock, is_open: bool) {
         self.offline.fetch_add(u64::from(!is_open), Relaxed);
         let done = self.done.fetch_add(1, Relaxed) + 1;
         if done < self.logs.load(Relaxed) {
-            self.say_sometimes(directory, clock);
+            self.log_progress_if_due(directory, clock);
             return;
         }
         let took_ms = clock.now().0.saturating_sub(self.began.load(Relaxed));
-        if self.is_running.load(Relaxed) && took_ms < SAID_EVERY_MS {
+        if self.is_running.load(Relaxed) && took_ms < LOG_INTERVAL_MS {
             return;
         }
         let open = done - self.offline.load(Relaxed);
@@ -115,7 +119,7 @@ impl OpeningProgress {
         );
     }
 
-    /// How the last broker stopped, and what had to be done about it.
+    /// Describes the previous shutdown and the recovery work, for the summary line.
     fn details(&self) -> String {
         let mut details = match (self.is_running.load(Relaxed), self.was_stopped_cleanly) {
             (true, _) => String::new(),
@@ -138,14 +142,15 @@ impl OpeningProgress {
         }
     }
 
-    fn say_sometimes(&self, directory: &Path, clock: Clock) {
-        let (now, said) = (clock.now().0, self.said.load(Relaxed));
-        let is_due = now.saturating_sub(said) >= SAID_EVERY_MS;
-        // Of several threads at a time one says it.
+    fn log_progress_if_due(&self, directory: &Path, clock: Clock) {
+        let now = clock.now().0;
+        let logged_at = self.logged_at.load(Relaxed);
+        let is_due = now.saturating_sub(logged_at) >= LOG_INTERVAL_MS;
+        // If several threads get here at once, only one logs.
         if !is_due
             || self
-                .said
-                .compare_exchange(said, now, Relaxed, Relaxed)
+                .logged_at
+                .compare_exchange(logged_at, now, Relaxed, Relaxed)
                 .is_err()
         {
             return;
@@ -161,12 +166,12 @@ impl OpeningProgress {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "for people")]
+#[expect(clippy::cast_precision_loss, reason = "only for display")]
 fn mebibytes(bytes: &AtomicU64) -> f64 {
     bytes.load(Relaxed) as f64 / MIB
 }
 
-/// What a recovery tells.
+/// Forwards the progress of one log's recovery to its directory's counters.
 pub(crate) struct Told<'a> {
     pub(crate) progress: &'a OpeningProgress,
     pub(crate) directory: &'a Path,
@@ -180,6 +185,7 @@ impl Progress for Told<'_> {
 
     fn scanned(&self, bytes: u64) {
         self.progress.bytes_scanned.fetch_add(bytes, Relaxed);
-        self.progress.say_sometimes(self.directory, self.clock);
+        self.progress
+            .log_progress_if_due(self.directory, self.clock);
     }
 }

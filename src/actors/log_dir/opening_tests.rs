@@ -1,4 +1,4 @@
-//! Which directories a broker takes, which it refuses, and what it leaves as it is.
+//! Tests which directories a broker opens and rejects, and that rejected ones stay untouched.
 
 use std::io::IoSlice;
 
@@ -17,23 +17,23 @@ fn put(disk: &dyn Disk, path: &str, text: &str) {
     file.write_at(&[IoSlice::new(text.as_bytes())], 0).unwrap();
 }
 
-/// Everything there is, with its bytes.
+/// Returns all paths below `path`, with their contents.
 fn tree(disk: &dyn Disk, path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in disk.list(path).unwrap_or_default() {
         let path = path.join(&entry.name);
-        match entry.is_directory {
-            true => {
-                found.push((path.clone(), Vec::new()));
-                found.extend(tree(disk, &path));
-            }
-            false => found.push((path.clone(), disk.read_file(&path, 1 << 20).unwrap())),
+        if entry.is_directory {
+            found.push((path.clone(), Vec::new()));
+            found.extend(tree(disk, &path));
+        } else {
+            found.push((path.clone(), disk.read_file(&path, 1 << 20).unwrap()))
         }
     }
     found
 }
 
-/// Takes directories, the first of which has the metadata unless another is named with `@`.
+/// Opens comma-separated directories. The first has the metadata, unless another is named after
+/// `@`.
 fn take_at(disk: &dyn Disk, log_dirs: &str) -> Result<FoundDirectories, String> {
     let (log_dirs, metadata) = log_dirs.split_once('@').unwrap_or((log_dirs, ""));
     let log_dirs: Vec<PathBuf> = log_dirs.split(',').map(PathBuf::from).collect();
@@ -97,9 +97,9 @@ fn a_directory_of_kafka_is_refused_and_left_as_it_is() {
             "$", "$,/new", "/new,$", "/ours,$", "$,/ours", "$@/m", "/new@$",
         ] {
             let why = refused(&disk, &log_dirs.replace('$', directory));
-            let said = format!("{directory} belongs to {owner}");
+            let expected = format!("{directory} belongs to {owner}");
             assert!(
-                why.contains(&said) && why.contains("`log.dirs`"),
+                why.contains(&expected) && why.contains("`log.dirs`"),
                 "{log_dirs}: {why}"
             );
         }
@@ -109,7 +109,7 @@ fn a_directory_of_kafka_is_refused_and_left_as_it_is() {
 #[test]
 fn data_without_its_metadata_is_refused_and_left_as_it_is() {
     let disk = MemoryDisk::new();
-    // The second log directory of a Kafka, and one that lost its `meta.properties`.
+    // A second log directory of Kafka, and one that lost its `meta.properties`.
     put(&disk, "/second/meta.properties", OF_KAFKA);
     put(&disk, "/second/recovery-point-offset-checkpoint", "0\n0\n");
     put(&disk, &format!("/nameless/orders-0/{SEGMENT}"), "x");
@@ -128,10 +128,10 @@ fn data_without_its_metadata_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn a_cluster_is_where_its_metadata_is_and_new_disks_may_join() {
+fn the_metadata_directory_defines_the_cluster_and_new_disks_may_join() {
     let disk = MemoryDisk::new();
     drop(take_at(&disk, "/a,/b").unwrap());
-    // The disk of the metadata is not mounted.
+    // The disk with the metadata is not mounted.
     disk.rename(Path::new("/a"), Path::new("/unmounted"))
         .unwrap();
     let why = refused(&disk, "/a,/b");
@@ -155,7 +155,7 @@ fn a_cluster_is_where_its_metadata_is_and_new_disks_may_join() {
 }
 
 #[test]
-fn a_disk_that_is_not_mounted_is_offline_and_a_replaced_one_is_let_in_by_hand() {
+fn an_unmounted_disk_is_offline_and_a_replacement_must_be_admitted_manually() {
     let disk = MemoryDisk::new();
     drop(take_at(&disk, "/a,/b,/c").unwrap());
     disk.rename(Path::new("/b"), Path::new("/unmounted"))
@@ -170,7 +170,7 @@ fn a_disk_that_is_not_mounted_is_offline_and_a_replaced_one_is_let_in_by_hand() 
         );
         assert!(
             !disk.exists(Path::new("/b")).unwrap(),
-            "nothing is made there"
+            "the mount point must stay untouched"
         );
     }
     let list = disk
@@ -182,7 +182,7 @@ fn a_disk_that_is_not_mounted_is_offline_and_a_replaced_one_is_let_in_by_hand() 
     let found = take_at(&disk, "/a,/b,/c").unwrap();
     assert_eq!(paths(&found), (vec!["/a", "/b", "/c"], vec![]));
     drop(found);
-    // One that was taken out of `log.dirs` is new when it comes back empty.
+    // A directory that was removed from `log.dirs` counts as new when it returns empty.
     drop(take_at(&disk, "/a,/c").unwrap());
     disk.remove_dir_all(Path::new("/b")).unwrap();
     let found = take_at(&disk, "/a,/b,/c").unwrap();
@@ -190,7 +190,7 @@ fn a_disk_that_is_not_mounted_is_offline_and_a_replaced_one_is_let_in_by_hand() 
 }
 
 #[test]
-fn a_directory_that_was_only_formatted_begins_the_cluster_it_names() {
+fn a_directory_that_is_only_formatted_keeps_its_cluster_id() {
     let disk = MemoryDisk::new();
     put(&disk, "/a/meta.properties", OF_KAFKA);
     put(&disk, "/a/photos-2024/beach.jpg", "x");
@@ -214,7 +214,7 @@ fn a_directory_of_ours_on_which_kafka_was_started_opens() {
 }
 
 #[test]
-fn no_first_start_that_ends_in_the_middle_keeps_the_next_one_out() {
+fn an_interrupted_first_start_never_blocks_the_next() {
     for log_dirs in ["/a", "/a,/b", "/a,/b@/m"] {
         for calls in 0.. {
             let memory = MemoryDisk::new();

@@ -1,8 +1,9 @@
-//! Noticing that the directory was deleted, or its disk unmounted, under the running broker.
+//! Detects that a log directory was deleted or unmounted while the broker is running.
 //!
-//! Open files take writes as before then, and nobody finds them again. Looked at before checkpoints
-//! are written, so every few seconds and before a clean stop is marked, and when a log does not find
-//! its files. Invariant: nothing is written into whatever has taken the directory's place.
+//! Open files keep accepting writes in that case, but the data is unreachable after a restart. The
+//! check runs before checkpoints are written (every few seconds, and before a clean shutdown is
+//! marked) and when a log's files are missing. Invariant: nothing is written to whatever has
+//! replaced the directory.
 
 use std::io;
 
@@ -11,16 +12,16 @@ use milena_storage::StorageError;
 use milena_storage::log_dir::{LOCK_FILE, META_PROPERTIES};
 
 impl Device {
-    /// Puts the directory offline when its path does not lead to it any more; says whether it is
+    /// Takes the directory offline if its path no longer leads to it. Returns whether it is
     /// offline. May block.
     pub fn fail_if_gone(&self) -> bool {
-        // Without the lock the broker has stopped.
+        // The lock is gone once the broker has stopped.
         let Some(lock) = self.parts.lock.upgrade().filter(|_| !self.is_offline()) else {
             return self.is_offline();
         };
         let disk = &self.parts.disk;
         let found = match disk.leads_to(&self.parts.path.join(LOCK_FILE), &*lock) {
-            // People delete lock files.
+            // Operators sometimes delete lock files.
             Ok(false) => disk.exists(&self.parts.path.join(META_PROPERTIES)),
             found => found,
         };

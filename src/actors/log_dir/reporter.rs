@@ -1,12 +1,12 @@
-//! What follows when a log directory fails, and what the controller is told of directories.
+//! Handles log directory failures, and reports directory state to the controller.
 //!
-//! The controller hears where replicas are, which directories failed, and which are cordoned (what
-//! KIP-858's AssignReplicasToDirs and heartbeats carry, KIP-1066).
+//! It reports replica placements and failed directories (KIP-858) and cordoned directories
+//! (KIP-1066). Failures come from `device`, placements from [`LogDirs`] and from moves, and
+//! `cordoned.log.dirs` from the metadata. Requests start after the broker has registered, run one
+//! at a time and are retried until the controller responds.
 //!
-//! Told of failures by `device`, of replicas by `assignment` and `moving`; follows the metadata for
-//! `cordoned.log.dirs`. Nothing is told before the broker has registered, one request is under way at a time, and one that failed is
-//! made again: the controller knows in the end. Invariant: a move is only completed once the
-//! controller knows of the new directory, and nobody serves a partition of a failed one.
+//! Invariants: a move completes only after the controller knows the new directory, and no partition
+//! of a failed directory is served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -28,63 +28,61 @@ use milena_metadata::ResourceKind;
 use milena_metadata::controller::{Assignments, Reply, Request};
 use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
-/// After so long a request that failed is made again.
+/// The delay before a failed request is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// How many replicas one request tells of.
 const REPLICAS_PER_REQUEST_MAX: usize = 10_000;
 
-/// Which paths are cordoned under an image: `cordoned.log.dirs`, with `*` spelt out.
+/// Returns the paths in `cordoned.log.dirs` for an image, with `*` expanded.
 pub type CordonedSource = Arc<dyn Fn(&Image) -> Vec<PathBuf> + Send + Sync>;
 
-/// The broker has registered under this epoch; also when it did so again.
+/// The broker has registered, or registered again, with this epoch.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Registered(pub i64);
 
-/// A replica is about to live in this directory; answers once the controller knows.
+/// Reports that a replica is about to move to a directory. Replies once the controller has recorded
+/// it.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Assign {
-    /// Whose.
     pub key: PartitionKey,
-    /// Where.
     pub directory: DirectoryId,
 }
 
-/// What follows from a failed directory.
+/// The conditions under which a directory failure shuts the broker down.
 pub struct Failures {
-    /// The one that has the metadata, without which the broker cannot go on.
+    /// The metadata directory, without which the broker cannot run.
     pub metadata: PathBuf,
-    /// How long a failed directory may stay unknown to the controller: `log.dir.failure.timeout.ms`.
+    /// `log.dir.failure.timeout.ms`: the time allowed for reporting a failure to the controller.
     pub timeout: Duration,
-    /// Ends the broker; given the reason.
+    /// Shuts the broker down with the given reason.
     pub end: Box<dyn Fn(String)>,
 }
 
-/// See the module.
+/// The actor that reports directory state to the controller.
 pub struct LogDirReporter {
     broker: BrokerId,
     dirs: Arc<LogDirs>,
     cordoned: CordonedSource,
     failures: Failures,
-    /// Who serves partitions, and leaves those of failed directories.
+    /// The partition hosts, which drop the partitions of a failed directory.
     hosts: Vec<Recipient<DirectoryFailed>>,
     controller: Option<Recipient<AskController>>,
     broker_epoch: Option<i64>,
     placed: BTreeMap<PartitionKey, DirectoryId>,
     waiting: Vec<oneshot::Sender<()>>,
     failed: BTreeSet<DirectoryId>,
-    /// Those of them that the controller was told of, and answered.
+    /// The failed directories that the controller has acknowledged.
     known_failed: BTreeSet<DirectoryId>,
-    /// Whether the controller does not know yet which directories failed or are cordoned.
-    owes_directories: bool,
-    under_way: bool,
+    /// Whether the failed and cordoned directories must be reported again.
+    directories_changed: bool,
+    in_flight: bool,
     _watch: PanicWatch,
 }
 
-/// What a request tells, to be told again when it failed.
-enum Told {
-    /// With the failed ones.
+/// The contents of the request in flight, kept for a retry.
+enum Report {
+    /// A directory state report with these failed directories.
     Directories(BTreeSet<DirectoryId>),
     Placed(
         BTreeMap<PartitionKey, DirectoryId>,
@@ -93,7 +91,7 @@ enum Told {
 }
 
 impl LogDirReporter {
-    /// A reporter of these directories, which has nobody to tell yet.
+    /// Creates a reporter, which is idle until it has a controller and a broker epoch.
     pub fn new(
         broker: BrokerId,
         dirs: Arc<LogDirs>,
@@ -114,107 +112,106 @@ impl LogDirReporter {
             waiting: Vec::new(),
             failed: BTreeSet::new(),
             known_failed: BTreeSet::new(),
-            owes_directories: false,
-            under_way: false,
+            directories_changed: false,
+            in_flight: false,
             _watch: watch,
         }
     }
 
     fn cordoned_ids(&self) -> Vec<DirectoryId> {
-        let cordoned = self
-            .dirs
+        self.dirs
             .all()
             .iter()
-            .filter(|dir| dir.device.is_cordoned());
-        cordoned.map(|dir| dir.device.id()).collect()
+            .filter(|dir| dir.device.is_cordoned())
+            .map(|dir| dir.device.id())
+            .collect()
     }
 
-    /// Makes the next request, if one is owed and none is under way.
-    fn tell(&mut self, ctx: &mut Context<Self>) {
+    /// Sends the next request, if there is something to report and none is in flight.
+    fn send_next_report(&mut self, ctx: &mut Context<Self>) {
         let (Some(controller), Some(broker_epoch)) = (&self.controller, self.broker_epoch) else {
             return;
         };
-        if self.under_way {
+        if self.in_flight {
             return;
         }
-        let (request, told) = if std::mem::take(&mut self.owes_directories) {
+        let (request, report) = if std::mem::take(&mut self.directories_changed) {
             let request = Request::ChangeDirectories {
                 broker: self.broker,
                 broker_epoch,
                 offline: self.failed.iter().copied().collect(),
                 cordoned: self.cordoned_ids(),
             };
-            (request, Told::Directories(self.failed.clone()))
+            (request, Report::Directories(self.failed.clone()))
         } else if !self.placed.is_empty() {
             let rest = self.placed.keys().nth(REPLICAS_PER_REQUEST_MAX).copied();
             let rest = rest.map(|first| self.placed.split_off(&first));
-            let some = std::mem::replace(&mut self.placed, rest.unwrap_or_default());
-            let waiting = match self.placed.is_empty() {
-                true => std::mem::take(&mut self.waiting),
-                false => Vec::new(),
+            let batch = std::mem::replace(&mut self.placed, rest.unwrap_or_default());
+            let waiting = if self.placed.is_empty() {
+                std::mem::take(&mut self.waiting)
+            } else {
+                Vec::new()
             };
             let request = Request::AssignDirectories {
                 broker: self.broker,
                 broker_epoch,
-                assignments: assignments(&some),
+                assignments: assignments(&batch),
             };
-            (request, Told::Placed(some, waiting))
+            (request, Report::Placed(batch, waiting))
         } else {
             return;
         };
-        self.under_way = true;
+        self.in_flight = true;
         let controller = controller.clone();
-        let asked = async move {
+        let sent = async move {
             probe::stall(Point::DirectoryUnassigned).await;
             controller.send(AskController(request)).await
         };
-        ctx.spawn(asked.into_actor(self).map(|answer, reporter, ctx| {
-            reporter.under_way = false;
-            reporter.take_answer(told, answer, ctx);
+        ctx.spawn(sent.into_actor(self).map(|response, reporter, ctx| {
+            reporter.in_flight = false;
+            reporter.handle_response(report, response, ctx);
         }));
     }
 
-    fn take_answer(
+    fn handle_response(
         &mut self,
-        told: Told,
-        answer: Result<
+        report: Report,
+        response: Result<
             Result<Reply, crate::quorum::controller::ControllerUnavailable>,
             MailboxError,
         >,
         ctx: &mut Context<Self>,
     ) {
-        match answer {
+        match response {
             Ok(Ok(Reply::ChangeDirectories(result) | Reply::AssignDirectories(result))) => {
                 if let Err(refusal) = result {
-                    // Another run of this broker has registered: nobody believes this one.
-                    log::warn!(
-                        "the controller does not want to hear of log directories: {refusal}"
-                    );
+                    // A newer incarnation of this broker has registered, so a retry cannot succeed.
+                    log::warn!("the controller rejected the log directory report: {refusal}");
                 }
-                match told {
-                    Told::Directories(failed) => self.known_failed.extend(failed),
-                    Told::Placed(_, waiting) => {
+                match report {
+                    Report::Directories(failed) => self.known_failed.extend(failed),
+                    Report::Placed(_, waiting) => {
                         for waiter in waiting {
-                            // Who hung up does not wait any more.
+                            // The caller may have stopped waiting.
                             let _ = waiter.send(());
                         }
                     }
                 }
-                self.tell(ctx);
+                self.send_next_report(ctx);
             }
-            // The controller has ended: the broker stops.
+            // The controller actor has stopped, so the broker is shutting down.
             Err(_) => {}
             Ok(_) => {
-                match told {
-                    Told::Directories(_) => self.owes_directories = true,
-                    Told::Placed(some, waiting) => {
-                        for (key, directory) in some {
+                match report {
+                    Report::Directories(_) => self.directories_changed = true,
+                    Report::Placed(batch, waiting) => {
+                        for (key, directory) in batch {
                             self.placed.entry(key).or_insert(directory);
                         }
                         self.waiting.extend(waiting);
                     }
                 }
-                ctx.run_later(RETRY, LogDirReporter::tell);
+                ctx.run_later(RETRY, LogDirReporter::send_next_report);
             }
         }
     }
@@ -227,15 +224,15 @@ fn cordon(dirs: &LogDirs, cordoned: &[PathBuf]) {
     }
 }
 
-/// The same, by directory and topic.
+/// Groups placements by directory and topic.
 fn assignments(placed: &BTreeMap<PartitionKey, DirectoryId>) -> Assignments {
     let mut by_directory: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<i32>>> = BTreeMap::new();
     for ((topic, partition), directory) in placed {
         let topics = by_directory.entry(*directory).or_default();
         topics.entry(*topic).or_default().push(*partition);
     }
-    let by_directory = by_directory.into_iter();
     by_directory
+        .into_iter()
         .map(|(directory, topics)| (directory, topics.into_iter().collect()))
         .collect()
 }
@@ -244,7 +241,7 @@ impl Actor for LogDirReporter {
     type Context = Context<Self>;
 }
 
-/// Whom to tell.
+/// Sets the controller to report to.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct TellTo(pub Recipient<AskController>);
@@ -254,7 +251,7 @@ impl Handler<TellTo> for LogDirReporter {
 
     fn handle(&mut self, TellTo(controller): TellTo, ctx: &mut Context<Self>) {
         self.controller = Some(controller);
-        self.tell(ctx);
+        self.send_next_report(ctx);
     }
 }
 
@@ -263,9 +260,9 @@ impl Handler<Registered> for LogDirReporter {
 
     fn handle(&mut self, Registered(epoch): Registered, ctx: &mut Context<Self>) {
         self.broker_epoch = Some(epoch);
-        // A registration names all directories and spares none.
-        self.owes_directories = !self.failed.is_empty() || !self.cordoned_ids().is_empty();
-        self.tell(ctx);
+        // A registration resets all directories to online and uncordoned.
+        self.directories_changed = !self.failed.is_empty() || !self.cordoned_ids().is_empty();
+        self.send_next_report(ctx);
     }
 }
 
@@ -274,7 +271,7 @@ impl Handler<ReplicasPlaced> for LogDirReporter {
 
     fn handle(&mut self, ReplicasPlaced(placed): ReplicasPlaced, ctx: &mut Context<Self>) {
         self.placed.extend(placed);
-        self.tell(ctx);
+        self.send_next_report(ctx);
     }
 }
 
@@ -286,20 +283,20 @@ impl Handler<Assign> for LogDirReporter {
         Assign { key, directory }: Assign,
         ctx: &mut Context<Self>,
     ) -> Self::Result {
-        let (told, known) = oneshot::channel();
+        let (report, known) = oneshot::channel();
         self.placed.insert(key, directory);
-        // Who waits in vain asks again.
+        // Drop the waiters that gave up. They send a new request.
         self.waiting.retain(|waiter| !waiter.is_closed());
-        self.waiting.push(told);
-        self.tell(ctx);
+        self.waiting.push(report);
+        self.send_next_report(ctx);
         Box::pin(async move {
-            // A reporter that is gone belongs to a broker that stops.
+            // The reporter stops only when the broker shuts down.
             let _ = known.await;
         })
     }
 }
 
-/// Who leaves the partitions of a directory that fails.
+/// Sets the partition hosts to notify when a directory fails.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ServedBy(pub Vec<Recipient<DirectoryFailed>>);
@@ -326,11 +323,12 @@ impl Handler<DirectoryFailed> for LogDirReporter {
         }
         let dirs = self.dirs.all();
         if let Some(dir) = dirs.iter().find(|dir| dir.device.id() == id) {
-            let (count, path) = (dir.logs.vacate(), dir.device.path());
+            let count = dir.logs.vacate();
+            let path = dir.device.path();
             log::error!("{count} partitions in {} are offline", path.display());
             if *path == self.failures.metadata {
                 let path = path.display();
-                (self.failures.end)(format!("{path}, which has the metadata, has failed"));
+                (self.failures.end)(format!("the metadata directory {path} has failed"));
             }
         }
         if dirs.iter().all(|dir| dir.device.is_offline()) {
@@ -339,11 +337,11 @@ impl Handler<DirectoryFailed> for LogDirReporter {
         for host in &self.hosts {
             host.do_send(DirectoryFailed(id));
         }
-        self.owes_directories = true;
-        self.tell(ctx);
+        self.directories_changed = true;
+        self.send_next_report(ctx);
         ctx.run_later(self.failures.timeout, move |reporter, _| {
             if !reporter.known_failed.contains(&id) {
-                let why = "the controller did not hear of a failed log directory within log.dir.failure.timeout.ms";
+                let why = "a failed log directory could not be reported to the controller within log.dir.failure.timeout.ms";
                 (reporter.failures.end)(why.to_owned());
             }
         });
@@ -369,14 +367,14 @@ impl Handler<MetadataChanged> for LogDirReporter {
         let before = self.cordoned_ids();
         cordon(&self.dirs, &(self.cordoned)(&image));
         if self.cordoned_ids() != before {
-            self.owes_directories = true;
-            self.tell(ctx);
+            self.directories_changed = true;
+            self.send_next_report(ctx);
         }
     }
 }
 
-/// Ends the reporter: the directories know its address, and it knows them, so that it would never
-/// end by itself.
+/// Stops the reporter. It would never stop by itself, because it and the directories hold
+/// references to each other.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct StopReporting;

@@ -1,4 +1,4 @@
-//! The reporter in stopped time, with a controller that answers when it likes.
+//! Tests of `log.dir.failure.timeout.ms`, with paused time and a mock controller.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,9 +11,9 @@ use milena_wire::model::Uuid;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Answers what is said of directories, if it answers; never what is said of replicas.
+/// Responds to directory state reports if `responds` is set, and never to replica placements.
 struct Controller {
-    answers: bool,
+    responds: bool,
 }
 
 impl Actor for Controller {
@@ -29,7 +29,7 @@ impl Handler<AskController> for Controller {
         _: &mut Context<Self>,
     ) -> Self::Result {
         match request {
-            Request::ChangeDirectories { .. } if self.answers => {
+            Request::ChangeDirectories { .. } if self.responds => {
                 Box::pin(std::future::ready(Ok(Reply::ChangeDirectories(Ok(())))))
             }
             _ => Box::pin(std::future::pending()),
@@ -37,8 +37,8 @@ impl Handler<AskController> for Controller {
     }
 }
 
-/// A reporter that has told its controller of nothing yet, and how often it ended the broker.
-async fn reporter(answers: bool) -> (Addr<LogDirReporter>, Rc<Cell<usize>>) {
+/// Returns a registered reporter, and a count of the broker shutdowns that it requested.
+async fn reporter(responds: bool) -> (Addr<LogDirReporter>, Rc<Cell<usize>>) {
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &[]).await;
     let ended = Rc::new(Cell::new(0));
     let counted = Rc::clone(&ended);
@@ -51,7 +51,7 @@ async fn reporter(answers: bool) -> (Addr<LogDirReporter>, Rc<Cell<usize>>) {
     let cordoned: CordonedSource = Arc::new(|_| Vec::new());
     let reporter = LogDirReporter::new(NODE, Arc::clone(&fixture.dirs), cordoned, failures, watch);
     let reporter = reporter.start();
-    let controller = Controller { answers }.start();
+    let controller = Controller { responds }.start();
     reporter.do_send(TellTo(controller.recipient()));
     reporter.send(Registered(1)).await.unwrap();
     (reporter, ended)
@@ -60,12 +60,12 @@ async fn reporter(answers: bool) -> (Addr<LogDirReporter>, Rc<Cell<usize>>) {
 const FAILED: DirectoryFailed = DirectoryFailed(Uuid([5; 16]));
 
 #[actix::test]
-async fn a_failed_directory_the_controller_knows_of_ends_nothing_whatever_else_is_owed() {
+async fn a_reported_failure_does_not_stop_the_broker_while_other_reports_are_pending() {
     tokio::time::pause();
     let (reporter, ended) = reporter(true).await;
     reporter.send(FAILED).await.unwrap();
     tokio::time::sleep(TIMEOUT / 2).await;
-    // The controller takes its time with this one.
+    // The controller never responds to this request.
     let assign = Assign {
         key: (topic_id(1), 0),
         directory: Uuid([6; 16]),
@@ -76,7 +76,7 @@ async fn a_failed_directory_the_controller_knows_of_ends_nothing_whatever_else_i
 }
 
 #[actix::test]
-async fn a_failed_directory_the_controller_does_not_hear_of_ends_the_broker() {
+async fn an_unreported_failure_stops_the_broker_after_the_timeout() {
     tokio::time::pause();
     let (reporter, ended) = reporter(false).await;
     reporter.send(FAILED).await.unwrap();

@@ -1,7 +1,7 @@
-//! The rounds of a log directory: its checkpoints, what its logs may delete, and the last words of
-//! a clean stop.
+//! The periodic tasks of a log directory (checkpoints, retention, scrubbing), and its final
+//! checkpoint at shutdown.
 //!
-//! Started by `broker/disks`. Invariant: one round of a kind at a time; none once the directory has
+//! Invariant: at most one run of each task is active, and none starts after the directory has
 //! failed.
 
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::log::upkeep::ApplyRetention;
 use milena_storage::StorageError;
 use milena_wire::model::Offset;
 
-/// Logs of one directory that delete at a time: each is away from its arbiter meanwhile, and
-/// what is to be written waits behind them on the disk threads.
+/// The maximum logs per directory that apply retention concurrently. Each is lent to a disk thread
+/// meanwhile, and writes queue behind these jobs.
 const RETENTION_AT_A_TIME: usize = 4;
 
-/// How often the directory's rounds are made.
+/// The intervals of a directory's periodic tasks.
 #[derive(Debug, Clone, Copy)]
 pub struct LogDirIntervals {
     /// `replica.high.watermark.checkpoint.interval.ms` and
@@ -28,24 +28,23 @@ pub struct LogDirIntervals {
     pub checkpoint: Duration,
     /// `log.retention.check.interval.ms`.
     pub retention: Duration,
-    /// `log.initial.task.delay.ms`: the first of these rounds, if that is sooner.
+    /// `log.initial.task.delay.ms`: the time of the first retention run, if that is earlier.
     pub first_retention: Duration,
-    /// How long logs keep files open that nobody uses. One directory sees to it for all.
+    /// The time after which unused files are closed. One directory does this for all.
     pub close_unused: Option<Duration>,
 }
 
-/// Keeps a directory's rounds.
+/// Runs the periodic tasks of one log directory.
 pub struct LogDirActor {
     dir: Arc<LogDir>,
     intervals: LogDirIntervals,
     writing: bool,
     deleting: bool,
-    /// Until the actor runs.
+    /// Held until the actor starts.
     scrubber: Option<Scrubber>,
 }
 
 impl LogDirActor {
-    /// The actor of `dir`.
     pub fn new(dir: Arc<LogDir>, intervals: LogDirIntervals) -> LogDirActor {
         LogDirActor {
             dir,
@@ -56,7 +55,7 @@ impl LogDirActor {
         }
     }
 
-    /// Has this scrubber work as long as the actor does.
+    /// Adds a scrubber, which runs for as long as the actor.
     pub fn scrubbing(mut self, scrubber: Scrubber) -> LogDirActor {
         self.scrubber = Some(scrubber);
         self
@@ -73,24 +72,24 @@ impl LogDirActor {
             if let Err(error) = result
                 && !actor.dir.device.is_offline()
             {
-                // Old checkpoints are safe, only slower to recover from: tried again next round.
+                // Stale checkpoints are safe and only slow down recovery. The next run retries.
                 log::warn!("checkpoints were not written: {error}");
                 actor.dir.device.fail_if_device(&error);
             }
         }));
     }
 
-    /// Lets every log delete what it may, a few at a time.
+    /// Applies retention to all logs, a few at a time.
     fn apply_retention(&mut self, ctx: &mut Context<Self>) {
         if self.dir.device.is_offline() || std::mem::replace(&mut self.deleting, true) {
             return;
         }
         let mut logs = self.dir.logs.list();
-        // One that never had a record has nothing to delete.
+        // A log that never had a record has nothing to delete.
         logs.retain(|(_, log)| log.reader.log_end_offset() > Offset::ZERO);
         let round = async move {
-            for some in logs.chunks(RETENTION_AT_A_TIME) {
-                let asked: Vec<_> = some
+            for chunk in logs.chunks(RETENTION_AT_A_TIME) {
+                let pending: Vec<_> = chunk
                     .iter()
                     .map(|(_, log)| {
                         log.actor.send(ApplyRetention {
@@ -98,9 +97,9 @@ impl LogDirActor {
                         })
                     })
                     .collect();
-                for asked in asked {
-                    // A log that is gone has nothing to delete.
-                    let _ = asked.await;
+                for pending in pending {
+                    // A log whose actor has stopped needs no retention.
+                    let _ = pending.await;
                 }
             }
         };
@@ -115,7 +114,7 @@ impl Actor for LogDirActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.run_interval(self.intervals.checkpoint, LogDirActor::checkpoint);
         if self.intervals.first_retention < self.intervals.retention {
-            // A broker that is often restarted deletes, too.
+            // Without this, a broker that restarts often would never delete anything.
             ctx.run_later(self.intervals.first_retention, LogDirActor::apply_retention);
         }
         ctx.run_interval(self.intervals.retention, LogDirActor::apply_retention);
@@ -132,8 +131,8 @@ impl Actor for LogDirActor {
     }
 }
 
-/// Writes the last checkpoints of a clean stop, after every log was closed, and how they were
-/// closed; then the actor ends. Answers what the clean-shutdown file must say of the latter.
+/// Writes the final checkpoints and the state of the closed logs, then stops the actor. Sent after
+/// all logs are closed. Returns the value that links the clean-shutdown file to that state.
 #[derive(Message)]
 #[rtype(result = "Result<u64, StorageError>")]
 pub struct LastCheckpoint;
@@ -152,7 +151,7 @@ impl Handler<LastCheckpoint> for LogDirActor {
     }
 }
 
-/// Ends the actor and writes nothing: the broker did not come to run.
+/// Stops the actor without writing anything, after a failed start.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct EndRounds;

@@ -1,11 +1,10 @@
-//! Reading old segments before anybody needs them, so that corruption is found while
-//! it can be repaired.
+//! Verifies old segments in the background, so that corruption is found while a replica can still
+//! repair it.
 //!
-//! One for each log directory, run by its `LogDirActor`. It goes round all rolled segments in order,
-//! a megabyte a job on the disk threads, with a pause after each that keeps to
-//! `milena.scrub.max.bytes.per.second`; and it looks at once at segments of which somebody says that
-//! something in them cannot be (`suspects`), also when rounds are turned off. Invariant: one
-//! segment at a time; between rounds it waits with one timer, however many logs there are.
+//! Each `LogDirActor` runs one scrubber. A round reads all rolled segments in order, one megabyte
+//! per disk job, throttled to `milena.scrub.max.bytes.per.second`. Segments in which a reader found
+//! invalid data (`suspects`) are inspected immediately, even if rounds are disabled. It reads one
+//! segment at a time, and uses one timer regardless of the number of logs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,55 +20,55 @@ use milena_storage::{Inspection, LogReader, StorageError, Suspect, Verdict};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{Moment, Offset, Timestamp, TopicPartition};
 
-/// A segment is not looked at again for the same reason for this long.
+/// The minimum time before the same suspect is inspected again.
 const SUSPECT_AGAIN: Duration = Duration::from_secs(60);
-/// Suspects that are remembered for that.
+/// The number of recently inspected suspects that are remembered.
 const RECENT_MAX: usize = 64;
-/// No round begins, or goes on, sooner after the start: recovery and readers come first.
-const SETTLE: Duration = Duration::from_secs(300);
-/// Logs that are looked at in one turn for a segment to read.
+/// The delay after startup before a round starts or resumes, so that recovery and readers come
+/// first.
+const STARTUP_DELAY: Duration = Duration::from_secs(300);
+/// The maximum logs searched for the next segment before yielding.
 const LOGS_A_TURN: usize = 1000;
 /// How often the progress of a round is written.
 const PROGRESS_EVERY: Duration = Duration::from_secs(60);
-/// The longest sleep: the wall clock, by which rounds go, may be set.
+/// The longest sleep. Rounds are scheduled by the wall clock, which can jump.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
-/// How much a scrubber may do.
+/// The rate and interval of scrubbing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubPace {
-    /// `milena.scrub.max.bytes.per.second`; zero for no rounds.
+    /// `milena.scrub.max.bytes.per.second`. Zero disables rounds.
     pub bytes_per_second: u64,
-    /// `milena.scrub.interval.ms`: from the beginning of a round to that of the next.
+    /// `milena.scrub.interval.ms`: the time between the starts of two rounds.
     pub interval: Duration,
 }
 
-/// See the module.
+/// The background task that verifies the segments of one log directory.
 pub struct Scrubber {
     dir: Arc<LogDir>,
     pace: ScrubPace,
     clock: Clock,
     metrics: Metrics,
     /// When rounds may begin.
-    settled: Moment,
+    not_before: Moment,
     recent: VecDeque<(Suspect, Moment)>,
-    /// What the file of damaged ranges says.
+    /// The contents of the file that lists corrupt ranges.
     written: DamagedRanges,
 }
 
-/// A round, or the time between two.
+/// The state of the current or the most recent round.
 struct Round {
     progress: ScrubProgress,
-    /// Whether it is under way.
-    goes_on: bool,
-    /// The last segment of the partition behind [`ScrubProgress::done_with`] that was looked at.
+    /// Whether the round is in progress.
+    in_progress: bool,
+    /// The last inspected segment of the partition that follows [`ScrubProgress::done_with`].
     segment: Option<(TopicPartition, Offset)>,
     saved: Moment,
 }
 
 impl Scrubber {
-    /// The scrubber of `dir`.
     pub fn new(dir: Arc<LogDir>, pace: ScrubPace, clock: Clock, metrics: Metrics) -> Scrubber {
-        let settled = clock.now() + SETTLE.min(pace.interval);
+        let not_before = clock.now() + STARTUP_DELAY.min(pace.interval);
         let written = dir.logs.expected_damages();
         metrics.damaged_ranges.inc_by(count(&written));
         Scrubber {
@@ -77,15 +76,15 @@ impl Scrubber {
             pace,
             clock,
             metrics,
-            settled,
+            not_before,
             recent: VecDeque::new(),
             written,
         }
     }
 
-    /// Works until it is dropped, or the disk threads have ended.
+    /// Runs until the future is dropped, the directory fails or the disk threads stop.
     pub async fn run(mut self) {
-        // They ended: the broker stops.
+        // The disk threads stop when the broker shuts down.
         let _: Result<(), DiskThreadsEnded> = self.work().await;
     }
 
@@ -93,7 +92,7 @@ impl Scrubber {
         let mut round = self.resume().await?;
         loop {
             while let Some((suspect, again)) = self.dir.logs.suspects().take() {
-                self.look_into(suspect, again).await?;
+                self.inspect_suspect(suspect, again).await?;
             }
             if self.dir.device.is_offline() {
                 return Ok(());
@@ -112,23 +111,23 @@ impl Scrubber {
                     self.inspect(&log, segment, self.pace.bytes_per_second)
                         .await?;
                 }
-                Next::LookOn => tokio::task::yield_now().await,
+                Next::KeepSearching => tokio::task::yield_now().await,
                 Next::RoundOver => self.end_round(&mut round).await?,
             }
             self.save_progress(&mut round, false).await?;
         }
     }
 
-    /// Finds out how far an earlier run had come.
+    /// Loads the progress of the previous run.
     async fn resume(&self) -> Result<Round, DiskThreadsEnded> {
         let dir = Arc::clone(&self.dir);
         let read = move || read_scrub_progress(dir.device.disk().as_ref(), dir.device.path());
         let progress = self.dir.device.threads().run(read).await?;
         let progress = progress.unwrap_or_else(|error| {
-            log::warn!("the scrubber begins a new round: {error}");
+            log::warn!("the scrubber could not read its progress and starts a new round: {error}");
             None
         });
-        let goes_on = progress
+        let in_progress = progress
             .as_ref()
             .is_some_and(|progress| progress.done_with.is_some());
         Ok(Round {
@@ -136,28 +135,28 @@ impl Scrubber {
                 begun: Timestamp(0),
                 done_with: None,
             }),
-            goes_on,
+            in_progress,
             segment: None,
             saved: self.clock.now(),
         })
     }
 
-    /// How long there is nothing to do; none when there is a round to go on with.
+    /// Returns how long to sleep, or `None` if a round is in progress or has just been started.
     fn wait_before(&self, round: &mut Round) -> Option<Duration> {
         if self.pace.bytes_per_second == 0 {
             return Some(SLEEP_MAX);
         }
-        let settles = self.clock.until(self.settled);
-        if !settles.is_zero() {
-            return Some(settles.min(SLEEP_MAX));
+        let delay = self.clock.until(self.not_before);
+        if !delay.is_zero() {
+            return Some(delay.min(SLEEP_MAX));
         }
-        if round.goes_on {
+        if round.in_progress {
             return None;
         }
         let now = self.clock.wall();
         let passed = now.0.saturating_sub(round.progress.begun.0);
         let interval = i64::try_from(self.pace.interval.as_millis()).unwrap_or(i64::MAX);
-        // A round that began in the future began before the clock was set back.
+        // A start time in the future means that the clock was set back. Start a new round then.
         if (0..interval).contains(&passed) {
             let left = u64::try_from(interval - passed).unwrap_or(0);
             return Some(Duration::from_millis(left).min(SLEEP_MAX));
@@ -167,7 +166,7 @@ impl Scrubber {
                 begun: now,
                 done_with: None,
             },
-            goes_on: true,
+            in_progress: true,
             segment: None,
             saved: round.saved,
         };
@@ -175,7 +174,7 @@ impl Scrubber {
     }
 
     fn next_segment(&self, round: &mut Round) -> Next {
-        // The rest of the partition it is in comes first.
+        // Finish the current partition first.
         if let Some((name, segment)) = round.segment.take() {
             let log = self.dir.logs.reader_of(&name);
             let next = log.and_then(|log| {
@@ -201,20 +200,24 @@ impl Scrubber {
             }
             (None, Some(last)) => {
                 round.progress.done_with = Some(last);
-                Next::LookOn
+                Next::KeepSearching
             }
             (None, None) => Next::RoundOver,
         }
     }
 
     async fn end_round(&mut self, round: &mut Round) -> Result<(), DiskThreadsEnded> {
-        round.goes_on = false;
+        round.in_progress = false;
         round.progress.done_with = None;
         self.save_progress(round, true).await?;
         self.save_damages().await
     }
 
-    async fn look_into(&mut self, suspect: Suspect, again: bool) -> Result<(), DiskThreadsEnded> {
+    async fn inspect_suspect(
+        &mut self,
+        suspect: Suspect,
+        again: bool,
+    ) -> Result<(), DiskThreadsEnded> {
         let now = self.clock.now();
         self.recent
             .retain(|(_, looked)| now.since(*looked) < SUSPECT_AGAIN);
@@ -229,7 +232,7 @@ impl Scrubber {
         self.inspect(&log, segment, 0).await
     }
 
-    /// Looks over one segment; at most so many bytes a second, unless that is zero.
+    /// Verifies one segment at up to `bytes_per_second`, or unthrottled if that is zero.
     async fn inspect(
         &mut self,
         log: &LogReader,
@@ -279,7 +282,7 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Writes down what is damaged, so that the next run knows it from its start.
+    /// Persists the known corrupt ranges, so that the next run has them from the start.
     async fn save_damages(&mut self) -> Result<(), DiskThreadsEnded> {
         let ranges = self.dir.logs.known_damages();
         if ranges == self.written {
@@ -293,7 +296,9 @@ impl Scrubber {
         let write =
             move || write_damaged_ranges(dir.device.disk().as_ref(), dir.device.path(), &ranges);
         if let Err(error) = self.dir.device.threads().run(write).await? {
-            log::warn!("what is damaged must be found anew after a restart: {error}");
+            log::warn!(
+                "the scrubber could not save the corrupt ranges, which must be detected again after a restart: {error}"
+            );
         }
         Ok(())
     }
@@ -304,18 +309,19 @@ impl Scrubber {
             return Ok(());
         }
         round.saved = self.clock.now();
-        let (dir, progress) = (Arc::clone(&self.dir), round.progress.clone());
+        let dir = Arc::clone(&self.dir);
+        let progress = round.progress.clone();
         let write =
             move || write_scrub_progress(dir.device.disk().as_ref(), dir.device.path(), &progress);
         if let Err(error) = self.dir.device.threads().run(write).await? {
-            log::warn!("the scrubber's next round begins anew after a restart: {error}");
+            log::warn!("the scrubber could not save its progress: {error}");
         }
         Ok(())
     }
 }
 
 fn report(error: &StorageError) {
-    log::warn!("a segment cannot be looked over: {error}");
+    log::warn!("the scrubber could not read a segment: {error}");
 }
 
 fn count(ranges: &DamagedRanges) -> i64 {
@@ -323,9 +329,9 @@ fn count(ranges: &DamagedRanges) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// What there is to do in a round.
+/// The next step of a round.
 enum Next {
     Segment(LogReader, Offset),
-    LookOn,
+    KeepSearching,
     RoundOver,
 }

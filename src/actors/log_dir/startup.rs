@@ -1,7 +1,6 @@
-//! What one run of the broker leaves in a log directory for the next, and opening logs with it.
+//! The state that one run of the broker leaves in a log directory for the next.
 //!
-//! Asked by whoever opens logs. Most of it is forgotten when all logs that were to be opened at the
-//! start are.
+//! Used while logs are opened. Most of it is dropped once the logs found at startup are open.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,31 +15,30 @@ use milena_storage::closed_logs::{ClosedLogs, write_closed_logs};
 use milena_storage::{Checkpoints, ClosedLog, StorageError};
 use milena_wire::model::TopicPartition;
 
-/// What the last broker left in a directory.
+/// The state that the previous run left in a directory.
 #[derive(Default)]
 pub struct LastRun {
-    /// What its checkpoints say.
     pub checkpoints: Checkpoints,
-    /// Whether it stopped after flushing everything.
+    /// Whether it shut down after flushing everything.
     pub stopped_cleanly: bool,
-    /// The logs as it closed them, when its stop was a clean one.
+    /// The state of its logs at shutdown, if that was clean.
     pub closed_logs: ClosedLogs,
 }
 
-/// See the module.
+/// The inputs for opening the logs of one directory.
 pub struct Startup {
     device: Arc<Device>,
     checkpoints: Checkpoints,
     stopped_cleanly: bool,
-    /// The logs as they were closed: by the last broker, until they are opened; by this one, at its
-    /// end.
+    /// The state of closed logs: from the previous run until they are opened, and from this run
+    /// during shutdown.
     closed: Mutex<ClosedLogs>,
-    /// What moves into this directory have left.
+    /// Future logs left by unfinished moves into this directory.
     copies: Mutex<Vec<(TopicPartition, PathBuf)>>,
     lost: Mutex<BTreeSet<PartitionKey>>,
     may_lack_records: AtomicBool,
     progress: OpeningProgress,
-    /// Threads that open logs while the broker starts; afterwards the others do.
+    /// The threads that open logs during startup. The disk threads take over afterwards.
     recovery_threads: Mutex<Option<DiskThreads>>,
     has_ended: AtomicBool,
 }
@@ -61,58 +59,59 @@ impl Startup {
         }
     }
 
-    /// What the checkpoints said at the start.
+    /// The checkpoints as they were at startup.
     pub fn checkpoints(&self) -> &Checkpoints {
         &self.checkpoints
     }
 
-    /// Whether the last broker here stopped after flushing everything.
+    /// Whether the previous run shut down after flushing everything.
     pub fn was_stopped_cleanly(&self) -> bool {
         self.stopped_cleanly
     }
 
-    /// Has logs opened by threads of their own until [`Self::end`]:
-    /// `num.recovery.threads.per.data.dir`.
+    /// Sets the threads that open logs until [`Self::end`] (`num.recovery.threads.per.data.dir`).
     pub fn set_recovery_threads(&self, threads: DiskThreads) {
         *lock(&self.recovery_threads) = Some(threads);
     }
 
-    /// What else the last run has left: these copies of partitions that it was moving here, and all it wrote or not.
+    /// Records the previous run's unfinished copies, and whether its writes may have been lost.
     pub fn note_left(&self, copies: Vec<(TopicPartition, PathBuf)>, may_lack_records: bool) {
         *lock(&self.copies) = copies;
         self.may_lack_records
             .store(may_lack_records, Ordering::Release);
     }
 
-    /// Whether what was not flushed may be gone, as after a loss of power.
+    /// Whether unflushed records may have been lost, as after a power failure.
     pub(crate) fn may_lack_records(&self) -> bool {
         self.may_lack_records.load(Ordering::Acquire)
     }
 
-    /// Where the last run has left copies of a partition.
+    /// Returns the paths of a partition's unfinished copies from the previous run.
     pub(crate) fn copies_of(&self, partition: &TopicPartition) -> Vec<PathBuf> {
         let copies = lock(&self.copies);
-        let copies = copies.iter().filter(|(name, _)| name == partition);
-        copies.map(|(_, path)| path.clone()).collect()
+        copies
+            .iter()
+            .filter(|(name, _)| name == partition)
+            .map(|(_, path)| path.clone())
+            .collect()
     }
 
-    /// Replicas that are offline because they have less than the last run left (`log/losses`).
+    /// The replicas that are offline because they have lost records.
     pub(crate) fn lost(&self) -> MutexGuard<'_, BTreeSet<PartitionKey>> {
         lock(&self.lost)
     }
 
-    /// Where to open logs.
+    /// Returns the threads on which to open logs.
     pub(crate) fn threads(&self) -> DiskThreads {
         let own = lock(&self.recovery_threads).clone();
         own.unwrap_or_else(|| self.device.threads().clone())
     }
 
-    /// How far the opening of logs is.
     pub(crate) fn progress(&self) -> &OpeningProgress {
         &self.progress
     }
 
-    /// All logs that were to be opened at the start are: what was only for that goes.
+    /// Ends startup, and drops the state that only startup needs.
     pub fn end(&self) {
         lock(&self.closed).clear();
         *lock(&self.recovery_threads) = None;
@@ -120,25 +119,26 @@ impl Startup {
         self.has_ended.store(true, Ordering::Release);
     }
 
-    /// Whether a partition that is opened now is new on this broker.
+    /// Whether startup has ended. A partition that is opened after that is new on this broker.
     pub(crate) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
 
-    /// How a log was closed by the last broker, asked once.
+    /// Takes the state in which the previous run closed a log.
     pub fn take_closed(&self, partition: &TopicPartition) -> Option<ClosedLog> {
         lock(&self.closed).remove(partition)
     }
 
-    /// How a log was closed by this broker, for the next start.
+    /// Records the state of a log that this run has closed, for the next start.
     pub fn remember_closed(&self, partition: TopicPartition, closed: ClosedLog) {
         lock(&self.closed).insert(partition, closed);
     }
 
-    /// Writes down how the logs were closed; what the clean-shutdown file must say of it. Blocks.
+    /// Writes the state of the closed logs, and returns the value that links the clean-shutdown
+    /// file to it. Blocks.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// If the file cannot be written.
     pub fn write_closed(&self) -> Result<u64, StorageError> {
         let closed = std::mem::take(&mut *lock(&self.closed));
         write_closed_logs(self.device.disk().as_ref(), self.device.path(), closed)

@@ -1,8 +1,9 @@
-//! Partitions that were deleted, or moved to other brokers, while this one was down (Kafka's stray logs).
+//! Cleans up partitions that were deleted or reassigned while this broker was down (Kafka's stray
+//! logs).
 //!
-//! Called once, when the broker has started. Invariants: nothing happens to a directory because metadata is
-//! missing. It is set aside when the metadata has its partition elsewhere, and deleted only when a record says that
-//! the topic with its id is.
+//! Called once, after startup. Invariant: missing metadata never affects a directory. It is set
+//! aside only if the metadata assigns its partition to other brokers, and deleted only if a
+//! metadata record shows that its topic id was deleted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use milena_storage::partition_metadata::read_partition_metadata;
 use milena_wire::model::{BrokerId, TopicId, TopicPartition, Uuid};
 
 impl LogDirs {
-    /// Renames the directories of partitions whose replicas are all on other brokers, on disk threads.
-    /// Their names are free when that is done.
+    /// Renames the directories of partitions that are assigned only to other brokers, on disk
+    /// threads. Their names are free afterwards.
     pub fn set_strays_aside(
         self: &Arc<Self>,
         image: &Image,
@@ -28,21 +29,24 @@ impl LogDirs {
             partition_named(image, name).is_some_and(|it| !it.replicas.contains(&broker))
         };
         for (name, dir) in self.take_unopened(is_elsewhere) {
-            let (dirs, unique) = (Arc::clone(self), Uuid::from_random(random()));
+            let dirs = Arc::clone(self);
+            let unique = Uuid::from_random(random());
             let threads = dir.device.threads().clone();
             threads.run_unwatched(move || {
-                let (disk, path) = (dir.device.disk().as_ref(), dir.device.path());
-                let (old, role) = (current_directory_name(&name), DirectoryRole::Stray);
+                let disk = dir.device.disk().as_ref();
+                let path = dir.device.path();
+                let old = current_directory_name(&name);
+                let role = DirectoryRole::Stray;
                 let renamed = rename_partition(disk, path, &old, &name, role, unique);
                 match renamed.and_then(|aside| disk.sync_dir(path).map(|()| aside)) {
                     Ok(aside) => {
                         log::warn!(
-                            "{name} is on other brokers now; what this one had is set aside as {aside}"
+                            "{name} is no longer assigned to this broker; its log was set aside as {aside}"
                         );
                         dirs.forget(&name);
                     }
                     Err(error) => {
-                        log::warn!("{name} is on other brokers now, and stays here: {error}");
+                        log::warn!("{name} is no longer assigned to this broker, but its log could not be set aside: {error}");
                         dirs.release(&name);
                     }
                 }
@@ -50,11 +54,13 @@ impl LogDirs {
         }
     }
 
-    /// Deletes what these topics have left here, one partition after the other, on disk threads.
+    /// Deletes the remaining partitions of the `deleted` topics, one at a time, on disk threads.
     pub async fn delete_remains(&self, image: &Image, deleted: BTreeSet<TopicId>, unique: Uuid) {
-        let (deleted, mut count) = (Arc::new(deleted), 0);
+        let deleted = Arc::new(deleted);
+        let mut count = 0;
         for (name, dir) in self.take_unopened(|name| partition_named(image, name).is_none()) {
-            let (device, deleted) = (Arc::clone(&dir.device), Arc::clone(&deleted));
+            let device = Arc::clone(&dir.device);
+            let deleted = Arc::clone(&deleted);
             let partition = name.clone();
             let delete = move || delete_if_among(&device, &partition, &deleted, unique);
             match dir.device.threads().run(delete).await {
@@ -63,7 +69,7 @@ impl LogDirs {
                     dir.logs.disown(&name);
                     self.forget(&name);
                 }
-                // It is named among those that belong to no topic.
+                // It will be reported as a partition that belongs to no topic.
                 _ => self.release(&name),
             }
         }
@@ -75,7 +81,7 @@ impl LogDirs {
     }
 }
 
-/// What the metadata has under this name, whichever topic of that name it is.
+/// Looks up a partition by name, regardless of its topic id.
 pub(super) fn partition_named<'i>(
     image: &'i Image,
     name: &TopicPartition,
@@ -83,20 +89,22 @@ pub(super) fn partition_named<'i>(
     image.topic(&name.topic)?.partition(name.partition)
 }
 
-/// Deletes the directory of a partition if it is of one of these topics, and says whether it was. Blocks.
+/// Deletes a partition's directory if its topic id is in `deleted`, and returns whether it did.
+/// Blocks.
 fn delete_if_among(
     device: &Device,
     name: &TopicPartition,
     deleted: &BTreeSet<TopicId>,
     unique: Uuid,
 ) -> Result<bool, StorageError> {
-    let (disk, path) = (device.disk().as_ref(), device.path());
+    let disk = device.disk().as_ref();
+    let path = device.path();
     let old = current_directory_name(name);
     let topic = read_partition_metadata(disk, &path.join(&old))?;
     if topic.is_none_or(|topic| !deleted.contains(&topic)) {
         return Ok(false);
     }
-    // Under that name the next start removes what a crash leaves of it.
+    // Rename first, so that the next start finishes the removal after a crash.
     let renamed = rename_partition(disk, path, &old, name, DirectoryRole::Deleted, unique)?;
     disk.sync_dir(path)?;
     disk.remove_dir_all(&path.join(renamed))?;

@@ -1,11 +1,12 @@
-//! Whose log directories these are: found out before anything is written to any of them.
+//! Checks that the configured directories belong to this node and cluster, before anything is
+//! written to them.
 //!
-//! `opening` surveys all directories that are configured, judges, and only then makes, locks
-//! and formats. The rule: a cluster is where its metadata is. Where the metadata directory has none
-//! and another directory was in use, a disk is missing or the configuration is wrong, and a new
-//! cluster beside it would hide its topics; so the start is refused. An empty directory beside
-//! metadata is a new disk, unless it was formatted before: then its disk is not mounted, and it is
-//! offline. Invariant: nothing here writes.
+//! The metadata directory defines the cluster. If it has no metadata while another directory has
+//! been used, a disk is missing or the configuration is wrong. Starting a new cluster would then
+//! hide the existing topics, so the start fails. An empty directory next to existing metadata is a
+//! new disk, unless it was formatted before: then its disk is not mounted, and it is offline.
+//!
+//! Invariant: this module only reads.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,25 +19,26 @@ use milena_storage::log_dir::{
 };
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId};
 
-/// Where a broker's directories are.
+/// The directories in a broker's configuration.
 #[derive(Debug, Clone, Copy)]
 pub struct ConfiguredDirectories<'a> {
     /// `log.dirs`.
     pub log_dirs: &'a [PathBuf],
-    /// `metadata.log.dir`, which may be one of them.
+    /// `metadata.log.dir`, which may be one of the log directories.
     pub metadata: &'a Path,
 }
 
-/// Why a directory cannot be used. Each sentence says which, why, and what to do.
+/// The reason why a directory cannot be used. Each message names the directory and the action to
+/// take.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryRefused {
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     #[error(
         "the log directory {} is locked by another broker; stop that one, or give this one directories of its own in `log.dirs` and `metadata.log.dir`",
         .0.display()
     )]
     Locked(PathBuf),
-    /// It belongs to another cluster.
+    /// The directory belongs to another cluster.
     #[error(
         "the log directory {} belongs to cluster {found}, not {expected}; give this broker another `log.dirs`",
         .path.display()
@@ -49,7 +51,7 @@ pub enum DirectoryRefused {
         /// The cluster of the other directories.
         expected: ClusterId,
     },
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     #[error(
         "the log directory {} belongs to node {found}, but node.id is {expected}; set node.id={found}, or give this broker another `log.dirs`",
         .path.display()
@@ -62,7 +64,7 @@ pub enum DirectoryRefused {
         /// `node.id`.
         expected: BrokerId,
     },
-    /// Another one has the same identity: one was copied.
+    /// Two directories have the same id, so one is a copy.
     #[error(
         "the log directories {} and {} have the same directory.id {id}; take the copy out of `log.dirs`, or delete its meta.properties",
         .path.display(), .other.display()
@@ -70,12 +72,12 @@ pub enum DirectoryRefused {
     SameDirectory {
         /// The directory.
         path: PathBuf,
-        /// The other one.
+        /// The other directory.
         other: PathBuf,
-        /// Their identity.
+        /// The id of both.
         id: DirectoryId,
     },
-    /// An Apache Kafka lives there.
+    /// The directory belongs to Apache Kafka.
     #[error(
         "the log directory {} belongs to Apache Kafka{}, whose topics Milena cannot take over; give this broker another `log.dirs` (nothing was changed in this one)",
         .path.display(), if *.with_zookeeper { " with ZooKeeper" } else { "" }
@@ -83,10 +85,10 @@ pub enum DirectoryRefused {
     OfKafka {
         /// The directory.
         path: PathBuf,
-        /// Whether it is of the time before KRaft.
+        /// Whether that Kafka used ZooKeeper instead of KRaft.
         with_zookeeper: bool,
     },
-    /// The metadata of its cluster is in another directory than the configured one.
+    /// The cluster's metadata is not in the configured directory, but in another.
     #[error(
         "the metadata of this cluster is in {}, not in {}; set metadata.log.dir={}",
         .found.display(), .expected.display(), .found.display()
@@ -97,7 +99,7 @@ pub enum DirectoryRefused {
         /// Where it is configured to be.
         expected: PathBuf,
     },
-    /// It was in use, and the metadata of its cluster is in none of the directories.
+    /// The directory has been used, but no configured directory has its cluster's metadata.
     #[error(
         "the log directory {} has data ({trace}) of a cluster whose metadata is not in {}; mount the disk that has it, or set `metadata.log.dir` to the directory with `quorum` in it, or name empty directories in `log.dirs` for a new cluster",
         .path.display(), .metadata.display()
@@ -105,36 +107,35 @@ pub enum DirectoryRefused {
     MetadataMissing {
         /// The directory.
         path: PathBuf,
-        /// What in it shows that it was in use.
+        /// The evidence that the directory has been used.
         trace: String,
         /// Where the metadata is configured to be.
         metadata: PathBuf,
     },
-    /// It cannot be read or written.
+    /// The directory cannot be read or written.
     #[error(
         "a log directory cannot be used: {0}; point `log.dirs` at a directory this broker may make and write to"
     )]
     Storage(#[from] StorageError),
 }
 
-/// Directories as they were found.
+/// The ownership information of all configured directories.
 pub(super) struct Survey {
-    /// Where the metadata is configured to be.
+    /// The configured metadata directory.
     metadata: PathBuf,
     /// Whether there is no metadata yet.
     pub(super) is_new_cluster: bool,
-    /// What each that can be read says of its owner, in order; the metadata directory is the first.
+    /// The owner of each readable directory, in order, starting with the metadata directory.
     pub(super) owners: Vec<(PathBuf, Owner)>,
-    /// Those that cannot be used now, and why.
+    /// The directories that cannot be used, with the reason.
     pub(super) unusable: Vec<(PathBuf, StorageError)>,
-    /// The log directories of the last start.
+    /// The log directories of the previous start.
     pub(super) known: KnownDirectories,
 }
 
 impl Survey {
-    /// Looks at the metadata directory and at all log directories, and says which cluster they belong
-    /// to, if one of them does.
-    pub(super) fn judged(
+    /// Reads and checks all directories. Also returns their cluster id, if any is formatted.
+    pub(super) fn read_and_check(
         disk: &dyn Disk,
         configured: ConfiguredDirectories<'_>,
         node: BrokerId,
@@ -143,7 +144,7 @@ impl Survey {
         if survey.is_new_cluster {
             survey.refuse_used(disk)?;
         }
-        let cluster = survey.judge(node)?;
+        let cluster = survey.check_owners(node)?;
         Ok((survey, cluster))
     }
 
@@ -160,7 +161,7 @@ impl Survey {
             known: KnownDirectories::read(disk, metadata)?,
         };
         for path in log_dirs.iter().filter(|path| *path != metadata) {
-            match survey.look_at(disk, path) {
+            match survey.read_log_dir(disk, path) {
                 Ok(owner) => survey.owners.push((path.clone(), owner)),
                 Err(error) => survey.unusable.push((path.clone(), error)),
             }
@@ -168,20 +169,23 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Says which directories Apache Kafka has been started on, too, once this broker takes them.
-    pub(super) fn tell_of_kafka(&self) {
+    /// Warns about directories on which Apache Kafka has also been started.
+    pub(super) fn warn_of_kafka_metadata(&self) {
         let quorum = self.metadata.join(QUORUM_DIRECTORY);
-        let owners = self.owners.iter();
-        for (path, _) in owners.filter(|(_, owner)| owner.has_kafka_metadata) {
+        for (path, _) in self
+            .owners
+            .iter()
+            .filter(|(_, owner)| owner.has_kafka_metadata)
+        {
             log::warn!(
-                "the log directory {} has metadata of Apache Kafka, too, which is not read; delete its __cluster_metadata-0 if Kafka was started there by mistake, or, if Kafka's topics are wanted, stop this broker, delete {} and start Kafka",
+                "the log directory {} also contains Apache Kafka metadata, which is ignored; if Kafka was started there by mistake, delete its __cluster_metadata-0; to keep Kafka's topics instead, stop this broker, delete {} and start Kafka",
                 path.display(),
                 quorum.display()
             );
         }
     }
 
-    fn look_at(&self, disk: &dyn Disk, path: &Path) -> Result<Owner, StorageError> {
+    fn read_log_dir(&self, disk: &dyn Disk, path: &Path) -> Result<Owner, StorageError> {
         let owner = read_owner(disk, path)?;
         let formatted_as = self.known.by_path.get(path);
         if let Some(id) = formatted_as.filter(|_| owner.properties.is_none())
@@ -189,7 +193,7 @@ impl Survey {
         {
             let list = self.metadata.join(KNOWN_DIRECTORIES_FILE);
             let why = format!(
-                "it has directory.id {id} and is empty now; mount its disk, or, if what it had is gone for good, write `{id} gone` in place of its line in {}, and restart the broker",
+                "it has directory.id {id} and is empty now; mount its disk, or, if its data is permanently lost, write `{id} gone` in place of its line in {}, and restart the broker",
                 list.display()
             );
             return Err(StorageError::Failed {
@@ -201,7 +205,7 @@ impl Survey {
         Ok(owner)
     }
 
-    fn judge(&self, node: BrokerId) -> Result<Option<ClusterId>, DirectoryRefused> {
+    fn check_owners(&self, node: BrokerId) -> Result<Option<ClusterId>, DirectoryRefused> {
         let properties = |(_, owner): &(PathBuf, Owner)| owner.properties.clone();
         let cluster = self.owners.iter().find_map(properties);
         let cluster = cluster.map(|properties| properties.cluster_id);
@@ -225,7 +229,8 @@ impl Survey {
         Ok(cluster)
     }
 
-    /// There is no metadata where it should be: a new cluster may begin only where none was.
+    /// Fails if any directory has been used. Called when the metadata directory is empty, before a
+    /// new cluster is created.
     fn refuse_used(&self, disk: &dyn Disk) -> Result<(), DirectoryRefused> {
         for (path, owner) in &self.owners {
             if is_of_kafka(owner) {
@@ -241,10 +246,13 @@ impl Survey {
         let metadata = self.owners.first();
         let metadata_is_formatted = metadata.is_some_and(|(_, owner)| owner.properties.is_some());
         for (path, owner) in &self.owners {
-            let cluster = owner.properties.as_ref();
-            let cluster = cluster.map(|known| format!("cluster.id={}", known.cluster_id));
+            let cluster = owner
+                .properties
+                .as_ref()
+                .map(|known| format!("cluster.id={}", known.cluster_id));
             let trace = match cluster {
-                // Only formatted, as `kafka-storage format` does: what it says is taken over.
+                // A directory that is only formatted, as by `kafka-storage format`, is adopted with
+                // its ids.
                 Some(cluster) if metadata_is_formatted => find_use(disk, path)?.map(|_| cluster),
                 Some(cluster) => Some(cluster),
                 None => find_use(disk, path)?,
@@ -272,7 +280,7 @@ fn of_kafka(path: &Path, owner: &Owner) -> DirectoryRefused {
     }
 }
 
-/// Refuses a directory of another cluster or node.
+/// Fails if the directory belongs to another cluster or node.
 fn refuse_foreign(
     path: &Path,
     owner: &Owner,

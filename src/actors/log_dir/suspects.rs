@@ -1,7 +1,7 @@
-//! Segments that must be looked at soon, because somebody met something impossible in them.
+//! The queue of segments in which a reader found invalid data.
 //!
-//! Told by all logs of a directory, emptied by its scrubber. Invariant: the queue has a limit, and
-//! each segment is in it once.
+//! The logs of a directory add to it, and the directory's scrubber drains it. Invariant: the queue
+//! is bounded and contains each segment at most once.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -11,13 +11,13 @@ use tokio::sync::Notify;
 use super::device::lock;
 use milena_storage::{DamageWatch, Suspect};
 
-/// Segments that wait to be looked at. More are met again by whoever reads them.
+/// The capacity of the queue. A dropped segment is reported again by its next reader.
 const SUSPECTS_MAX: usize = 1024;
 
-/// Segments somebody met something impossible in. Shared by all logs of a directory.
+/// The segments that await inspection. Shared by all logs of a directory.
 #[derive(Debug, Default)]
 pub struct Suspects {
-    /// Each with whether it is looked at though it just was.
+    /// The flag forces an inspection even if the segment was inspected recently.
     queue: Mutex<VecDeque<(Suspect, bool)>>,
     noticed: Notify,
 }
@@ -27,17 +27,17 @@ impl Suspects {
         lock(&self.queue)
     }
 
-    /// Returns when there is one to look at, or was meanwhile.
+    /// Waits until a segment is queued, or returns at once if one was queued since the last call.
     pub(super) async fn wait(&self) {
         self.noticed.notified().await;
     }
 
-    /// The next one, and whether it is looked at though it just was.
+    /// Removes the next segment, with the flag that forces its inspection.
     pub(crate) fn take(&self) -> Option<(Suspect, bool)> {
         self.queue().pop_front()
     }
 
-    /// Has a segment inspected that was repaired.
+    /// Queues a repaired segment for a forced inspection, ahead of the others.
     pub(crate) fn look_again(&self, suspect: Suspect) {
         let mut queue = self.queue();
         queue.retain(|(other, _)| !other.is(&suspect));

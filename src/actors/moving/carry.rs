@@ -1,10 +1,11 @@
-//! One move from its beginning to its end.
+//! Runs one move of a log between directories.
 //!
-//! Piece by piece: read on the threads of the directory it leaves, written on those of the directory
-//! it goes to, so that a slow disk holds up no other; between the pieces the budget is kept. When
-//! the copy has caught up, the controller is told, and the log's actor takes the last step
-//! (`log/switch`). Invariants: the log that is copied is only read; while the metadata may have the
-//! replica in the other directory, the copy stays there.
+//! Each chunk is read on the source's disk threads and written on the destination's, so a slow disk
+//! blocks no other. The throttle applies between chunks. When the copy has caught up, the move
+//! reports the new directory to the controller and the log actor switches to the copy.
+//!
+//! Invariants: the source log is only read; the copy is kept for as long as the metadata may place
+//! the replica in the destination.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::Semaphore;
 
-use super::pace::Pace;
+use super::pace::MoveThrottle;
 use crate::log::LogActor;
 use crate::log::switch::{DescribeCopy, NotSwitched, Switch};
 use crate::log_dir::LogDir;
@@ -27,33 +28,39 @@ use milena_storage::log_dir::{DirectoryRole, suffixed_directory_name};
 use milena_storage::{Chunk, CopyError, Log, LogReader, StorageError};
 use milena_wire::model::{TopicPartition, Uuid};
 
-/// So much of a copy waits for the device at most.
+/// The unflushed bytes at which the copy is flushed.
 const UNFLUSHED_BYTES_MAX: u64 = 16 << 20;
-/// How long a move waits when the disk it goes to is full.
+/// The backoff when the destination disk is full.
 const FULL_BACKOFF: Duration = Duration::from_secs(5);
 
-/// After so long without an answer the controller is told again.
-const TOLD_AGAIN: Duration = Duration::from_secs(1);
+/// The timeout after which a directory assignment is sent again.
+const ASSIGN_RETRY: Duration = Duration::from_secs(1);
 
-/// What all moves share.
-pub(super) struct Common {
+/// The dependencies that all moves share.
+pub(super) struct MoveContext {
     pub(super) dirs: Arc<LogDirs>,
     pub(super) clock: Clock,
     pub(super) random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
-    pub(super) pace: Pace,
+    pub(super) pace: MoveThrottle,
     pub(super) threads: Semaphore,
     pub(super) assign: Recipient<Assign>,
 }
 
-impl Common {
-    /// Waits until the controller has a replica in this directory; false when that was given up.
-    async fn tell(&self, key: PartitionKey, dir: &LogDir, is_over: impl Fn() -> bool) -> bool {
+impl MoveContext {
+    /// Waits until the controller has assigned the replica to `dir`. Returns `false` if `is_over`
+    /// ends the wait or the reporter has stopped.
+    async fn assign_directory(
+        &self,
+        key: PartitionKey,
+        dir: &LogDir,
+        is_over: impl Fn() -> bool,
+    ) -> bool {
         let directory = dir.device.id();
         loop {
-            let told = self.assign.send(Assign { key, directory });
-            match tokio::time::timeout(TOLD_AGAIN, told).await {
-                Ok(told) => return told.is_ok(),
-                // There may be no controller for long.
+            let reply = self.assign.send(Assign { key, directory });
+            match tokio::time::timeout(ASSIGN_RETRY, reply).await {
+                Ok(reply) => return reply.is_ok(),
+                // The controller may be unavailable for a long time.
                 Err(_) if is_over() => return false,
                 Err(_) => {}
             }
@@ -61,41 +68,40 @@ impl Common {
     }
 }
 
-/// A move.
+/// The inputs of one move.
 pub(super) struct Move {
-    pub(super) common: Rc<Common>,
+    pub(super) context: Rc<MoveContext>,
     pub(super) name: TopicPartition,
     pub(super) key: PartitionKey,
     pub(super) from: Arc<LogDir>,
     pub(super) to: Arc<LogDir>,
     pub(super) log: Addr<LogActor>,
     pub(super) unique: Uuid,
-    /// The copy that an earlier run had begun.
+    /// An unfinished copy from the previous run.
     pub(super) left: Option<PathBuf>,
-    /// Set when the partition shall stay where it is, or is gone.
+    /// Set when the move is cancelled or the partition is deleted.
     pub(super) stop: Arc<AtomicBool>,
     /// Set when the broker stops.
     pub(super) ended: Arc<AtomicBool>,
 }
 
-/// How a move ended.
-pub(super) enum Carried {
-    /// The partition lives in the other directory.
-    Whole,
-    /// It was told to stop.
+/// The outcome of a move.
+pub(super) enum MoveOutcome {
+    /// The log is in the destination directory.
+    Completed,
+    /// The move was cancelled.
     Stopped,
-    /// Something failed.
     Failed(String),
 }
 
-impl From<CopyError> for Carried {
-    fn from(error: CopyError) -> Carried {
-        Carried::Failed(error.to_string())
+impl From<CopyError> for MoveOutcome {
+    fn from(error: CopyError) -> MoveOutcome {
+        MoveOutcome::Failed(error.to_string())
     }
 }
 
-/// Carries a move out.
-pub(super) async fn carry(moving: Move) -> Carried {
+/// Runs a move, and cleans up if it does not complete.
+pub(super) async fn carry(moving: Move) -> MoveOutcome {
     let unique = suffixed_directory_name(&moving.name, DirectoryRole::Future, moving.unique);
     let path = moving.to.device.path().join(unique);
     log::info!(
@@ -105,52 +111,52 @@ pub(super) async fn carry(moving: Move) -> Carried {
         moving.to.device.path().display()
     );
     if let Some(left) = &moving.left {
-        if !moving.take_back().await {
-            return Carried::Stopped;
+        if !moving.revert_assignment().await {
+            return MoveOutcome::Stopped;
         }
         moving.remove(left.clone()).await;
     }
     let mut assigned = false;
-    let carried = moving.copy(path.clone(), &mut assigned).await;
-    if matches!(carried, Carried::Whole) {
-        return carried;
+    let outcome = moving.copy(path.clone(), &mut assigned).await;
+    if matches!(outcome, MoveOutcome::Completed) {
+        return outcome;
     }
     moving.to.logs.end_future(&moving.name);
-    // The copy of a log whose directory has failed may be all that is left of it.
+    // If the source directory has failed, the copy may be all that is left of the log.
     let is_kept = assigned && moving.from.device.is_offline();
-    let is_wanted = is_kept || moving.common.dirs.open_log(&moving.name).is_some();
-    if assigned && is_wanted && !moving.take_back().await {
-        return carried;
+    let is_wanted = is_kept || moving.context.dirs.open_log(&moving.name).is_some();
+    if assigned && is_wanted && !moving.revert_assignment().await {
+        return outcome;
     }
     if !is_kept && !moving.ended.load(Ordering::Acquire) {
         moving.remove(path).await;
     }
-    carried
+    outcome
 }
 
-/// Removes what is left of a move in the background.
+/// Removes an unfinished copy in the background.
 pub(super) fn remove_unwatched(dir: &LogDir, path: PathBuf) {
     let disk = Arc::clone(dir.device.disk());
     dir.device.threads().run_unwatched(move || {
         if let Err(error) = disk.remove_dir_all(&path) {
-            log::warn!("what is left of a move stays: {error}");
+            log::warn!("could not remove the unfinished copy of a moved log: {error}");
         }
     });
 }
 
-/// Why a move does not go on.
+/// The reason why a move ends early.
 enum Halt {
     Stopped,
     Failed(CopyError),
     Ended(&'static str),
 }
 
-impl From<Halt> for Carried {
-    fn from(halt: Halt) -> Carried {
+impl From<Halt> for MoveOutcome {
+    fn from(halt: Halt) -> MoveOutcome {
         match halt {
-            Halt::Stopped => Carried::Stopped,
+            Halt::Stopped => MoveOutcome::Stopped,
             Halt::Failed(error) => error.into(),
-            Halt::Ended(why) => Carried::Failed(why.to_owned()),
+            Halt::Ended(why) => MoveOutcome::Failed(why.to_owned()),
         }
     }
 }
@@ -167,13 +173,14 @@ impl From<StorageError> for Halt {
     }
 }
 
-const THREADS_ENDED: Halt = Halt::Ended("the threads of a log directory have ended");
-const CONTROLLER_GONE: Halt = Halt::Ended("the controller cannot be told of it");
+const THREADS_ENDED: Halt = Halt::Ended("the disk threads of a log directory have stopped");
+const CONTROLLER_GONE: Halt =
+    Halt::Ended("the new directory could not be reported to the controller");
 
 impl Move {
-    async fn copy(&self, path: PathBuf, assigned: &mut bool) -> Carried {
+    async fn copy(&self, path: PathBuf, assigned: &mut bool) -> MoveOutcome {
         match self.try_copy(path, assigned).await {
-            Ok(()) => Carried::Whole,
+            Ok(()) => MoveOutcome::Completed,
             Err(halt) => halt.into(),
         }
     }
@@ -184,14 +191,14 @@ impl Move {
         let (blueprint, reader, _not_cleaned) = described.ok_or(gone)?;
         let source = reader.clone();
         let start = self.on_source(move || source.copy_start()).await??;
-        let now = self.common.clock.wall();
+        let now = self.context.clock.wall();
         let begun = self.on_target(move || blueprint.begin(path, start, now));
         let mut copy = Box::new(begun.await??);
         self.to.logs.begin_future(self.name.clone(), copy.reader());
         let mut flushed = false;
         loop {
-            self.may_go_on()?;
-            let (next, caught_up) = self.copy_piece(copy, &reader).await?;
+            self.check_running()?;
+            let (next, caught_up) = self.copy_chunk(copy, &reader).await?;
             copy = next;
             if !caught_up {
                 continue;
@@ -203,7 +210,7 @@ impl Move {
                 continue;
             }
             if !flushed {
-                // So that the last step, in which the log is held, has little to flush.
+                // Flush now, so that the switch, which blocks appends, has little left to flush.
                 flushed = true;
                 copy = self.flush(copy).await?;
                 continue;
@@ -215,27 +222,28 @@ impl Move {
         }
     }
 
-    /// Copies the next piece when its turn has come; the second value is whether the copy has all
-    /// that there was when the piece was read.
-    async fn copy_piece(
+    /// Copies the next chunk once the throttle allows it. Also returns whether the copy has reached
+    /// the log end as of that read.
+    async fn copy_chunk(
         &self,
         mut copy: Box<Log>,
         reader: &LogReader,
     ) -> Result<(Box<Log>, bool), Halt> {
-        while let Some(wait) = self.common.pace.wait() {
+        while let Some(wait) = self.context.pace.wait() {
             tokio::time::sleep(wait).await;
-            self.may_go_on()?;
+            self.check_running()?;
         }
-        let permit = self.common.threads.acquire().await;
+        let permit = self.context.threads.acquire().await;
         let _permit = permit.map_err(|_| Halt::Stopped)?;
-        let (from, size) = (copy.log_end_offset(), self.common.pace.piece());
+        let from = copy.log_end_offset();
+        let size = self.context.pace.chunk_size();
         let source = reader.clone();
         let read = self.on_source(move || {
             let chunk = source.chunk(from, size);
             (chunk, source.log_end_offset())
         });
         let (chunk, end) = read.await?;
-        let now = self.common.clock.wall();
+        let now = self.context.clock.wall();
         let chunk = match chunk {
             Err(CopyError::Overtaken { .. }) => {
                 let source = reader.clone();
@@ -248,7 +256,7 @@ impl Move {
             chunk => chunk?,
         };
         let bytes = chunk.bytes.len();
-        self.common.pace.pay(bytes);
+        self.context.pace.record(bytes);
         let written = self.on_target(move || {
             let written = write(&mut copy, &chunk, now);
             (copy, written)
@@ -257,17 +265,20 @@ impl Move {
         copy = next;
         match written {
             Err(CopyError::Storage(error)) if error.is_passing() => {
-                log::warn!("the move of {} waits: {error}", self.name);
+                log::warn!(
+                    "the move of {} is paused and will be retried: {error}",
+                    self.name
+                );
                 tokio::time::sleep(FULL_BACKOFF).await;
             }
-            written => self.judge(written)?,
+            written => self.check_device(written)?,
         }
         let caught_up = copy.log_end_offset() >= end || bytes == 0;
         Ok((copy, caught_up))
     }
 
-    /// A device that refused takes its directory with it.
-    fn judge(&self, result: Result<(), CopyError>) -> Result<(), Halt> {
+    /// Fails the destination directory if `result` is a device error.
+    fn check_device(&self, result: Result<(), CopyError>) -> Result<(), Halt> {
         if let Err(CopyError::Storage(error)) = &result
             && error.is_of_device()
         {
@@ -276,22 +287,22 @@ impl Move {
         Ok(result?)
     }
 
-    /// Has the log's actor take the last step; the copy comes back if it had fallen behind.
+    /// Has the log actor switch to the copy. Returns the copy if it has fallen too far behind.
     async fn switch(&self, copy: Box<Log>) -> Result<Option<Box<Log>>, Halt> {
-        self.may_go_on()?;
+        self.check_running()?;
         let switch = Switch {
             copy,
             name: self.name.clone(),
             from: Arc::clone(&self.from),
             to: Arc::clone(&self.to),
-            dirs: Arc::clone(&self.common.dirs),
-            unique: Uuid::from_random((self.common.random)()),
+            dirs: Arc::clone(&self.context.dirs),
+            unique: Uuid::from_random((self.context.random)()),
         };
         match self.log.send(switch).await {
             Ok(Ok(())) => Ok(None),
             Ok(Err(NotSwitched::Behind(copy))) => Ok(Some(copy)),
             Ok(Err(NotSwitched::Failed(error))) => {
-                self.judge(Err(error))?;
+                self.check_device(Err(error))?;
                 Ok(None)
             }
             Ok(Err(NotSwitched::Gone)) | Err(_) => Err(Halt::Ended("the partition is gone")),
@@ -300,31 +311,39 @@ impl Move {
 
     async fn flush(&self, mut copy: Box<Log>) -> Result<Box<Log>, Halt> {
         let (done, copy) = self.on_target(move || (flush(&mut copy), copy)).await?;
-        self.judge(done).map(|()| copy)
+        self.check_device(done).map(|()| copy)
     }
 
-    /// Waits until the controller knows where the replica is about to live. Before that the names of log and copy
-    /// are made to last: a start that finds the copy alone knows that the log is missing (`log/losses`).
+    /// Waits until the controller has recorded the destination. Both directories are synced first,
+    /// so that a start that finds only the copy can detect that the log is missing.
     async fn announce(&self) -> Result<(), Halt> {
         for dir in [&self.from, &self.to] {
             let device = Arc::clone(&dir.device);
             let sync = move || device.disk().sync_dir(device.path());
             dir.device.run(sync).await?;
         }
-        let is_over = || self.may_go_on().is_err();
-        match self.common.tell(self.key, &self.to, is_over).await {
-            true => Ok(()),
-            false => self.may_go_on().and(Err(CONTROLLER_GONE)),
+        let is_over = || self.check_running().is_err();
+        if self
+            .context
+            .assign_directory(self.key, &self.to, is_over)
+            .await
+        {
+            Ok(())
+        } else {
+            self.check_running().and(Err(CONTROLLER_GONE))
         }
     }
 
-    /// Waits until the controller has the replica where it comes from; false when the broker stops before.
-    async fn take_back(&self) -> bool {
+    /// Waits until the controller has assigned the replica to the source again. Returns `false` if
+    /// the broker stops first.
+    async fn revert_assignment(&self) -> bool {
         let is_over = || self.ended.load(Ordering::Acquire);
-        self.common.tell(self.key, &self.from, is_over).await
+        self.context
+            .assign_directory(self.key, &self.from, is_over)
+            .await
     }
 
-    fn may_go_on(&self) -> Result<(), Halt> {
+    fn check_running(&self) -> Result<(), Halt> {
         if self.stop.load(Ordering::Acquire) || self.ended.load(Ordering::Acquire) {
             return Err(Halt::Stopped);
         }
@@ -358,21 +377,22 @@ impl Move {
             exists => exists.map(|_| ()),
         });
         if let Ok(Err(error)) = removed.await {
-            log::warn!("what is left of a move stays: {error}");
+            log::warn!("could not remove the unfinished copy of a moved log: {error}");
         }
     }
 }
 
-/// Appends a piece, and has the device keep up.
+/// Appends a chunk to the copy, and flushes it if enough is dirty.
 fn write(
     copy: &mut Log,
     chunk: &Chunk,
     now: milena_wire::model::Timestamp,
 ) -> Result<(), CopyError> {
     copy.append_chunk(chunk, now)?;
-    match copy.unflushed_bytes() >= UNFLUSHED_BYTES_MAX {
-        true => flush(copy),
-        false => Ok(()),
+    if copy.unflushed_bytes() >= UNFLUSHED_BYTES_MAX {
+        flush(copy)
+    } else {
+        Ok(())
     }
 }
 

@@ -1,10 +1,8 @@
-//! Moves partitions from one log directory of this broker to another (AlterReplicaLogDirs,
-//! KIP-113).
+//! Moves partitions between the log directories of this broker (AlterReplicaLogDirs, KIP-113).
 //!
-//! [`Mover`] takes the requests and keeps a list of what is under way; each move is carried out by
-//! [`carry`]. Asked by request handlers through `api::gateway`. Invariant: a partition has one move at
-//! most, and one that ends without having come to its end leaves nothing behind, unless the log's
-//! directory has failed.
+//! [`Mover`] accepts the requests and runs one task per move. Invariants: a partition has at most
+//! one move at a time, and a cancelled or failed move removes its copy, unless the source directory
+//! has failed or the broker is stopping.
 
 mod carry;
 mod pace;
@@ -27,115 +25,106 @@ use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_wire::model::{TopicPartition, Uuid};
 
-use carry::{Carried, Common, Move};
-use pace::Pace;
+use carry::{Move, MoveContext, MoveOutcome};
+use pace::MoveThrottle;
 pub use pace::RateSource;
 
-/// What a mover is made of.
+/// The dependencies of a [`Mover`].
 pub struct MoverParts {
-    /// The directories.
     pub dirs: Arc<LogDirs>,
-    /// The time.
     pub clock: Clock,
-    /// Sixteen random bytes, for the names of directories.
+    /// Returns random bytes, for directory names.
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub rate: RateSource,
     /// `num.replica.alter.log.dirs.threads`: how many moves copy at the same time.
     pub threads: usize,
-    /// Tells the controller where a replica is about to be.
+    /// Reports a replica's new directory to the controller.
     pub assign: Recipient<Assign>,
-    /// Sees to it that a panic is seen.
     pub watch: PanicWatch,
 }
 
-/// A replica and the directory it shall be in.
+/// A request to place a replica in a log directory.
 #[derive(Debug, Clone)]
 pub struct RequestedDirectory {
-    /// Whose.
     pub name: TopicPartition,
-    /// Its identity, when the metadata has it with a replica on this broker.
+    /// The partition's key, if the metadata assigns a replica to this broker.
     pub key: Option<PartitionKey>,
-    /// Where to.
+    /// The destination log directory.
     pub to: PathBuf,
 }
 
-/// Put replicas into these directories; answers when that is begun. The answers are in the order of
-/// the requests.
+/// Starts moves, and replies once they have started, in request order.
 #[derive(Debug, Message)]
 #[rtype(result = "Vec<Result<(), NotMoved>>")]
 pub struct MoveReplicas(pub Vec<RequestedDirectory>);
 
-/// Why a replica is not moved.
+/// The reason why a move was not started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotMoved {
-    /// There is no such directory.
     #[error("the broker has no such log directory")]
     UnknownDirectory,
-    /// The directory has failed.
+    /// The destination directory has failed.
     #[error("the log directory is offline")]
     DirectoryOffline,
-    /// The directory takes no new replicas.
+    /// The destination directory accepts no new replicas.
     #[error("the log directory is cordoned")]
     Cordoned,
     /// The replica is in a directory that has failed.
     #[error("the partition is offline")]
     PartitionOffline,
-    /// There is no replica here; one that comes will be put into the requested directory.
+    /// This broker has no replica. One that is assigned later is placed in the requested directory.
     #[error("the broker has no such replica")]
     NotHere,
 }
 
-/// A copy in a log directory that an earlier run of the broker had begun.
+/// An unfinished copy that the previous run left in a log directory.
 #[derive(Debug, Clone)]
 pub struct LeftCopy {
-    /// Whose.
     pub name: TopicPartition,
-    /// In which directory.
+    /// The log directory that contains the copy.
     pub dir: PathBuf,
-    /// Where it is.
+    /// The copy's own directory.
     pub path: PathBuf,
 }
 
-/// Go on with moves that an earlier run had begun: the copies are made anew. `key` finds the
-/// identity of a partition that has a replica here.
+/// Restarts the previous run's unfinished moves from scratch. The key is set if the partition still
+/// has a replica on this broker.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Resume(pub Vec<(LeftCopy, Option<PartitionKey>)>);
 
-/// End all moves; answers when they have ended. What was copied stays, and is found at the next
-/// start.
+/// Stops all moves, and replies when they have ended. The copies stay on disk for the next start.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct StopMoves;
 
-/// A move that is under way.
-struct Underway {
+/// A move in progress.
+struct ActiveMove {
     to: Arc<LogDir>,
     stop: Arc<AtomicBool>,
 }
 
-/// See the module.
+/// The actor that starts and cancels moves.
 pub struct Mover {
-    common: Rc<Common>,
-    moves: BTreeMap<TopicPartition, Underway>,
-    /// Moves that begin when the one of the same partition has ended.
+    context: Rc<MoveContext>,
+    moves: BTreeMap<TopicPartition, ActiveMove>,
+    /// Moves that start when the cancelled move of the same partition has ended.
     next: BTreeMap<TopicPartition, (PartitionKey, Arc<LogDir>)>,
-    /// The broker stops.
+    /// Set when the broker shuts down.
     ended: Arc<AtomicBool>,
     awaiting_stop: Vec<oneshot::Sender<()>>,
     _watch: PanicWatch,
 }
 
 impl Mover {
-    /// A mover with nothing to do.
     pub fn new(parts: MoverParts) -> Mover {
         Mover {
-            common: Rc::new(Common {
+            context: Rc::new(MoveContext {
                 dirs: parts.dirs,
                 clock: parts.clock,
                 random: parts.random,
-                pace: Pace::new(parts.clock, parts.rate),
+                pace: MoveThrottle::new(parts.clock, parts.rate),
                 threads: Semaphore::new(parts.threads.max(1)),
                 assign: parts.assign,
             }),
@@ -153,7 +142,7 @@ impl Mover {
         ctx: &mut Context<Self>,
     ) -> Result<(), NotMoved> {
         let RequestedDirectory { name, key, to } = request;
-        let dirs = Arc::clone(&self.common.dirs);
+        let dirs = Arc::clone(&self.context.dirs);
         if dirs.unusable().contains(&to) {
             return Err(NotMoved::DirectoryOffline);
         }
@@ -173,13 +162,13 @@ impl Mover {
             }
         };
         self.next.remove(&name);
-        if let Some(underway) = self.moves.get(&name) {
-            let same = Arc::ptr_eq(&underway.to, to) && !underway.stop.load(Ordering::Acquire);
+        if let Some(active) = self.moves.get(&name) {
+            let same = Arc::ptr_eq(&active.to, to) && !active.stop.load(Ordering::Acquire);
             if same {
                 return Ok(());
             }
-            underway.stop.store(true, Ordering::Release);
-            // Also when it is there already: the last step may just be under way.
+            active.stop.store(true, Ordering::Release);
+            // Queue it even if the log is in that directory now, because the switch may be running.
             self.next.insert(name, (key, Arc::clone(to)));
         } else if !Arc::ptr_eq(&from, to) {
             self.begin(name, key, Arc::clone(to), None, ctx);
@@ -195,54 +184,54 @@ impl Mover {
         left: Option<PathBuf>,
         ctx: &mut Context<Self>,
     ) {
-        let Some((from, open_log)) = self.common.dirs.open_log(&name) else {
+        let Some((from, open_log)) = self.context.dirs.open_log(&name) else {
             return;
         };
         if Arc::ptr_eq(&from, &to) || self.ended.load(Ordering::Acquire) {
             return;
         }
         let stop = Arc::new(AtomicBool::new(false));
-        self.common.dirs.note_move(&name, Arc::clone(&stop));
-        let underway = Underway {
+        self.context.dirs.note_move(&name, Arc::clone(&stop));
+        let active = ActiveMove {
             to: Arc::clone(&to),
             stop: Arc::clone(&stop),
         };
-        self.moves.insert(name.clone(), underway);
+        self.moves.insert(name.clone(), active);
         let OpenLog { actor, .. } = open_log;
-        let carried = carry::carry(Move {
-            common: Rc::clone(&self.common),
+        let outcome = carry::carry(Move {
+            context: Rc::clone(&self.context),
             name: name.clone(),
             key,
             from,
             to,
             log: actor,
             left,
-            unique: Uuid::from_random((self.common.random)()),
+            unique: Uuid::from_random((self.context.random)()),
             stop: Arc::clone(&stop),
             ended: Arc::clone(&self.ended),
         });
-        ctx.spawn(carried.into_actor(self).map(move |carried, mover, ctx| {
-            mover.common.dirs.forget_move(&name, &stop);
+        ctx.spawn(outcome.into_actor(self).map(move |outcome, mover, ctx| {
+            mover.context.dirs.forget_move(&name, &stop);
             mover.moves.remove(&name);
-            mover.end(name, carried, ctx);
+            mover.end(name, outcome, ctx);
         }));
     }
 
-    fn end(&mut self, name: TopicPartition, carried: Carried, ctx: &mut Context<Self>) {
-        match carried {
-            Carried::Whole => log::info!("{name} is in another log directory now"),
-            Carried::Stopped => log::info!("the move of {name} was stopped"),
-            Carried::Failed(why) => {
-                log::error!("{name} stays where it is, its move has failed: {why}");
+    fn end(&mut self, name: TopicPartition, outcome: MoveOutcome, ctx: &mut Context<Self>) {
+        match outcome {
+            MoveOutcome::Completed => log::info!("{name} was moved to another log directory"),
+            MoveOutcome::Stopped => log::info!("the move of {name} was stopped"),
+            MoveOutcome::Failed(why) => {
+                log::error!("the move of {name} failed, so it stays in its log directory: {why}");
             }
         }
         if let Some((key, to)) = self.next.remove(&name) {
             self.begin(name, key, to, None, ctx);
         }
         if self.moves.is_empty() {
-            for told in self.awaiting_stop.drain(..) {
-                // Who hung up does not wait any more.
-                let _ = told.send(());
+            for reply in self.awaiting_stop.drain(..) {
+                // The caller may have stopped waiting.
+                let _ = reply.send(());
             }
         }
     }
@@ -272,23 +261,23 @@ impl Handler<Resume> for Mover {
 
     fn handle(&mut self, Resume(left): Resume, ctx: &mut Context<Self>) {
         for (LeftCopy { name, dir, path }, key) in left {
-            let dirs = Arc::clone(&self.common.dirs);
+            let dirs = Arc::clone(&self.context.dirs);
             let (Some(key), Some(to)) = (key, dirs.at(&dir)) else {
                 log::warn!(
-                    "{} belongs to no partition here; it is left alone",
+                    "ignoring {}, which belongs to no partition of this broker",
                     path.display()
                 );
                 continue;
             };
             match dirs.open_log(&name) {
                 Some((from, _)) if !Arc::ptr_eq(&from, to) && !self.moves.contains_key(&name) => {
-                    log::info!("the move of {name} to {} begins anew", dir.display());
+                    log::info!("restarting the move of {name} to {}", dir.display());
                     self.begin(name, key, Arc::clone(to), Some(path), ctx);
                 }
                 Some(_) => carry::remove_unwatched(to, path),
-                // It may be all there is of the partition.
+                // The copy may be all that is left of the partition.
                 None => log::warn!(
-                    "{} is left alone: the log it is a copy of is not here",
+                    "keeping the copy {}, because its source log is missing",
                     path.display()
                 ),
             }
@@ -302,16 +291,16 @@ impl Handler<StopMoves> for Mover {
     fn handle(&mut self, _: StopMoves, _: &mut Context<Self>) -> Self::Result {
         self.ended.store(true, Ordering::Release);
         self.next.clear();
-        let (told, ended) = oneshot::channel();
+        let (reply, ended) = oneshot::channel();
         if self.moves.is_empty() {
             return Box::pin(std::future::ready(()));
         }
-        self.awaiting_stop.push(told);
-        for underway in self.moves.values() {
-            underway.stop.store(true, Ordering::Release);
+        self.awaiting_stop.push(reply);
+        for active in self.moves.values() {
+            active.stop.store(true, Ordering::Release);
         }
         Box::pin(async move {
-            // A mover that is gone moves nothing any more.
+            // If the mover has stopped, so have its moves.
             let _ = ended.await;
         })
     }

@@ -1,7 +1,7 @@
-//! How fast copies may be made: `replica.alter.log.dirs.io.max.bytes.per.second`, for all together.
+//! Limits the combined rate of all moves to `replica.alter.log.dirs.io.max.bytes.per.second`.
 //!
-//! Used by `carry` after each piece. The rate is asked for each time, so that a change counts at
-//! once. Invariant: over any time, no more than the rate and one piece for each move is copied.
+//! The rate is read for each chunk, so a change takes effect immediately. Invariant: in any
+//! interval, the bytes copied exceed the rate by at most one chunk per move.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -10,23 +10,23 @@ use std::time::Duration;
 use crate::runtime::clock::Clock;
 use milena_wire::model::Moment;
 
-/// The rate in bytes per second, as the metadata has it now; `u64::MAX` is no limit.
+/// Returns the current rate in bytes per second. `u64::MAX` means unlimited.
 pub type RateSource = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// How often a rate that has changed is noticed while a move waits.
-const LOOK: Duration = Duration::from_secs(1);
-/// The largest piece.
-const PIECE_BYTES_MAX: usize = 1 << 20;
+/// The longest sleep before the rate is read again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum size of a chunk.
+const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// Limits the combined rate of all moves.
-pub(super) struct Pace {
+pub(super) struct MoveThrottle {
     clock: Clock,
     rate: RateSource,
     debt: Cell<Debt>,
 }
 
-/// The data that was copied ahead of the rate. It is kept as a size rather than a time, so that a new
-/// rate also applies to it.
+/// The data that was copied ahead of the rate. It is kept as a size rather than a time, so that a
+/// new rate also applies to it.
 #[derive(Clone, Copy)]
 struct Debt {
     /// In thousandths of a byte: a rate in bytes per second repays that many each millisecond.
@@ -36,38 +36,39 @@ struct Debt {
     rate: u64,
 }
 
-impl Pace {
-    pub(super) fn new(clock: Clock, rate: RateSource) -> Pace {
+impl MoveThrottle {
+    pub(super) fn new(clock: Clock, rate: RateSource) -> MoveThrottle {
         let debt = Debt {
             millibytes: 0,
             updated: clock.now(),
             rate: 0,
         };
-        Pace {
+        MoveThrottle {
             clock,
             rate,
             debt: Cell::new(debt),
         }
     }
 
-    /// How much is copied at once: what a tenth of a second allows, at the most.
-    pub(super) fn piece(&self) -> usize {
+    /// Returns the chunk size: at most what the rate allows in a tenth of a second.
+    pub(super) fn chunk_size(&self) -> usize {
         let rate = usize::try_from((self.rate)() / 10).unwrap_or(usize::MAX);
-        rate.clamp(1, PIECE_BYTES_MAX)
+        rate.clamp(1, CHUNK_BYTES_MAX)
     }
 
-    /// Accounts for a copied piece.
-    pub(super) fn pay(&self, bytes: usize) {
+    /// Accounts for a copied chunk.
+    pub(super) fn record(&self, bytes: usize) {
         self.update(bytes as u64);
     }
 
-    /// Returns how long to wait before calling this again, or `None` if the next piece may be copied.
+    /// Returns how long to wait before calling this again, or `None` if the next chunk may be
+    /// copied.
     pub(super) fn wait(&self) -> Option<Duration> {
         let debt = self.update(0);
         let Some(millis) = debt.millibytes.checked_div(debt.rate) else {
-            return Some(LOOK);
+            return Some(RECHECK_INTERVAL);
         };
-        (millis > 0).then(|| Duration::from_millis(millis).min(LOOK))
+        (millis > 0).then(|| Duration::from_millis(millis).min(RECHECK_INTERVAL))
     }
 
     /// Subtracts what has been repaid since the last update, and adds `bytes`.
@@ -100,23 +101,23 @@ mod tests {
     use milena_wire::model::Timestamp;
 
     #[tokio::test]
-    async fn copies_are_paid_for_and_a_new_rate_counts_at_once() {
+    async fn copies_are_throttled_and_a_new_rate_applies_immediately() {
         tokio::time::pause();
         let rate = Arc::new(AtomicU64::new(1000));
-        let asked = Arc::clone(&rate);
-        let source: RateSource = Arc::new(move || asked.load(Ordering::Relaxed));
-        let pace = Pace::new(Clock::simulated(Timestamp(0)), source);
-        assert_eq!((pace.piece(), pace.wait()), (100, None));
-        pace.pay(300);
-        pace.pay(300);
+        let shared = Arc::clone(&rate);
+        let source: RateSource = Arc::new(move || shared.load(Ordering::Relaxed));
+        let pace = MoveThrottle::new(Clock::simulated(Timestamp(0)), source);
+        assert_eq!((pace.chunk_size(), pace.wait()), (100, None));
+        pace.record(300);
+        pace.record(300);
         assert_eq!(pace.wait(), Some(Duration::from_millis(600)));
         tokio::time::sleep(Duration::from_millis(600)).await;
         assert_eq!(pace.wait(), None);
-        pace.pay(10_000);
-        assert_eq!(pace.wait(), Some(LOOK), "and then it is asked again");
+        pace.record(10_000);
+        assert_eq!(pace.wait(), Some(RECHECK_INTERVAL), "a long wait is capped");
         rate.store(u64::MAX, Ordering::Relaxed);
         assert_eq!(pace.wait(), None);
         rate.store(0, Ordering::Relaxed);
-        assert_eq!(pace.wait(), Some(LOOK), "nothing moves");
+        assert_eq!(pace.wait(), Some(RECHECK_INTERVAL), "nothing moves");
     }
 }

@@ -1,9 +1,8 @@
-//! The end of a host's partitions at a clean stop: all logs closed and on the device.
+//! Closes and flushes the logs of a partition host during a clean shutdown.
 //!
-//! Used by `partition/host` alone. A few logs flush their own files; where many have something to
-//! flush, their directory's file system is asked once to write back all there is, which takes it one
-//! run over the disk instead of several waits per log. Invariant: a recovery point is raised only
-//! after the device has what is below it.
+//! Normally each log flushes its own files. If many logs in a directory are dirty, the whole file
+//! system is synced once instead, which takes one pass over the disk rather than several waits per
+//! log. Invariant: a recovery point advances only after the records below it are on the device.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,51 +12,50 @@ use crate::log_dir::LogDir;
 use milena_storage::StorageError;
 use milena_wire::model::{DirectoryId, TopicPartition};
 
-/// With at least so many logs to flush, the whole file system is flushed instead.
+/// The number of dirty logs from which the whole file system is synced.
 const FLUSHED_TOGETHER_MIN: usize = 64;
 
 /// The logs of one directory that are flushed together.
-struct Together {
+struct SharedFlush {
     dir: Arc<LogDir>,
     closed: Vec<TopicPartition>,
 }
 
-/// Closes every log; the first error, when some could not be closed. Those have marked their
-/// directory.
+/// Closes all logs and returns the first error. A log that fails marks its directory as unclean.
 pub(super) async fn close_all(partitions: Vec<HostedPartition>) -> Result<(), StorageError> {
-    let mut together: BTreeMap<DirectoryId, Option<Together>> = BTreeMap::new();
+    let mut shared: BTreeMap<DirectoryId, Option<SharedFlush>> = BTreeMap::new();
     let mut closings = Vec::with_capacity(partitions.len());
     for hosted in partitions {
         let dir = hosted.dir();
-        let together = together.entry(dir.device.id()).or_insert_with(|| {
+        let shared = shared.entry(dir.device.id()).or_insert_with(|| {
             let many =
                 dir.logs.unflushed_logs() >= FLUSHED_TOGETHER_MIN && dir.device.can_flush_whole();
-            many.then(|| Together {
+            many.then(|| SharedFlush {
                 dir: Arc::clone(&dir),
                 closed: Vec::new(),
             })
         });
-        closings.push((dir.device.id(), hosted.close(together.is_none())));
+        closings.push((dir.device.id(), hosted.close(shared.is_none())));
     }
     let mut first_error = Ok(());
     for (dir, closing) in closings {
         match closing.await {
             Ok(Some(name)) => {
-                if let Some(Some(together)) = together.get_mut(&dir) {
-                    together.closed.push(name);
+                if let Some(Some(shared)) = shared.get_mut(&dir) {
+                    shared.closed.push(name);
                 }
             }
             Ok(None) => {}
             Err(error) => first_error = first_error.and(Err(error)),
         }
     }
-    for together in together.into_values().flatten() {
-        first_error = first_error.and(together.flush().await);
+    for shared in shared.into_values().flatten() {
+        first_error = first_error.and(shared.flush().await);
     }
     first_error
 }
 
-impl Together {
+impl SharedFlush {
     async fn flush(self) -> Result<(), StorageError> {
         let device = Arc::clone(&self.dir.device);
         let flushed = self.dir.device.run(move || device.flush_whole()).await;

@@ -1,24 +1,25 @@
-//! What a fetch leaves behind with the partitions it found too little in.
+//! Wakes a fetch request that is waiting for `fetch.min.bytes`.
 //!
-//! One waiter is shared by all partitions of a fetch, across arbiters. Each counts what it has
-//! already and what becomes readable; when that is enough, or something changed, `api` asks once
-//! more. Invariant: a partition counts no more than its answer may carry, so that one of which
-//! everything is wanted wakes nobody for the others.
+//! All partitions of the fetch share one counter, across arbiters. Each subtracts the bytes that it
+//! has and those that become readable. When the counter reaches zero, or a partition changes, the
+//! fetch handler reads again. Invariant: a partition counts no more than the response may contain
+//! from it, so one busy partition cannot wake a fetch that still needs bytes from the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use tokio::sync::Notify;
 
-/// The fetch's own end. Dropping it, also when its connection closes, lets partitions forget it.
+/// The waiting end, held by the fetch handler. Dropping it lets the partitions discard their
+/// wakers.
 #[derive(Debug)]
 pub struct DelayedFetch(Arc<Inner>);
 
-/// The end of one partition.
+/// The notifying end, held by one partition.
 #[derive(Debug)]
 pub struct FetchWaker {
     fetch: Arc<Inner>,
-    /// How many bytes more the answer may carry of this partition.
+    /// The remaining bytes that the response may contain from this partition.
     room: usize,
 }
 
@@ -28,11 +29,11 @@ struct Inner {
     woken: Notify,
 }
 
-/// Larger than any fetch waits for, so that it wakes every waiter.
+/// More bytes than any fetch waits for, so counting them always wakes it.
 const EVERYTHING: i64 = i64::MAX / 2;
 
 impl DelayedFetch {
-    /// A waiter for `bytes` bytes of all partitions together.
+    /// Creates a waiter for `bytes` in total over all partitions.
     pub fn new(bytes: usize) -> DelayedFetch {
         DelayedFetch(Arc::new(Inner {
             bytes_missing: AtomicI64::new(count(bytes)),
@@ -40,7 +41,7 @@ impl DelayedFetch {
         }))
     }
 
-    /// The end of a partition.
+    /// Creates the waker for one partition.
     pub fn waker(&self) -> FetchWaker {
         FetchWaker {
             fetch: Arc::clone(&self.0),
@@ -48,7 +49,7 @@ impl DelayedFetch {
         }
     }
 
-    /// Waits until enough came. Returns at once when it has already.
+    /// Waits until enough bytes are available, or a partition has changed.
     pub async fn woken(&self) {
         self.0.woken.notified().await;
     }
@@ -61,32 +62,33 @@ impl Drop for DelayedFetch {
 }
 
 impl FetchWaker {
-    /// What the partition has now, of `bytes_max` that are wanted of it at the most.
+    /// Counts the `available` bytes of the first read, and sets the partition's limit to
+    /// `bytes_max`.
     pub fn begin(&mut self, available: usize, bytes_max: usize) {
-        // The first batch comes whole, however little is wanted.
+        // The first batch is returned whole, however small the limit is.
         let room_min = usize::from(available == 0);
         self.room = bytes_max.saturating_sub(available).max(room_min);
-        self.lessen(count(available));
+        self.subtract(count(available));
     }
 
-    /// Bytes became readable in the partition.
+    /// Counts bytes that became readable.
     pub fn add_bytes(&mut self, bytes: usize) {
         let counted = bytes.min(self.room);
         self.room -= counted;
-        self.lessen(count(counted));
+        self.subtract(count(counted));
     }
 
-    /// Something else happened that the fetch must see: a new leader, a deleted topic.
+    /// Wakes the fetch unconditionally, for example after a leader change or a topic deletion.
     pub fn wake(&self) {
-        self.lessen(EVERYTHING);
+        self.subtract(EVERYTHING);
     }
 
-    /// Whether nobody waits on this any more, so that a partition may forget it.
+    /// Whether the fetch is no longer waiting, so that the waker can be discarded.
     pub fn is_over(&self) -> bool {
         self.fetch.bytes_missing.load(Ordering::Acquire) <= 0
     }
 
-    fn lessen(&self, bytes: i64) {
+    fn subtract(&self, bytes: i64) {
         let before = self.fetch.bytes_missing.fetch_sub(bytes, Ordering::AcqRel);
         if before > 0 && before <= bytes {
             self.fetch.woken.notify_one();
@@ -105,7 +107,8 @@ mod tests {
     #[tokio::test]
     async fn it_wakes_once_the_bytes_of_all_partitions_together_suffice() {
         let waiter = DelayedFetch::new(100);
-        let (mut one, mut other) = (waiter.waker(), waiter.waker());
+        let mut one = waiter.waker();
+        let mut other = waiter.waker();
         one.begin(20, 1 << 20);
         other.begin(0, 1 << 20);
         one.add_bytes(40);
@@ -116,9 +119,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_partition_counts_only_what_its_answer_may_carry() {
+    async fn a_partition_counts_at_most_its_byte_limit() {
         let waiter = DelayedFetch::new(100);
-        let (mut full, mut empty) = (waiter.waker(), waiter.waker());
+        let mut full = waiter.waker();
+        let mut empty = waiter.waker();
         full.begin(50, 60);
         empty.begin(0, 60);
         for _ in 0..1000 {
@@ -130,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_batch_wakes_who_wants_no_bytes_because_the_first_comes_whole() {
+    async fn a_batch_wakes_a_fetch_with_a_zero_byte_limit() {
         let waiter = DelayedFetch::new(1);
         let mut waker = waiter.waker();
         waker.begin(0, 0);
@@ -139,14 +143,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_wakes_however_few_bytes_came() {
+    async fn an_explicit_wake_ignores_the_byte_count() {
         let waiter = DelayedFetch::new(1 << 30);
         waiter.waker().wake();
         waiter.woken().await;
     }
 
     #[test]
-    fn a_fetch_that_is_gone_is_over_for_its_partitions() {
+    fn dropping_a_fetch_completes_its_wakers() {
         let waiter = DelayedFetch::new(10);
         let waker = waiter.waker();
         drop(waiter);

@@ -1,21 +1,21 @@
-//! The fetches that wait in one partition, and what wakes each of them.
+//! The delayed fetches of one partition, and the conditions that wake them.
 //!
-//! Owned by the partition's actor, which tells it of every append, commit and change. Invariant: a
-//! fetch is woken whenever asking again may give it enough; whether it does, who asked decides.
+//! The partition actor reports every append, commit and metadata change. Invariant: a fetch is
+//! woken whenever a new read may satisfy it. The fetch handler checks whether it does.
 
 use super::delayed_fetch::FetchWaker;
 use milena_replication::Reader;
 use milena_wire::model::Offset;
 
-/// Where something ends, and the segment in which what comes next will be read.
+/// A read bound, and the segment that contains it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct End {
     pub(super) offset: Offset,
-    /// The offset in its name.
+    /// The base offset of the segment.
     pub(super) segment: Offset,
 }
 
-/// Up to where a partition may be read at one moment.
+/// The log end offset, high watermark and last stable offset at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ends {
     pub(super) log: End,
@@ -32,8 +32,8 @@ impl Ends {
         }
     }
 
-    /// Whether a transaction keeps this reader behind what is committed.
-    fn hold_back(&self, reader: Reader) -> bool {
+    /// Whether an open transaction keeps this reader below the high watermark.
+    fn blocks(&self, reader: Reader) -> bool {
         matches!(reader, Reader::CommittedConsumer) && self.stable.offset < self.committed.offset
     }
 }
@@ -42,26 +42,25 @@ impl Ends {
 struct WaitingFetch {
     reader: Reader,
     waker: FetchWaker,
-    /// Up to where it has been told of everything.
+    /// The bounds up to which the waker has been updated.
     seen: Ends,
 }
 
-/// See the module.
+/// The fetches that wait for more records in one partition.
 #[derive(Debug, Default)]
 pub(super) struct DelayedFetches(Vec<WaitingFetch>);
 
 impl DelayedFetches {
-    /// Whether nobody waits.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// A fetch that found too little when the partition ended there, or later.
+    /// Adds a fetch that found too little. `seen` are the bounds from just before its read.
     pub(super) fn push(&mut self, reader: Reader, waker: FetchWaker, seen: Ends) {
         if self.0.len() == self.0.capacity() {
-            // Only before the list would grow: thousands may wait here, and come again twice a
-            // second.
-            self.forget_over();
+            // Prune only when the vector would grow: thousands of fetches may wait here, each
+            // renewed twice a second.
+            self.prune_completed();
         }
         self.0.push(WaitingFetch {
             reader,
@@ -70,7 +69,7 @@ impl DelayedFetches {
         });
     }
 
-    /// Some end moved, by at most so many bytes.
+    /// Updates the wakers after a bound has advanced by at most `bytes`.
     pub(super) fn advance(&mut self, bytes: usize, now: Ends) {
         for WaitingFetch {
             reader,
@@ -78,29 +77,30 @@ impl DelayedFetches {
             seen,
         } in &mut self.0
         {
-            let (before, after) = (seen.of(*reader), now.of(*reader));
-            let was_held_back = seen.hold_back(*reader);
+            let before = seen.of(*reader);
+            let after = now.of(*reader);
+            let was_held_back = seen.blocks(*reader);
             *seen = now;
             if before == after {
                 continue;
             }
-            // Nothing is added any more to what was found in the segment before; and how many bytes
-            // the end of a transaction sets free is not known here.
-            if before.segment != after.segment || was_held_back || now.hold_back(*reader) {
+            // A read covers one segment, so it cannot grow once the bound is in the next. And the
+            // number of bytes that the end of a transaction releases is not known here.
+            if before.segment != after.segment || was_held_back || now.blocks(*reader) {
                 waker.wake();
             } else {
                 waker.add_bytes(bytes);
             }
         }
-        self.forget_over();
+        self.prune_completed();
     }
 
-    /// Something happened that everybody must see: a new leader, a deleted topic.
+    /// Wakes all fetches, for example after a leader change or a topic deletion.
     pub(super) fn wake_all(&mut self) {
         self.0.drain(..).for_each(|fetch| fetch.waker.wake());
     }
 
-    fn forget_over(&mut self) {
+    fn prune_completed(&mut self) {
         self.0.retain(|fetch| !fetch.waker.is_over());
     }
 }
@@ -124,7 +124,7 @@ mod tests {
         }
     }
 
-    /// A partition with one reader who waits for `bytes`.
+    /// Returns the delayed fetches of a partition in which one reader waits for `bytes`.
     fn waiting(reader: Reader, bytes: usize, seen: Ends) -> (DelayedFetches, DelayedFetch) {
         let mut fetches = DelayedFetches::default();
         let waiter = DelayedFetch::new(bytes);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_more_is_woken_when_what_is_readable_reaches_the_next_segment() {
+    fn a_fetch_is_woken_when_its_bound_reaches_the_next_segment() {
         let (mut fetches, _waiter) = waiting(Reader::Consumer, 1 << 20, ends(98, 98, 98));
         fetches.advance(10, ends(101, 98, 98));
         fetches.advance(10, ends(101, 99, 99));
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_of_committed_data_is_left_alone_until_the_transaction_ends() {
+    fn a_read_committed_fetch_sleeps_until_the_transaction_ends() {
         let reader = Reader::CommittedConsumer;
         let (mut fetches, _waiter) = waiting(reader, 1 << 20, ends(5, 5, 5));
         for end in 6..20 {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_went_away_are_forgotten_though_nothing_happens() {
+    fn dropped_fetches_are_pruned_on_an_idle_partition() {
         let mut fetches = DelayedFetches::default();
         let stays = DelayedFetch::new(1);
         fetches.push(Reader::Consumer, stays.waker(), ends(5, 5, 5));

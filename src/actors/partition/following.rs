@@ -1,8 +1,8 @@
-//! A partition that copies from its leader.
+//! The follower side of the partition actor.
 //!
-//! Whoever fetches from the leader hands over its answers; the log takes them, and is cut back where
-//! both have another history. Invariant: an answer says where the log ends only when all before that
-//! is as safe as the topic's flush policy demands, because the next fetch tells the leader so.
+//! The replica fetcher passes in the leader's responses, and the log appends or truncates.
+//! Invariant: a reply reports a log end offset only after the records before it satisfy the topic's
+//! flush policy, because the next fetch acknowledges that offset to the leader.
 
 use actix::prelude::*;
 
@@ -17,20 +17,19 @@ use milena_replication::fetcher::Position;
 use milena_storage::AppendError;
 use milena_wire::model::Offset;
 
-/// Answers that wait for the disk, in order.
+/// Replies to the fetcher that wait for a flush, in offset order.
 #[derive(Default)]
-pub(super) struct Unanswered(Vec<(Offset, Slot<FollowerReply>)>);
+pub(super) struct PendingReplies(Vec<(Offset, Slot<FollowerReply>)>);
 
-impl Unanswered {
-    /// Nobody will know.
+impl PendingReplies {
+    /// Drops the replies, which the fetcher sees as failures.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// The next one whose batches are stored as safely as is demanded.
+    /// Removes the first reply if its batches are stored.
     fn next(&mut self, stored_end: Offset) -> Option<(Offset, Slot<FollowerReply>)> {
-        let first = self.0.first();
-        let is_stored = first.is_some_and(|(end, _)| *end <= stored_end);
+        let is_stored = self.0.first().is_some_and(|(end, _)| *end <= stored_end);
         is_stored.then(|| self.0.remove(0))
     }
 }
@@ -69,7 +68,7 @@ impl Handler<Replicate> for PartitionActor {
             replicate.log_start_offset,
             &mut self.effects,
         );
-        self.carry_out(ctx);
+        self.apply_effects(ctx);
         self.log.do_send(replicate);
     }
 }
@@ -83,7 +82,7 @@ impl Handler<Truncate> for PartitionActor {
 }
 
 impl PartitionActor {
-    /// The log took what the leader sent.
+    /// Handles the log's report that it has appended the leader's batches.
     pub(super) fn replicated(&mut self, replicated: Replicated, ctx: &mut Context<Self>) {
         let Replicated {
             start,
@@ -99,11 +98,11 @@ impl PartitionActor {
         self.bytes_uncommitted = self.bytes_uncommitted.saturating_add(bytes);
         self.partition
             .handle_appended(start, end, flush_owed, None, &mut self.effects);
-        self.unanswered.0.push((end, slot));
-        self.carry_out(ctx);
+        self.pending_replies.0.push((end, slot));
+        self.apply_effects(ctx);
     }
 
-    /// The log was cut back, and ends there.
+    /// Handles the log's report that it was truncated to `end`.
     pub(super) fn truncated(
         &mut self,
         end: Offset,
@@ -120,14 +119,15 @@ impl PartitionActor {
             probe::report(Event::TruncatedCommitted((self.key.0, &self.name), end));
         }
         self.partition.handle_truncated(end);
-        self.show_committed();
-        self.unanswered.clear();
+        self.publish_offsets();
+        self.pending_replies.clear();
         if let Some(dir) = self.dirs.directory_of(&self.name) {
             dir.logs.note_cut(&self.name, end);
         }
-        // Else a recovery would believe what the leader sends now without looking at it.
-        self.answer_checkpointed(self.position(end), slot);
-        self.carry_out(ctx);
+        // Checkpoint the lowered recovery point first, or recovery would skip the records appended
+        // next.
+        self.reply_after_checkpoint(self.position(end), slot);
+        self.apply_effects(ctx);
     }
 
     /// Notifies the fetcher of a new log start offset, once the checkpoints contain it: the leader
@@ -143,11 +143,11 @@ impl PartitionActor {
                 fetcher.do_send(LogStartMoved(key));
             }
         });
-        self.answer_checkpointed(self.position(self.partition.log_end_offset()), notify);
+        self.reply_after_checkpoint(self.position(self.partition.log_end_offset()), notify);
     }
 
-    /// Answers when the checkpoints have the bounds of the log.
-    fn answer_checkpointed(&mut self, position: Position, slot: Slot<FollowerReply>) {
+    /// Replies once the log's start offset and recovery point are checkpointed.
+    fn reply_after_checkpoint(&mut self, position: Position, slot: Slot<FollowerReply>) {
         self.checkpointed_start = position.log_start;
         let dir = self.dirs.directory_of(&self.name);
         actix_rt::spawn(async move {
@@ -160,20 +160,24 @@ impl PartitionActor {
         });
     }
 
-    /// Answers those whose batches are stored as safely as is demanded.
-    pub(super) fn answer_replicated(&mut self) {
-        while let Some((end, slot)) = self.unanswered.next(self.partition.stored_end_offset()) {
+    /// Sends the replies whose batches satisfy the flush policy.
+    pub(super) fn send_stored_replies(&mut self) {
+        while let Some((end, slot)) = self
+            .pending_replies
+            .next(self.partition.stored_end_offset())
+        {
             match self.position(end) {
-                // The leader answers DeleteRecords when it hears this; what was deleted must not come back with a start.
+                // The leader completes DeleteRecords on this offset, so the deleted records must
+                // not reappear after a restart.
                 moved if moved.log_start > self.checkpointed_start => {
-                    self.answer_checkpointed(moved, slot)
+                    self.reply_after_checkpoint(moved, slot)
                 }
                 position => slot.answer(Ok(position)),
             }
         }
     }
 
-    /// Where the log of a follower stands that ends there.
+    /// Returns the follower's position for the log end offset `end`.
     fn position(&self, end: Offset) -> Position {
         Position {
             log_start: self.reader.log_start_offset(),
@@ -183,7 +187,7 @@ impl PartitionActor {
         }
     }
 
-    /// The leader's log begins there now.
+    /// Advances the log start offset to follow the leader's.
     pub(super) fn follow_log_start(&self, before: Offset) {
         self.log.do_send(MoveLogStart {
             before,

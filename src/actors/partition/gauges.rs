@@ -1,7 +1,7 @@
-//! What a partition and its log show without being asked: read by checkpoints, the cleaner and
-//! metrics.
+//! The offsets that a partition and its log publish through atomics, for checkpoints, the cleaner
+//! and metrics.
 //!
-//! Invariant: each number has one writer, but for those of the topic.
+//! Invariant: each offset has a single writer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use milena_telemetry::topic_metrics::TopicCounters;
 use milena_wire::model::Offset;
 
-/// See the module.
+/// The published offsets of one partition, and the counters of its topic.
 #[derive(Debug, Default)]
 pub struct PartitionGauges {
     high_watermark: AtomicI64,
@@ -19,7 +19,6 @@ pub struct PartitionGauges {
 }
 
 impl PartitionGauges {
-    /// Those of a partition whose topic is counted here.
     pub fn new(topic: Arc<TopicCounters>) -> PartitionGauges {
         PartitionGauges {
             topic,
@@ -27,32 +26,30 @@ impl PartitionGauges {
         }
     }
 
-    /// What is counted of the topic, by all its partitions together.
+    /// The counters that all partitions of the topic share.
     pub fn topic(&self) -> &Arc<TopicCounters> {
         &self.topic
     }
 
-    /// Up to where records are committed.
     pub fn high_watermark(&self) -> Offset {
         Offset(self.high_watermark.load(Ordering::Acquire))
     }
 
-    /// Up to where the log is on the disk.
+    /// The offset up to which the log is flushed.
     pub fn recovery_point(&self) -> Offset {
         Offset(self.recovery_point.load(Ordering::Acquire))
     }
 
-    /// Written by the log's actor alone.
+    /// Called only by the log actor.
     pub fn set_recovery_point(&self, offset: Offset) {
         self.recovery_point.store(offset.0, Ordering::Release);
     }
 
-    /// Up to where no transaction is open.
     pub fn last_stable_offset(&self) -> Offset {
         Offset(self.last_stable_offset.load(Ordering::Acquire))
     }
 
-    /// Written by the partition's own actor alone.
+    /// Called only by the partition actor.
     pub fn set_committed(&self, high_watermark: Offset, last_stable_offset: Offset) {
         self.high_watermark
             .store(high_watermark.0, Ordering::Release);

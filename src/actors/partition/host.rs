@@ -1,8 +1,8 @@
-//! The partitions of one arbiter: `api` sends one message per arbiter, the host hands out the parts.
+//! The actor that owns the partitions of one arbiter, and the router in front of all hosts.
 //!
-//! How it follows the metadata stands in [`following`], what is asked of partitions that are not here
-//! in [`questions`]. Invariant: a question about a partition that is offline or deleted is dropped,
-//! and its slot tells the asker so.
+//! A request handler sends one message per host, and the host forwards each part to its partition.
+//! The submodules apply metadata changes and route requests. Invariant: a request for an offline or
+//! deleted partition is dropped, which its reply slot reports to the caller.
 
 mod following;
 mod gauges;
@@ -17,10 +17,10 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 
-use self::following::ToCome;
+use self::following::PendingPartition;
 use self::gauges::HostGauges;
 use self::questions::{AwaitOpen, Question, ToPartitions};
-use self::replica_gauges::{Counted, ReplicaGauges};
+use self::replica_gauges::{ReplicaGauges, ReplicaState};
 use super::PartitionActor;
 use super::closing::close_all;
 use super::leader_lease::LeaderLease;
@@ -32,46 +32,45 @@ use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_wire::model::DirectoryId;
 
-/// See the module.
+/// Opens, updates and closes the partitions of one arbiter, and forwards requests to them.
 pub struct PartitionHost {
     partitions: HashMap<PartitionKey, HostedPartition>,
-    /// Those whose logs are being opened, or wait for that.
-    to_come: HashMap<PartitionKey, ToCome>,
-    /// How many runs of deletions are under way.
+    /// The partitions whose logs are being opened.
+    pending: HashMap<PartitionKey, PendingPartition>,
+    /// The number of deletion batches in progress.
     deletions: usize,
     opening: Opening,
     share: Share,
-    /// The newest metadata that it was told.
+    /// The newest image that this host has received.
     image: Arc<Image>,
-    /// Set by a clean stop, which closes what is still being opened as soon as it is.
+    /// Set during a clean shutdown. Logs that finish opening are then closed immediately.
     closing: Option<Closing>,
     gauges: HostGauges,
     replicas: ReplicaGauges,
 }
 
-/// A clean stop.
+/// The state of a clean shutdown.
 struct Closing {
-    /// Takes partitions whose logs were being opened; dropped when there are no more.
+    /// Receives the partitions that finish opening. Dropped when none is left.
     late: Option<mpsc::UnboundedSender<HostedPartition>>,
 }
 
-/// Which partitions a host has: those whose key falls on `index` of `count`.
+/// The partitions of one host: those whose key hashes to `index` modulo `count`.
 #[derive(Debug, Clone, Copy)]
 pub struct Share {
-    /// The host's number.
     pub index: usize,
-    /// How many hosts there are.
+    /// The number of hosts.
     pub count: usize,
 }
 
 impl Share {
-    /// The number of the host that has this partition.
+    /// Returns the index of the host that owns a partition.
     pub fn owner(key: &PartitionKey, count: usize) -> usize {
         let (topic, partition) = key;
         let spread = topic.0.iter().fold(0usize, |sum, byte| {
             sum.wrapping_mul(31) + usize::from(*byte)
         });
-        // Neighbouring partitions of a topic go to different hosts, so that one topic uses them all.
+        // Consecutive partitions go to different hosts, so that a single topic uses all of them.
         spread.wrapping_add(usize::try_from(*partition).unwrap_or(0)) % count.max(1)
     }
 
@@ -81,11 +80,11 @@ impl Share {
 }
 
 impl PartitionHost {
-    /// A host with nobody in it yet.
+    /// Creates a host without partitions.
     pub fn new(opening: Opening, share: Share) -> PartitionHost {
         PartitionHost {
             partitions: HashMap::new(),
-            to_come: HashMap::new(),
+            pending: HashMap::new(),
             deletions: 0,
             gauges: HostGauges::new(&opening.metrics),
             replicas: ReplicaGauges::new(&opening.metrics.replication),
@@ -96,24 +95,27 @@ impl PartitionHost {
         }
     }
 
-    fn leave_directory(&mut self, id: DirectoryId) {
-        let gone = self.partitions.iter();
-        let gone = gone.filter(|(_, hosted)| hosted.dir().device.id() == id);
-        let mut gone: Vec<_> = gone.map(|(key, _)| *key).collect();
+    fn remove_failed_directory(&mut self, id: DirectoryId) {
+        let mut gone: Vec<_> = self
+            .partitions
+            .iter()
+            .filter(|(_, hosted)| hosted.dir().device.id() == id)
+            .map(|(key, _)| *key)
+            .collect();
         gone.sort_unstable();
         for mut hosted in gone.iter().filter_map(|key| self.partitions.remove(key)) {
             self.replicas
-                .change(&mut hosted.counted, Counted::default());
-            hosted.leave_failed();
+                .change(&mut hosted.counted, ReplicaState::default());
+            hosted.abandon();
         }
-        self.gauges.lost(gone);
-        self.gauges.show(self.partitions.len());
+        self.gauges.add_offline(gone);
+        self.gauges.publish(self.partitions.len());
     }
 
-    /// A clean stop ends when nothing is being opened or deleted any more.
-    fn go_on_closing(&mut self) {
+    /// Lets a clean shutdown finish once no log is being opened or deleted.
+    fn maybe_finish_closing(&mut self) {
         if let Some(closing) = &mut self.closing
-            && self.to_come.is_empty()
+            && self.pending.is_empty()
             && self.deletions == 0
         {
             closing.late = None;
@@ -125,8 +127,8 @@ impl Actor for PartitionHost {
     type Context = Context<Self>;
 }
 
-/// Flush and close every log of this host for a clean stop. Logs that are still being opened are
-/// closed when they are; no other one is opened any more.
+/// Flushes and closes all logs of this host for a clean shutdown. Logs that are being opened are
+/// closed afterwards, and no further log is opened.
 #[derive(Message)]
 #[rtype(result = "Result<(), StorageError>")]
 pub struct CloseAll;
@@ -135,15 +137,15 @@ impl Handler<CloseAll> for PartitionHost {
     type Result = ResponseFuture<Result<(), StorageError>>;
 
     fn handle(&mut self, _: CloseAll, _: &mut Context<Self>) -> Self::Result {
-        let (late, mut to_come) = mpsc::unbounded_channel();
+        let (late, mut pending) = mpsc::unbounded_channel();
         self.closing = Some(Closing { late: Some(late) });
-        self.go_on_closing();
+        self.maybe_finish_closing();
         let mut partitions: Vec<_> = self.partitions.drain().collect();
         partitions.sort_unstable_by_key(|(key, _)| *key);
         let partitions = partitions.into_iter().map(|(_, hosted)| hosted).collect();
         Box::pin(async move {
             let mut closed = close_all(partitions).await;
-            while let Some(hosted) = to_come.recv().await {
+            while let Some(hosted) = pending.recv().await {
                 closed = closed.and(close_all(vec![hosted]).await);
             }
             closed
@@ -151,16 +153,16 @@ impl Handler<CloseAll> for PartitionHost {
     }
 }
 
-/// A log directory has failed: its partitions are not here any more.
+/// Takes the partitions of a failed log directory offline.
 impl Handler<DirectoryFailed> for PartitionHost {
     type Result = ();
 
     fn handle(&mut self, DirectoryFailed(id): DirectoryFailed, _: &mut Context<Self>) {
-        self.leave_directory(id);
+        self.remove_failed_directory(id);
     }
 }
 
-/// All hosts: sends each its part of a request.
+/// Splits a request by host and sends each host its part.
 #[derive(Clone)]
 pub struct PartitionRouter {
     hosts: Arc<[Addr<PartitionHost>]>,
@@ -169,8 +171,8 @@ pub struct PartitionRouter {
 }
 
 impl PartitionRouter {
-    /// A router over the hosts, in the order of their shares, and the metadata that they were told
-    /// last.
+    /// Creates a router over `hosts`, ordered by share index, and the newest image that they have
+    /// received.
     pub fn new(hosts: Vec<Addr<PartitionHost>>, told: Arc<ArcSwap<Image>>) -> PartitionRouter {
         PartitionRouter {
             hosts: hosts.into(),
@@ -179,7 +181,7 @@ impl PartitionRouter {
         }
     }
 
-    /// Makes the router refuse client requests for the partitions that `lease` suspends.
+    /// Makes the router reject client requests for the partitions that `lease` suspends.
     pub fn with_lease(self, lease: LeaderLease) -> PartitionRouter {
         let lease = Arc::new(lease);
         PartitionRouter { lease, ..self }
@@ -190,10 +192,11 @@ impl PartitionRouter {
         &self.lease
     }
 
-    /// The newest metadata there is: `published`, or what the hosts are acting on before that is
-    /// published. Who asked a partition that did not answer learns from it whether it is deleted.
+    /// Returns the newer of `published` and the image that the hosts are already applying. A
+    /// handler whose request was dropped uses it to find out whether the partition was deleted.
     pub fn newest(&self, published: &ArcSwap<Image>) -> Arc<Image> {
-        let (published, told) = (published.load_full(), self.told.load());
+        let published = published.load_full();
+        let told = self.told.load();
         if told.version > published.version {
             Arc::clone(&told)
         } else {
@@ -201,8 +204,8 @@ impl PartitionRouter {
         }
     }
 
-    /// Sends questions, one message per host. Order is kept per partition.
-    pub fn send<M>(&self, mut questions: Vec<(PartitionKey, M)>)
+    /// Sends requests with one message per host. Order is preserved per partition.
+    pub fn send<M>(&self, mut requests: Vec<(PartitionKey, M)>)
     where
         M: Question,
         PartitionActor: Handler<M>,
@@ -210,19 +213,20 @@ impl PartitionRouter {
     {
         if self.lease.is_expired() {
             let image = self.told.load();
-            let suspended = questions.extract_if(.., |(key, question)| {
-                question.needs_lease() && self.lease.suspends_key(&image, key)
-            });
-            suspended.for_each(|(_, question)| question.refuse());
+            requests
+                .extract_if(.., |(key, request)| {
+                    request.needs_lease() && self.lease.suspends_key(&image, key)
+                })
+                .for_each(|(_, request)| request.refuse());
         }
         let count = self.hosts.len();
         if let [only] = &*self.hosts {
-            return only.do_send(ToPartitions(questions));
+            return only.do_send(ToPartitions(requests));
         }
         let mut parts: Vec<Vec<(PartitionKey, M)>> = (0..count).map(|_| Vec::new()).collect();
-        for (key, question) in questions {
+        for (key, request) in requests {
             if let Some(part) = parts.get_mut(Share::owner(&key, count)) {
-                part.push((key, question));
+                part.push((key, request));
             }
         }
         for (host, part) in self.hosts.iter().zip(parts) {
@@ -232,7 +236,7 @@ impl PartitionRouter {
         }
     }
 
-    /// Returns when a partition is open, if it is being opened or is about to be.
+    /// Returns a future that completes when the partition is no longer being opened.
     pub fn opened(&self, key: PartitionKey) -> impl Future<Output = ()> + use<> {
         let (until, opened) = unfinished();
         if let Some(host) = self.hosts.get(Share::owner(&key, self.hosts.len())) {
@@ -241,7 +245,6 @@ impl PartitionRouter {
         opened.wait()
     }
 
-    /// Every host.
     pub fn hosts(&self) -> &[Addr<PartitionHost>] {
         &self.hosts
     }

@@ -1,8 +1,8 @@
-//! Asking the controller for other replicas in sync (Kafka's `AlterPartitionManager`).
+//! Sends ISR change requests to the controller (Kafka's `AlterPartitionManager`, KIP-497).
 //!
-//! Leaders send what they want; one request is under way at a time, with all that came meanwhile, and
-//! it is made again until it is answered. What the controller changes comes back with the metadata;
-//! a leader is told only of a change that is surely not in force. Source: KIP-497.
+//! One request is in flight at a time. It batches the pending changes and is retried until the
+//! controller responds. An accepted change reaches the partition through the metadata; the
+//! partition is notified directly only of a change that has definitely not taken effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,21 +20,20 @@ use milena_metadata::controller::{IsrChange, Reply, Request};
 use milena_metadata::{Image, Refusal};
 use milena_wire::model::BrokerId;
 
-/// After so long a request that was not answered is made again.
+/// The delay before a failed request is retried.
 const RETRY: Duration = Duration::from_millis(50);
-/// How many partitions one request tells of.
 const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
-/// A leader wants other replicas in sync.
+/// A partition's ISR change, with the address for its rejection.
 pub struct AlterIsr {
     change: IsrChange,
     leader: Recipient<IsrRefused>,
 }
 
-/// Where leaders send what they want.
+/// The channel on which partitions submit ISR changes.
 pub type IsrChanges = mpsc::UnboundedSender<AlterIsr>;
 
-/// The change asked for at this partition epoch is not in force, and will not be.
+/// The change requested at this partition epoch was rejected and will never take effect.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct IsrRefused {
@@ -42,7 +41,7 @@ pub struct IsrRefused {
 }
 
 impl AlterIsr {
-    /// What a partition's machine wants.
+    /// Converts the change that a partition's state machine has proposed.
     pub(super) fn new(
         (topic_id, partition): PartitionKey,
         change: milena_replication::IsrChange,
@@ -63,64 +62,68 @@ impl Handler<IsrRefused> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, refused: IsrRefused, ctx: &mut Context<Self>) {
-        let (epoch, now) = (refused.partition_epoch, self.clock.now());
+        let epoch = refused.partition_epoch;
+        let now = self.clock.now();
         self.partition
             .handle_isr_refused(epoch, now, &mut self.effects);
-        self.carry_out(ctx);
+        self.apply_effects(ctx);
     }
 }
 
-/// Asks for the changes of a broker's leaders for as long as there are any leaders. `told` is the
-/// metadata, which knows the broker's epoch.
+/// Sends a broker's ISR changes to the controller until the channel closes. The broker epoch is
+/// read from the metadata image.
 pub async fn ask_controller(
     broker: BrokerId,
-    told: Arc<ArcSwap<Image>>,
+    image: Arc<ArcSwap<Image>>,
     controller: WeakRecipient<AskController>,
-    mut wanted: mpsc::UnboundedReceiver<AlterIsr>,
+    mut submitted: mpsc::UnboundedReceiver<AlterIsr>,
 ) {
-    let mut asked = Vec::new();
+    let mut pending = Vec::new();
     loop {
-        if asked.is_empty() {
-            let Some(first) = wanted.recv().await else {
+        if pending.is_empty() {
+            let Some(first) = submitted.recv().await else {
                 return;
             };
-            asked.push(first);
+            pending.push(first);
         }
-        while asked.len() < PARTITIONS_PER_REQUEST_MAX
-            && let Ok(more) = wanted.try_recv()
+        while pending.len() < PARTITIONS_PER_REQUEST_MAX
+            && let Ok(more) = submitted.try_recv()
         {
-            asked.push(more);
+            pending.push(more);
         }
-        let registered = told.load().brokers.get(&broker).cloned();
+        let registered = image.load().brokers.get(&broker).cloned();
         let request = Request::AlterPartition {
             broker,
             broker_epoch: registered.map_or(-1, |registered| registered.broker_epoch),
-            partitions: asked.iter().map(|asked| asked.change.clone()).collect(),
+            partitions: pending
+                .iter()
+                .map(|pending| pending.change.clone())
+                .collect(),
         };
         probe::stall(Point::IsrChangeRequested).await;
         let Some(controller) = controller.upgrade() else {
             return;
         };
         let reply = controller.send(AskController(request)).await;
-        if let Ok(Ok(Reply::AlterPartition(Ok(answers)))) = reply {
-            let mut answers = answers.into_iter();
-            asked.retain(|asked| is_undecided(asked, answers.next().and_then(Result::err)));
+        if let Ok(Ok(Reply::AlterPartition(Ok(results)))) = reply {
+            let mut results = results.into_iter();
+            pending.retain(|pending| must_retry(pending, results.next().and_then(Result::err)));
         }
-        if !asked.is_empty() {
+        if !pending.is_empty() {
             tokio::time::sleep(RETRY).await;
         }
     }
 }
 
-/// Whether the controller is to be asked once more. With every other refusal it knows something newer,
-/// which the metadata brings.
-fn is_undecided(asked: &AlterIsr, refusal: Option<Refusal>) -> bool {
+/// Whether a change must be retried. Notifies the partition of a definite rejection. Any other
+/// error means that the controller has newer state, which arrives with the metadata.
+fn must_retry(pending: &AlterIsr, refusal: Option<Refusal>) -> bool {
     match refusal {
-        // It has not heard yet of what the leader knows.
+        // The controller is behind the leader's metadata.
         Some(Refusal::NotController(_)) => return true,
         Some(Refusal::IneligibleReplica(_) | Refusal::InvalidRequest(_)) => {
-            let partition_epoch = asked.change.partition_epoch;
-            asked.leader.do_send(IsrRefused { partition_epoch });
+            let partition_epoch = pending.change.partition_epoch;
+            pending.leader.do_send(IsrRefused { partition_epoch });
         }
         _ => {}
     }

@@ -1,10 +1,12 @@
-//! Decides whether a broker that has lost the controller may still act as the leader of a partition.
+//! Decides whether a broker that has lost the controller may still act as the leader of a
+//! partition.
 //!
-//! Heartbeat responses renew the lease for one session timeout. After that the controller may have fenced the broker
-//! and elected other leaders. A follower that still fetches from this broker has not been elected, so leadership is
-//! suspended only for partitions with an electable replica that has stopped fetching. It resumes by itself when the
-//! controller or that replica is back. Records written with `acks=all` are safe without the lease; it limits the loss
-//! of those written with `acks=1` and moves clients to the new leader.
+//! Heartbeat responses renew the lease for one session timeout. After that the controller may have
+//! fenced the broker and elected other leaders. A follower that still fetches from this broker has
+//! not been elected, so leadership is suspended only for partitions with an electable replica that
+//! has stopped fetching. It resumes by itself when the controller or that replica is back. Records
+//! written with `acks=all` are safe without the lease; it limits the loss of those written with
+//! `acks=1` and moves clients to the new leader.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,7 +38,8 @@ impl Default for LeaderLease {
 }
 
 impl LeaderLease {
-    /// Creates the lease of `broker`. A follower counts as silent after `fetch_timeout` without a fetch.
+    /// Creates the lease of `broker`. A follower counts as silent after `fetch_timeout` without a
+    /// fetch.
     pub fn new(broker: BrokerId, clock: Clock, fetch_timeout: Duration) -> LeaderLease {
         LeaderLease {
             broker,
@@ -66,7 +69,8 @@ impl LeaderLease {
         }
     }
 
-    /// Whether the metadata names this broker as the leader of a partition that another broker may lead by now.
+    /// Whether the metadata names this broker as the leader of a partition that another broker may
+    /// lead by now.
     pub fn suspends(&self, partition: &PartitionImage) -> bool {
         if partition.leader != self.broker || !self.is_expired() {
             return false;
@@ -74,8 +78,9 @@ impl LeaderLease {
         let now = self.clock.now();
         let last_fetches = self.last_fetches();
         let is_silent = |replica: &BrokerId| {
-            let last_fetch = last_fetches.get(replica);
-            last_fetch.is_none_or(|at| now.since(*at) > self.fetch_timeout)
+            last_fetches
+                .get(replica)
+                .is_none_or(|at| now.since(*at) > self.fetch_timeout)
         };
         partition
             .isr

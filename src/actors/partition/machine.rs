@@ -1,13 +1,11 @@
-//! The machine of a partition, made of what its log says when it is opened.
-//!
-//! Used by `partition/opening` alone.
+//! Builds a partition's state machine from its freshly opened log.
 
 use crate::log::messages::transactions_of;
 use milena_replication::{Assignment, Partition, PartitionConfig};
 use milena_storage::Log;
 use milena_wire::model::{BrokerId, Moment, Offset};
 
-/// A replica on `broker`; `high_watermark` is the one last known.
+/// Returns the state machine of the replica on `broker`. `high_watermark` is the checkpointed one.
 pub(super) fn load(
     log: &mut Log,
     broker: BrokerId,

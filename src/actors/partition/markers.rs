@@ -1,8 +1,8 @@
-//! The end of transactions: the coordinator's decision becomes a control batch of this partition.
+//! Writes transaction markers: the control batches that record a coordinator's commit or abort.
 //!
-//! Invariants: a marker is written by the leader alone and answered when it is committed, so that a
-//! coordinator that has all answers may call the transaction complete; one of a partition of
-//! `__consumer_offsets` goes through the groups of that partition, in order with what they write.
+//! Invariants: only the leader writes a marker, and it replies after the marker is committed, so a
+//! coordinator that has all replies may complete the transaction. A marker for `__consumer_offsets`
+//! goes through that partition's group coordinator, in order with its other writes.
 
 use actix::prelude::*;
 
@@ -14,11 +14,11 @@ use milena_replication::{Acks, AppendRefusal};
 use milena_wire::model::{CONSUMER_OFFSETS, Timestamp};
 use milena_wire::record::{EndTransactionMarker, Scratch, ValidBatch};
 
-/// From this transaction version on a producer's epoch is raised with each end of a transaction.
+/// The first transaction version that bumps the producer epoch at the end of each transaction.
 const FIRST_TO_RAISE_EPOCHS: i8 = 2;
 
 impl Marker {
-    /// Whether its epoch lies above that of the transaction's records.
+    /// Whether the marker's producer epoch is higher than that of the transaction's records.
     pub fn is_raised(&self) -> bool {
         self.transaction_version >= FIRST_TO_RAISE_EPOCHS
     }
@@ -53,7 +53,7 @@ impl Handler<HandMarkersTo> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, HandMarkersTo(coordinator): HandMarkersTo, _: &mut Context<Self>) {
-        self.markers_to = Some(coordinator);
+        self.marker_coordinator = Some(coordinator);
     }
 }
 
@@ -76,9 +76,9 @@ impl Handler<WriteMarker> for PartitionActor {
                 slot,
             });
         }
-        match &self.markers_to {
+        match &self.marker_coordinator {
             Some(coordinator) => coordinator.do_send(write),
-            // Its groups are not loaded yet: the transaction's coordinator comes again.
+            // The groups are not loaded yet. The transaction coordinator retries.
             None => write.refuse(),
         }
     }
@@ -107,11 +107,12 @@ impl PartitionActor {
         append: impl FnOnce(ValidBatch) -> Append,
     ) {
         let Some(batch) = marker.batch(self.clock.wall()) else {
-            // Dropped, and asked again: one small record always makes a batch.
+            // One small record always fits into a batch. If not, the dropped request is retried.
             return;
         };
         let append = append(batch);
-        // A marker needs as many replicas in sync as what it commits, also when nobody waits for them.
+        // A marker needs `min.insync.replicas` like the records it commits, even if the caller does
+        // not wait for the commit.
         match self
             .partition
             .handle_append(Acks::All, append.current_epoch)

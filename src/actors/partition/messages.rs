@@ -1,4 +1,5 @@
-//! What a partition can be asked, and what it answers. `api` asks through `partition/host`.
+//! The requests that a partition actor handles, and their replies. Request handlers send them
+//! through the partition router.
 
 use std::sync::Arc;
 
@@ -20,189 +21,176 @@ use milena_wire::model::{
 use milena_wire::protocol::fetch::AbortedTransaction;
 use milena_wire::record::ValidBatch;
 
-/// One partition of one topic, by identity.
+/// A topic id and a partition index.
 pub type PartitionKey = (TopicId, i32);
 
-/// Append one batch that has passed request validation.
+/// Appends one batch that has passed request validation.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Append {
-    /// The batch.
     pub batch: ValidBatch,
-    /// The transaction of a transactional batch, whose coordinator must know of it; none when that was
-    /// seen to already.
+    /// The transaction to verify with its coordinator. `None` if the batch is not transactional or
+    /// is already verified.
     pub transaction: Option<Arc<Transaction>>,
-    /// How many replicas must have it before the answer.
     pub acks: Acks,
-    /// The leader epoch the asker believes in; in another one nothing is stored. For coordinators, whose
-    /// decisions stand on what they read in that epoch.
+    /// The leader epoch that the caller expects; in any other, nothing is stored. Set by
+    /// coordinators, whose decisions rest on the state that they loaded in that epoch.
     pub current_epoch: Option<LeaderEpoch>,
-    /// When a caller who still waits is answered all the same.
+    /// When the write times out.
     pub deadline: Moment,
-    /// Where the answer goes.
     pub slot: Slot<AppendReply>,
 }
 
-/// See [`Append`].
+/// The result of an append.
 pub type AppendReply = Result<AppendAnswer, WriteError>;
 
-/// A batch that is stored as safely as was asked for.
+/// A write that meets its `acks`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendAnswer {
-    /// The offset of its first record; of the original, when it was a duplicate.
+    /// The offset of the first record. For a duplicate, that of the original batch.
     pub base_offset: Offset,
-    /// The time of the append when the topic stamps records itself, else `Timestamp::NONE`.
+    /// The append time if the topic uses `LogAppendTime`, else `Timestamp::NONE`.
     pub log_append_time: Timestamp,
-    /// Where the log starts.
     pub log_start_offset: Offset,
 }
 
-/// Why a batch is not stored, or not known to be.
+/// The reason why a write failed, or why its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// Refused before anything was stored.
+    /// The partition rejected the batch. Nothing was stored.
     #[error(transparent)]
     Refused(#[from] AppendRefusal),
-    /// The log refused it: nothing was stored.
+    /// The log rejected the batch. Nothing was stored.
     #[error(transparent)]
     Log(#[from] AppendError),
-    /// Its transaction does not have the partition: nothing was stored.
+    /// The transaction could not be verified to include the partition. Nothing was stored.
     #[error("Unable to verify the partition has been added to the transaction: {0}")]
     NotInTransaction(TransactionError),
-    /// Stored here, but it did not become as safe as was asked for. Never `Done`.
+    /// The batch was appended locally but did not meet its `acks`. Never [`WriteOutcome::Done`].
     #[error("{0}")]
     Ended(WriteOutcome),
 }
 
-/// End a producer's transaction in the partition. Answered when the marker is committed; one that is
-/// written twice does no harm.
+/// Ends a producer's transaction in the partition, and replies when the marker is committed. A
+/// repeated marker is harmless.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct WriteMarker {
-    /// What it says.
     pub marker: Marker,
-    /// When a caller who still waits is answered all the same.
+    /// When the write times out.
     pub deadline: Moment,
-    /// Where the answer goes.
     pub slot: Slot<AppendReply>,
 }
 
-/// Hand every [`WriteMarker`] to this coordinator from now on, which sees to it in its turn: for the
-/// partitions of `__consumer_offsets`, whose groups must know of it.
+/// Makes a partition of `__consumer_offsets` forward every [`WriteMarker`] to its group
+/// coordinator, which must apply it in order with the offset commits.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct HandMarkersTo(pub Recipient<WriteMarker>);
 
-/// Write a marker that was handed over. Answered when the log took it.
+/// Writes a marker that was forwarded to the group coordinator, and replies once it is appended.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct WriteHandedMarker {
-    /// What it says.
     pub marker: Marker,
-    /// The leader epoch of the coordinator; in another one nothing is stored.
+    /// The leader epoch of the group coordinator; in any other, nothing is stored.
     pub current_epoch: LeaderEpoch,
-    /// When a caller who still waits is answered all the same.
+    /// When the write times out.
     pub deadline: Moment,
-    /// Where the answer goes.
     pub slot: Slot<AppendReply>,
 }
 
-/// The end of a transaction, as its coordinator tells each partition.
+/// The outcome of a transaction, as its coordinator sends it to each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose transaction ends.
     pub producer_id: ProducerId,
-    /// The producer's epoch. With transaction version 2 it lies above that of the transaction's records.
+    /// The producer epoch. Under transaction version 2 it is higher than that of the transaction's
+    /// records.
     pub producer_epoch: ProducerEpoch,
-    /// The leader epoch in which the coordinator has its partition of `__transaction_state`.
+    /// The leader epoch of the coordinator's partition of `__transaction_state`.
     pub coordinator_epoch: i32,
-    /// Committed, or else aborted.
+    /// `true` for a commit, `false` for an abort.
     pub committed: bool,
     /// The transaction version of the producer's client.
     pub transaction_version: i8,
 }
 
-/// Read from an offset on.
+/// Plans a read for one partition of a fetch request.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Read {
-    /// From where.
     pub offset: Offset,
-    /// At most this many bytes, but for the first batch when `whole_first_batch`.
+    /// The size limit, which the first batch may exceed if `whole_first_batch` is set.
     pub bytes_max: usize,
-    /// Whether the first batch comes whole however large it is (KIP-74).
+    /// Whether the first batch is returned regardless of its size (KIP-74).
     pub whole_first_batch: bool,
-    /// Whether only committed data is wanted.
+    /// Whether the isolation level is `read_committed`.
     pub committed_only: bool,
-    /// Whether a follower may answer, too (KIP-392).
+    /// Whether a follower may serve the read (KIP-392).
     pub any_replica: bool,
-    /// Replicas that are nearer to the reader than the leader, to be sent to.
+    /// The candidates for the preferred read replica: those closer to the client than the leader.
     pub nearer: Vec<BrokerId>,
-    /// The replica that reads, up to the log's end.
+    /// The fetching replica, which may read up to the log end offset.
     pub replica: Option<FetchingReplica>,
-    /// Where the replica's own log begins.
+    /// The log start offset of the fetching replica.
     pub replica_log_start: Offset,
-    /// The session of the replica, which is told when there is more than was found now.
+    /// The replica's fetch session, to be notified when there are new records.
     pub watch: Option<WatchedBy>,
-    /// The leader epoch the reader believes in.
+    /// The leader epoch in the request.
     pub current_epoch: Option<LeaderEpoch>,
-    /// The epoch of the record the reader has before `offset` (KIP-595's divergence check).
+    /// The epoch of the reader's record before `offset`, for the divergence check (KIP-595).
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// Told when more becomes readable than was found now.
+    /// Notified of the bytes that become readable after this read.
     pub waker: Option<FetchWaker>,
-    /// Where the answer goes.
     pub slot: Slot<ReadReply>,
 }
 
-/// A replica that fetches from its leader, as it names itself. One with a negative id is a tool that
-/// looks at what replicas see.
+/// The replica named in a fetch request. A negative id denotes a debugging tool that reads like a
+/// replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchingReplica {
-    /// The broker.
     pub id: BrokerId,
-    /// The epoch in which it is registered, -1 when it does not say (KIP-903).
+    /// The broker epoch, or -1 if the request has none (KIP-903).
     pub broker_epoch: i64,
 }
 
-/// See [`Read`].
+/// The result of a [`Read`].
 pub type ReadReply = Result<ReadAnswer, ReadFailure>;
 
-/// What a partition tells a reader.
+/// A planned read, with the partition's offsets.
 #[derive(Debug)]
 pub struct ReadAnswer {
-    /// The bytes, to be read by the asker; empty when there is nothing yet.
+    /// The file ranges for the caller to read. Empty if there are no records yet.
     pub plan: ReadPlan,
-    /// Where to read bytes that may be cold.
+    /// The threads on which to read ranges that may not be in the page cache.
     pub threads: DiskThreads,
-    /// Where to count what is given of them.
+    /// The topic's counters, for the bytes that the caller sends.
     pub counters: Arc<TopicCounters>,
-    /// Whose leaders' throttle has counted all of them, for a replica that is not in sync.
+    /// Set if the whole plan was charged to the leader throttle for an out-of-sync replica, so that
+    /// the caller can refund the bytes it does not send.
     pub throttles: Option<Arc<Throttles>>,
-    /// Aborted transactions within the bytes, for readers of committed data.
+    /// The aborted transactions in the range, for `read_committed` consumers.
     pub aborted: Vec<AbortedTransaction>,
-    /// Up to where records are committed.
     pub high_watermark: Offset,
-    /// Up to where no transaction is open.
     pub last_stable_offset: Offset,
-    /// Where the log starts.
     pub log_start_offset: Offset,
-    /// The replica to read from instead; nothing was read then.
+    /// The preferred read replica. If it is set, the plan is empty.
     pub nearest: Option<BrokerId>,
-    /// The replica's session need not ask again before it is told.
+    /// Whether the replica's session can skip this partition until it is notified.
     pub is_watched: bool,
-    /// This leader does not know yet what is committed of what it found.
+    /// Whether this is a new leader whose high watermark may still be stale.
     pub is_settling: bool,
-    /// The reader's log diverged: the last common epoch at the most, and where it ends.
+    /// If the reader's log diverges: the last epoch that both may share, and its end offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
 }
 
-/// Why a read is refused.
+/// The reason why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadFailure {
-    /// Not the leader, or an epoch that does not fit.
+    /// This broker is not the leader, or the leader epoch does not match.
     #[error(transparent)]
     Refused(#[from] FetchRefusal),
-    /// The offset lies outside the log, or the log cannot be read.
+    /// The offset is out of range, or the log cannot be read.
     #[error(transparent)]
     Log(#[from] ReadError),
 }
@@ -213,41 +201,36 @@ impl From<StorageError> for ReadFailure {
     }
 }
 
-/// Ask for a view of the partition, for questions that may read files: the asker answers them
+/// Requests a [`View`] of the partition, for lookups that may read files. The caller runs those
 /// itself, on the directory's disk threads.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Look {
-    /// The leader epoch the asker believes in.
+    /// The leader epoch in the request.
     pub current_epoch: Option<LeaderEpoch>,
-    /// Whether any replica will do, not only the leader.
+    /// Whether a follower may reply.
     pub any_replica: bool,
-    /// Where the answer goes.
     pub slot: Slot<Result<View, FetchRefusal>>,
 }
 
-/// See [`Look`].
+/// A snapshot of a partition's offsets, with a reader for its log.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// Reads the log without asking its actor.
+    /// Reads the log without going through its actor.
     pub log: LogReader,
-    /// Up to where records are committed.
     pub high_watermark: Offset,
-    /// Up to where no transaction is open.
     pub last_stable_offset: Offset,
-    /// This leader does not know yet which of the records it found are committed.
+    /// Whether this is a new leader whose high watermark may still be stale.
     pub is_settling: bool,
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Where to run what can block.
+    /// The threads for blocking reads.
     pub threads: DiskThreads,
 }
 
-/// Tell this listener of every move of the high watermark from now on.
+/// Subscribes to high watermark changes until the leader epoch ends.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Listen {
-    /// Who is told.
     pub listener: Recipient<HighWatermarkMoved>,
 }
 
@@ -261,51 +244,47 @@ pub struct FetchedBy(pub actix::WeakRecipient<LogStartMoved>);
 #[rtype(result = "()")]
 pub struct LogStartMoved(pub PartitionKey);
 
-/// The high watermark rose to here.
+/// The high watermark has advanced to this offset.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct HighWatermarkMoved(pub Offset);
 
-/// Delete the records before an offset; `None` means up to the high watermark.
+/// Deletes the records before an offset.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct DeleteRecords {
-    /// The new log start offset.
+    /// The new log start offset, or `None` for the high watermark.
     pub before: Option<Offset>,
-    /// When the caller is answered all the same, if followers have not deleted them by then.
+    /// When the request times out if the followers have not deleted the records yet.
     pub deadline: Moment,
-    /// Where the answer goes: the low watermark.
+    /// Receives the low watermark.
     pub slot: Slot<Result<Offset, DeleteRecordsError>>,
 }
 
-/// Why records were not deleted.
+/// The reason why a DeleteRecords request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DeleteRecordsError {
-    /// Not the leader.
+    /// This broker is not the leader.
     #[error(transparent)]
     Refused(#[from] FetchRefusal),
-    /// The offset lies beyond the high watermark, or is negative.
+    /// The offset is negative or beyond the high watermark.
     #[error("the offset {asked} lies outside the committed range, which ends at {high_watermark}")]
     OutOfRange {
-        /// What was asked.
         asked: Offset,
-        /// Up to where records are committed.
         high_watermark: Offset,
     },
     /// The log could not be changed.
     #[error(transparent)]
     Log(#[from] StorageError),
-    /// The leader has deleted them, and not all of its followers.
+    /// The leader has deleted the records, but not all followers have.
     #[error("the followers have not deleted the records in time")]
     TimedOut,
 }
 
-/// A producer a partition remembers (DescribeProducers, KIP-664).
+/// The state of one producer in a partition (DescribeProducers, KIP-664).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DescribedProducer {
-    /// Which.
     pub producer_id: ProducerId,
-    /// Its epoch.
     pub producer_epoch: ProducerEpoch,
     /// The last sequence number of its last batch.
     pub last_sequence: i32,
@@ -313,14 +292,13 @@ pub struct DescribedProducer {
     pub last_timestamp: Timestamp,
     /// The epoch of the transaction coordinator that ended its last transaction; -1 for none.
     pub coordinator_epoch: i32,
-    /// Where its open transaction starts.
+    /// The first offset of its open transaction.
     pub transaction_start: Option<Offset>,
 }
 
-/// List the producers the partition remembers.
+/// Lists the producers that have state in the partition.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ListProducers {
-    /// Where the answer goes.
     pub slot: Slot<Result<Vec<DescribedProducer>, FetchRefusal>>,
 }

@@ -1,8 +1,9 @@
-//! The actor of one partition replica: `replication::Partition` with a mailbox, a log and one timer.
+//! The actor of one partition replica. It drives the [`Partition`] state machine and has a log
+//! actor and one timer.
 //!
-//! `partition/host` starts it and hands it questions. It asks its log actor to write, and answers
-//! reads itself, from memory, with a plan that the asker carries out. Invariant: every slot it takes
-//! is answered or dropped, never forgotten; parked ones have a deadline.
+//! The partition host starts it and forwards requests to it. Writes go to the log actor. Reads are
+//! planned from memory, and the caller executes the plan. Invariant: every reply slot is eventually
+//! completed or dropped, because delayed requests have a deadline.
 
 mod closing;
 pub mod delayed_fetch;
@@ -32,7 +33,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 
 use self::delayed_fetches::{DelayedFetches, End, Ends};
-use self::following::Unanswered;
+use self::following::PendingReplies;
 use self::gauges::PartitionGauges;
 use self::isr_changes::{AlterIsr, IsrChanges};
 use self::messages::{
@@ -41,7 +42,7 @@ use self::messages::{
 };
 use self::replica_watch::ReplicaWatches;
 use self::throttles::Throttles;
-use self::verifying::{Verify, Verifying};
+use self::verifying::{Verification, Verify};
 use crate::log::LogActor;
 use crate::log::messages::{AppendToLog, Appended, ChangeRole, Deleter, FromLog, MoveLogStart};
 use crate::log_dir::LogDir;
@@ -59,17 +60,17 @@ use milena_replication::{
 use milena_storage::LogReader;
 use milena_wire::model::{LOST_DIRECTORY, Moment, Offset, TopicPartition};
 
-/// Who waits for other replicas or for the disk, and what is answered when all is well.
+/// A delayed request, with the reply to send if it succeeds.
 enum Caller {
     Writer(Slot<AppendReply>, AppendAnswer),
-    /// The answer is where the log starts.
+    /// The offset is the new log start offset.
     Deleter(Slot<Result<Offset, DeleteRecordsError>>, Offset),
 }
 
-/// How many questions may wait until a log is led.
-const LOOKS_MAX: usize = 1_000;
+/// The maximum view requests that may wait for the log to switch to a new leader epoch.
+const PENDING_VIEWS_MAX: usize = 1_000;
 
-/// See the module.
+/// Serves the requests for one replica and applies the effects of its state machine.
 pub struct PartitionActor {
     key: PartitionKey,
     name: TopicPartition,
@@ -82,67 +83,59 @@ pub struct PartitionActor {
     gauges: Arc<PartitionGauges>,
     callers: BTreeMap<Ticket, Caller>,
     next_ticket: u64,
-    waiting: DelayedFetches,
-    /// Followers that have all there is.
+    delayed_fetches: DelayedFetches,
+    /// The fetch sessions of followers that are at the log end.
     watches: ReplicaWatches,
     /// Coordinators that follow the high watermark.
     listeners: Vec<Recipient<HighWatermarkMoved>>,
-    /// The coordinator that sees to markers, of a partition of `__consumer_offsets`.
-    markers_to: Option<Recipient<WriteMarker>>,
-    verifying: Verifying,
-    /// Bytes that were appended since everything was committed last.
+    /// For `__consumer_offsets`: the group coordinator that handles transaction markers.
+    marker_coordinator: Option<Recipient<WriteMarker>>,
+    verifying: Verification,
+    /// The bytes appended since the high watermark last reached the log end.
     bytes_uncommitted: usize,
     effects: Vec<Effect>,
-    /// Answers to whoever fetches from the leader.
-    unanswered: Unanswered,
-    /// Of a follower: the log start offset for which a checkpoint was asked last.
+    /// Replies to the replica fetcher that wait for a flush.
+    pending_replies: PendingReplies,
+    /// On a follower: the log start offset for which a checkpoint was last requested.
     checkpointed_start: Offset,
     /// The fetcher that followed this partition most recently.
     fetcher: Option<WeakRecipient<messages::LogStartMoved>>,
-    /// Questions that wait until the log is led in this epoch.
-    looks: Vec<Look>,
+    /// View requests that wait for the log to switch to the current leader epoch.
+    pending_views: Vec<Look>,
     isr_changes: IsrChanges,
     throttles: Arc<Throttles>,
     told: Arc<ArcSwap<Image>>,
-    /// The one real timer of this actor and the moment it fires.
+    /// The actor's only timer, with its deadline.
     timer: Option<(Moment, SpawnHandle)>,
     _watch: PanicWatch,
 }
 
-/// What a partition actor is made of.
+/// The inputs for a [`PartitionActor`].
 pub struct PartitionParts {
-    /// Its identity.
     pub key: PartitionKey,
-    /// Its name.
     pub name: TopicPartition,
-    /// Know in which directory the log is.
+    /// Locates the log's current directory.
     pub dirs: Arc<LogDirs>,
-    /// The machine, loaded.
+    /// The state machine, initialized from the log.
     pub partition: Partition,
-    /// The time.
     pub clock: Clock,
-    /// The log's actor.
     pub log: Addr<LogActor>,
-    /// The log's reader.
     pub reader: LogReader,
     /// The disk threads of the log's directory.
     pub threads: DiskThreads,
-    /// Where to show the high watermark.
+    /// Where the high watermark is published.
     pub gauges: Arc<PartitionGauges>,
-    /// Where it asks for other replicas in sync.
     pub isr_changes: IsrChanges,
-    /// Asks the coordinators of transactions, if they are to be asked.
+    /// Verifies transactions with their coordinators. `None` disables verification.
     pub verifier: Option<Recipient<Verify>>,
-    /// Which followers it gives records slowly.
+    /// The broker's replication throttles.
     pub throttles: Arc<Throttles>,
-    /// The metadata that hosts were told last.
+    /// The newest image that the partition hosts have received.
     pub told: Arc<ArcSwap<Image>>,
-    /// Sees to it that a panic is seen.
     pub watch: PanicWatch,
 }
 
 impl PartitionActor {
-    /// Assembles the actor.
     pub fn new(parts: PartitionParts) -> PartitionActor {
         let actor = PartitionActor {
             checkpointed_start: parts.reader.log_start_offset(),
@@ -157,28 +150,28 @@ impl PartitionActor {
             gauges: parts.gauges,
             callers: BTreeMap::new(),
             next_ticket: 0,
-            waiting: DelayedFetches::default(),
+            delayed_fetches: DelayedFetches::default(),
             watches: ReplicaWatches::default(),
             listeners: Vec::new(),
-            markers_to: None,
-            verifying: Verifying::new(parts.verifier),
+            marker_coordinator: None,
+            verifying: Verification::new(parts.verifier),
             bytes_uncommitted: 0,
             effects: Vec::new(),
-            unanswered: Unanswered::default(),
+            pending_replies: PendingReplies::default(),
             fetcher: None,
-            looks: Vec::new(),
+            pending_views: Vec::new(),
             isr_changes: parts.isr_changes,
             throttles: parts.throttles,
             told: parts.told,
             timer: None,
             _watch: parts.watch,
         };
-        actor.show_committed();
+        actor.publish_offsets();
         actor
     }
 
-    /// Shows up to where records are committed.
-    fn show_committed(&self) {
+    /// Publishes the high watermark and the last stable offset.
+    fn publish_offsets(&self) {
         let high_watermark = self.partition.high_watermark();
         let last_stable_offset = self.partition.last_stable_offset();
         self.gauges
@@ -192,14 +185,14 @@ impl PartitionActor {
         partition.is_some_and(|(_, it)| it.directory_of(self.partition.broker()).is_zero())
     }
 
-    /// Carries out the effects of one step.
-    fn carry_out(&mut self, ctx: &mut Context<Self>) {
+    /// Applies the state machine's pending effects, wakes fetches and re-arms the timer.
+    fn apply_effects(&mut self, ctx: &mut Context<Self>) {
         let mut effects = std::mem::take(&mut self.effects);
         let mut refused = None;
         for effect in effects.drain(..) {
             match effect {
                 Effect::Committed(high_watermark) => {
-                    self.show_committed();
+                    self.publish_offsets();
                     probe::report(Event::Committed((self.key.0, &self.name), high_watermark));
                     probe::reach_if(Point::CommittedInUnassignedDirectory, || {
                         self.is_directory_unassigned()
@@ -208,11 +201,12 @@ impl PartitionActor {
                         listener.do_send(HighWatermarkMoved(high_watermark));
                     }
                 }
-                Effect::Answer(ticket, outcome) => self.answer(ticket, outcome),
+                Effect::Answer(ticket, outcome) => self.complete(ticket, outcome),
                 Effect::MoveLogStart(before) => self.follow_log_start(before),
                 Effect::AlterIsr(change) => {
                     probe::reach(Point::IsrChangeRequested);
-                    let (epoch, leader) = (change.partition_epoch, ctx.address().recipient());
+                    let epoch = change.partition_epoch;
+                    let leader = ctx.address().recipient();
                     let change = AlterIsr::new(self.key, *change, leader);
                     refused = self.isr_changes.send(change).is_err().then_some(epoch);
                 }
@@ -220,42 +214,42 @@ impl PartitionActor {
         }
         self.effects = effects;
         if let Some(partition_epoch) = refused {
-            // Nobody asks the controller any more: it is as if it had refused.
+            // The task that contacts the controller has stopped. Treat that as a rejection.
             let now = self.clock.now();
             self.partition
                 .handle_isr_refused(partition_epoch, now, &mut self.effects);
         }
-        self.answer_replicated();
+        self.send_stored_replies();
         self.wake_fetches();
         self.rearm(ctx);
     }
 
-    /// Tells fetches that wait of what they may read now.
+    /// Notifies delayed fetches and follower sessions of the current read bounds.
     fn wake_fetches(&mut self) {
-        if !self.waiting.is_empty() {
+        if !self.delayed_fetches.is_empty() {
             let ends = self.ends();
-            self.waiting.advance(self.bytes_uncommitted, ends);
+            self.delayed_fetches.advance(self.bytes_uncommitted, ends);
         }
         if !self.watches.is_empty() {
             let log_end = self.partition.log_end_offset();
             let ends = (self.partition.high_watermark(), log_end);
             self.watches.advance(self.key, ends);
         }
-        // While some are not committed, all of them count again: who is woken too early asks once
-        // more.
+        // Until everything is committed, all these bytes are counted again at each step. A fetch
+        // that is woken too early just waits again.
         if self.partition.log_end_offset() <= self.partition.high_watermark() {
             self.bytes_uncommitted = 0;
         }
     }
 
-    /// Tells everybody who waits that something changed.
+    /// Wakes all delayed fetches and follower sessions.
     fn wake_all(&mut self) {
-        self.waiting.wake_all();
+        self.delayed_fetches.wake_all();
         self.watches.wake_all(self.key);
     }
 
-    /// Up to where no transaction is open, as readers are told: never before the log, whose retention does
-    /// not wait for transactions.
+    /// The last stable offset as reported to readers. It is never below the log start offset,
+    /// because retention does not wait for open transactions.
     fn last_stable_offset(&self) -> Offset {
         let log_start = self.reader.log_start_offset();
         self.partition.last_stable_offset().max(log_start)
@@ -277,13 +271,13 @@ impl PartitionActor {
         }
     }
 
-    fn answer(&mut self, ticket: Ticket, outcome: WriteOutcome) {
+    fn complete(&mut self, ticket: Ticket, outcome: WriteOutcome) {
         match (self.callers.remove(&ticket), outcome) {
             (Some(Caller::Writer(slot, answer)), WriteOutcome::Done) => slot.answer(Ok(answer)),
             (Some(Caller::Writer(slot, _)), other) => slot.answer(Err(WriteError::Ended(other))),
             (Some(Caller::Deleter(slot, start)), WriteOutcome::Done) => {
                 if let Some(dir) = self.dirs.directory_of(&self.name) {
-                    actix_rt::spawn(answer_moved(dir, start, slot));
+                    actix_rt::spawn(reply_after_log_start_checkpoint(dir, start, slot));
                 }
             }
             (Some(Caller::Deleter(slot, _)), WriteOutcome::LeaderChanged) => {
@@ -299,8 +293,8 @@ impl PartitionActor {
         Ticket(self.next_ticket)
     }
 
-    /// Sees to it that the timer fires no later than the machine's next deadline. One that fires
-    /// early finds nothing due and is armed anew.
+    /// Ensures that the timer fires no later than the state machine's next deadline. A timer that
+    /// fires early finds nothing due and is re-armed.
     fn rearm(&mut self, ctx: &mut Context<Self>) {
         let Some(at) = self.partition.next_timeout() else {
             return;
@@ -316,7 +310,7 @@ impl PartitionActor {
             actor
                 .partition
                 .handle_timeout(actor.clock.now(), &mut actor.effects);
-            actor.carry_out(ctx);
+            actor.apply_effects(ctx);
         });
         self.timer = Some((at, timer));
     }
@@ -330,7 +324,7 @@ impl Actor for PartitionActor {
     }
 
     fn stopped(&mut self, _: &mut Context<Self>) {
-        // Fetches that wait ask once more and learn that the partition is gone.
+        // Delayed fetches read again and find that the partition is gone.
         self.wake_all();
     }
 }
@@ -340,19 +334,19 @@ impl Handler<Append> for PartitionActor {
 
     fn handle(&mut self, append: Append, ctx: &mut Context<Self>) {
         match append.transaction.clone() {
-            None => self.pass_on(append),
+            None => self.send_to_log(append),
             Some(transaction) => self.append_in(transaction, append, ctx),
         }
     }
 }
 
 impl PartitionActor {
-    /// Judges a batch and hands it to the log.
-    fn pass_on(&self, append: Append) {
-        let judged = self
+    /// Checks leadership and the ISR size, then sends the batch to the log.
+    fn send_to_log(&self, append: Append) {
+        let accepted = self
             .partition
             .handle_append(append.acks, append.current_epoch);
-        match judged {
+        match accepted {
             Ok(epoch) => self.log.do_send(AppendToLog {
                 first_sequence_max: self.verifying.first_sequence_max(&append),
                 append,
@@ -366,22 +360,22 @@ impl PartitionActor {
 impl Handler<FromLog> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, told: FromLog, ctx: &mut Context<Self>) {
-        match told {
+    fn handle(&mut self, event: FromLog, ctx: &mut Context<Self>) {
+        match event {
             FromLog::Transactions(transactions) => {
                 self.partition.handle_transactions(transactions);
             }
             FromLog::Appended(appended) => self.appended(appended, ctx),
             FromLog::Led { epoch, end } => {
                 self.partition.handle_led(epoch, end, &mut self.effects);
-                self.carry_out(ctx);
-                self.look_again(ctx);
+                self.apply_effects(ctx);
+                self.retry_pending_views(ctx);
             }
             FromLog::Replicated(replicated) => self.replicated(replicated, ctx),
             FromLog::Truncated { end, slot } => self.truncated(end, slot, ctx),
             FromLog::OnDisk(end) => {
                 self.partition.handle_flushed(end, &mut self.effects);
-                self.carry_out(ctx);
+                self.apply_effects(ctx);
             }
             FromLog::StartMoved {
                 before,
@@ -390,14 +384,14 @@ impl Handler<FromLog> for PartitionActor {
             } => {
                 let ticket = self.next_ticket();
                 self.callers.insert(ticket, Caller::Deleter(slot, start));
-                let told = self.told.load_full();
-                let is_gone = |id| told.brokers.get(&id).is_none_or(|broker| broker.fenced);
+                let image = self.told.load_full();
+                let is_gone = |id| image.brokers.get(&id).is_none_or(|broker| broker.fenced);
                 self.partition.handle_brokers_gone(is_gone);
                 self.partition
                     .handle_records_deleted(before, ticket, deadline, &mut self.effects);
-                // Followers hear of it at once.
+                // Followers must receive the new log start offset without delay.
                 self.watches.wake_all(self.key);
-                self.carry_out(ctx);
+                self.apply_effects(ctx);
             }
             FromLog::SegmentsDeleted => self.report_log_start(),
             FromLog::Moved { reader, threads } => {
@@ -406,7 +400,7 @@ impl Handler<FromLog> for PartitionActor {
             }
             FromLog::NoSpace => {
                 self.partition.handle_no_space(&mut self.effects);
-                self.carry_out(ctx);
+                self.apply_effects(ctx);
             }
             FromLog::Failed => {
                 for caller in std::mem::take(&mut self.callers).into_values() {
@@ -414,10 +408,11 @@ impl Handler<FromLog> for PartitionActor {
                         slot.answer(Err(WriteError::Ended(WriteOutcome::LogFailed)));
                     }
                 }
-                self.looks.clear();
-                self.unanswered.clear();
+                self.pending_views.clear();
+                self.pending_replies.clear();
             }
-            // The next start finds the replica again. The only one can still be read.
+            // Let another ISR member take over; the next start finds this replica again. Without
+            // one, it stays readable.
             FromLog::Broken if self.partition.has_others_in_sync() => {
                 self.dirs.report(vec![(self.key, LOST_DIRECTORY)]);
             }
@@ -426,16 +421,16 @@ impl Handler<FromLog> for PartitionActor {
     }
 }
 
-/// Answers that a log starts where it starts now, when that is in the checkpoint: what was said to
-/// be deleted must not come back, not even after a crash in the next minute.
-async fn answer_moved(
+/// Replies to DeleteRecords once the log start offset is checkpointed, so that the deleted records
+/// do not reappear after a crash.
+async fn reply_after_log_start_checkpoint(
     dir: Arc<LogDir>,
     start: Offset,
     slot: Slot<Result<Offset, DeleteRecordsError>>,
 ) {
     if let Err(error) = dir.logs.keep_bounds().await {
-        // As with Kafka, then: the next round writes it.
-        log::warn!("a moved log start is not in its checkpoint yet: {error}");
+        // Reply anyway, as Kafka does. The next periodic checkpoint writes it.
+        log::warn!("could not checkpoint the new log start offset: {error}");
     }
     slot.answer(Ok(start));
 }
@@ -466,7 +461,7 @@ impl PartitionActor {
         });
         self.partition
             .handle_appended(start, end, flush_owed, caller, &mut self.effects);
-        // The usual case, answered at once, never enters the map.
+        // Fast path: a write that completes immediately never enters the map.
         match self.effects.last() {
             Some(Effect::Answer(answered, WriteOutcome::Done)) if *answered == ticket => {
                 self.effects.pop();
@@ -477,14 +472,14 @@ impl PartitionActor {
                 probe::reach(Point::AppendedBeforeCommit);
             }
         }
-        self.carry_out(ctx);
+        self.apply_effects(ctx);
     }
 }
 
 impl PartitionActor {
-    /// Answers questions that waited, or has them wait on.
-    fn look_again(&mut self, ctx: &mut Context<Self>) {
-        for look in std::mem::take(&mut self.looks) {
+    /// Retries the view requests that were waiting for the log.
+    fn retry_pending_views(&mut self, ctx: &mut Context<Self>) {
+        for look in std::mem::take(&mut self.pending_views) {
             self.handle(look, ctx);
         }
     }
@@ -499,11 +494,11 @@ impl Handler<Look> for PartitionActor {
         } else {
             self.partition.check_leader(look.current_epoch)
         };
-        // Records of the leader before may still be on their way into the log.
+        // Batches from the previous leader may still be queued for the log.
         if !look.any_replica && allowed.is_ok() && !self.partition.is_led() {
-            // Beyond that on a disk that stands still, askers are told that nobody is there.
-            if self.looks.len() < LOOKS_MAX {
-                self.looks.push(look);
+            // Over the limit the disk is probably stalled. Drop the request.
+            if self.pending_views.len() < PENDING_VIEWS_MAX {
+                self.pending_views.push(look);
             }
             return;
         }
@@ -561,13 +556,14 @@ impl Handler<DeleteRecords> for PartitionActor {
 impl Handler<ListProducers> for PartitionActor {
     type Result = ();
 
-    /// A follower knows them as well (KIP-664).
+    /// Followers serve this request too (KIP-664).
     fn handle(&mut self, list: ListProducers, _: &mut Context<Self>) {
         self.log.do_send(list);
     }
 }
 
-/// Applies the replica assignment and the topic configuration of one metadata image to the partition.
+/// Applies the replica assignment and the topic configuration of one metadata image to the
+/// partition.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reassign {
@@ -597,20 +593,21 @@ impl Handler<Reassign> for PartitionActor {
                 before.role == Role::Leader && !leads && uncommitted
             });
             self.log.do_send(ChangeRole(leadership));
-            // What rises from now on was not all appended by them: they listen again in their epoch.
+            // Later commits may cover another leader's records, so coordinators must subscribe
+            // again in the new epoch.
             self.listeners.clear();
-            self.markers_to = None;
+            self.marker_coordinator = None;
             self.verifying.leave();
         }
-        // Fetches that wait must see a new leader at once.
+        // Delayed fetches must see a leader change immediately.
         self.wake_all();
-        self.carry_out(ctx);
-        self.look_again(ctx);
+        self.apply_effects(ctx);
+        self.retry_pending_views(ctx);
     }
 }
 
-/// The partition is deleted or its directory has failed: the actor ends. Who waits gets no answer,
-/// and learns from the newest metadata which of the two it is.
+/// Stops the actor because the partition was deleted or its directory failed. Pending requests are
+/// dropped; their handlers choose the error code from the current metadata image.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Retire;

@@ -1,25 +1,25 @@
-//! Partitions whose log directory is missing or has failed, gathered while many are opened, told in
-//! a line.
+//! Collects the partitions that cannot be opened because their log directory is missing or has
+//! failed, and logs one line per cause.
 //!
-//! Used by `partition/opening` alone. They are offline: whoever asks is told KAFKA_STORAGE_ERROR.
+//! Requests for these partitions fail with `KAFKA_STORAGE_ERROR`.
 
 use super::messages::PartitionKey;
 use crate::log_dir::assignment::OfflineReason;
 use milena_metadata::Image;
 use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicPartition};
 
-/// So many are named.
+/// The maximum partitions named in one log line.
 const NAMED_MAX: usize = 10;
 
-/// See the module.
+/// The offline and recreated partitions of one batch of openings.
 pub(super) struct OfflinePartitions {
-    /// The directories this broker had when it registered last.
+    /// The directories in this broker's last registration.
     directories: Vec<DirectoryId>,
     missing: Vec<String>,
     failed: Vec<String>,
-    /// Those that are here again, empty.
-    anew: Vec<String>,
-    /// Those of which the metadata must remember that their directory is not here.
+    /// The partitions that were recreated empty.
+    recreated: Vec<String>,
+    /// The replicas to report to the controller as lost.
     lost: Vec<(PartitionKey, DirectoryId)>,
 }
 
@@ -30,12 +30,12 @@ impl OfflinePartitions {
             directories: registered.map_or_else(Vec::new, |known| known.directories.clone()),
             missing: Vec::new(),
             failed: Vec::new(),
-            anew: Vec::new(),
+            recreated: Vec::new(),
             lost: Vec::new(),
         }
     }
 
-    /// The directories this broker had when it registered last.
+    /// The directories in this broker's last registration.
     pub(super) fn directories(&self) -> &[DirectoryId] {
         &self.directories
     }
@@ -58,13 +58,13 @@ impl OfflinePartitions {
         }
     }
 
-    /// The directory of a partition is gone for good, and with it what it had.
-    pub(super) fn begin_anew(&mut self, name: &TopicPartition) {
-        self.anew.push(name.to_string());
+    /// Records a partition that starts empty because its directory is permanently lost.
+    pub(super) fn record_recreated(&mut self, name: &TopicPartition) {
+        self.recreated.push(name.to_string());
     }
 
-    /// Says which they are; those the metadata must know of as lost come back.
-    pub(super) fn tell(self) -> Vec<(PartitionKey, DirectoryId)> {
+    /// Logs the partitions, and returns those to report to the controller as lost.
+    pub(super) fn finish(self) -> Vec<(PartitionKey, DirectoryId)> {
         for (names, why) in [
             (self.missing, OfflineReason::Missing),
             (self.failed, OfflineReason::Failed),
@@ -74,18 +74,18 @@ impl OfflinePartitions {
                 log::error!("{count} partitions are offline, {why}: {}", named(names));
             }
         }
-        if !self.anew.is_empty() {
+        if !self.recreated.is_empty() {
             log::warn!(
-                "{} partitions begin anew, empty, because their log directory is gone: {}",
-                self.anew.len(),
-                named(self.anew)
+                "{} partitions were recreated empty because their log directory is lost: {}",
+                self.recreated.len(),
+                named(self.recreated)
             );
         }
         self.lost
     }
 }
 
-/// The first few, those of users' topics before internal ones.
+/// Formats the first few names, with user topics before internal ones.
 fn named(mut names: Vec<String>) -> String {
     names.sort_by_key(|name| name.starts_with("__"));
     let more = match names.len().saturating_sub(NAMED_MAX) {

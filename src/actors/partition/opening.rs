@@ -1,6 +1,5 @@
-//! How a partition is opened on a host: its directory chosen, its log opened, its actors started.
-//!
-//! Used by `partition/host` alone.
+//! Opens partitions for the partition host: selects their directories, opens their logs and starts
+//! their actors.
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::{self, AssertUnwindSafe};
@@ -10,7 +9,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 
 use super::gauges::PartitionGauges;
-use super::host::replica_gauges::Counted;
+use super::host::replica_gauges::ReplicaState;
 use super::isr_changes::IsrChanges;
 use super::messages::PartitionKey;
 use super::offline::OfflinePartitions;
@@ -36,71 +35,62 @@ use milena_storage::{Log, StorageError};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
 
-/// Into so many jobs an opening is split where there are enough partitions, so that all threads of
-/// the directory have some.
+/// The minimum number of jobs into which a large batch is split, so that all threads of the
+/// directory have work.
 const JOBS_AT_LEAST: usize = 16;
 
-/// What a host needs to open partitions.
+/// The dependencies that a host needs to open partitions.
 #[derive(Clone)]
 pub struct Opening {
-    /// This broker.
     pub broker: BrokerId,
-    /// The time.
     pub clock: Clock,
-    /// Where logs are.
     pub dirs: Arc<LogDirs>,
-    /// Answers what a topic's settings are.
+    /// Resolves a topic's settings.
     pub settings: SettingsSource,
-    /// The metadata that hosts were told last; see [`PartitionRouter::newest`].
+    /// The newest image that the hosts have received; see [`PartitionRouter::newest`].
     ///
     /// [`PartitionRouter::newest`]: super::host::PartitionRouter::newest
     pub told: Arc<ArcSwap<Image>>,
-    /// What only brokers have settings for.
+    /// Resolves the broker-level settings.
     pub of_broker: BrokerRulesSource,
-    /// Where leaders ask for other replicas in sync.
     pub isr_changes: IsrChanges,
-    /// Asks the coordinators of transactions, if they are to be asked.
+    /// Verifies transactions with their coordinators. `None` disables verification.
     pub verifier: Option<Recipient<Verify>>,
-    /// Replication that is slowed down.
+    /// The broker's replication throttles.
     pub throttles: Arc<Throttles>,
-    /// Told of panics.
     pub on_panic: OnPanic,
-    /// Where partitions are counted.
     pub metrics: Metrics,
-    /// Sixteen random bytes, for segment jitter and the names of deleted directories.
+    /// Returns random bytes, for segment jitter and the names of deleted directories.
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
 }
 
 /// A partition that is open on a host.
 pub struct HostedPartition {
-    /// Its actor.
     pub partition: Addr<PartitionActor>,
-    /// Its log's actor.
     pub log: Addr<LogActor>,
-    /// What its replicas are counted as.
-    pub(super) counted: Counted,
+    /// The state in which the replication metrics count this partition.
+    pub(super) counted: ReplicaState,
     name: TopicPartition,
-    /// Where it was opened; it may have moved since.
+    /// The directory in which the log was opened. It may have moved since.
     opened_in: Arc<LogDir>,
     dirs: Arc<LogDirs>,
 }
 
-/// What became of a partition that was to be opened.
+/// The result of opening a partition.
 pub(super) struct Opened {
     pub(super) key: PartitionKey,
     pub(super) name: TopicPartition,
-    /// Its actors; none when it is offline.
+    /// `None` if the partition is offline.
     pub(super) hosted: Option<HostedPartition>,
 }
 
-/// What becomes of partitions that are to be opened.
+/// The plan for opening a batch of partitions.
 #[derive(Default)]
 pub(super) struct Openings {
-    /// Their logs are opened by these.
     pub(super) jobs: Vec<OpeningJob>,
-    /// Their directory is missing or has failed.
+    /// The partitions whose directory is missing or has failed.
     pub(super) offline: Vec<PartitionKey>,
-    /// Another one of their name is not deleted yet; when it is.
+    /// The partitions that must wait until an earlier one of the same name is deleted.
     pub(super) later: Vec<(PartitionKey, Finished)>,
 }
 
@@ -111,7 +101,6 @@ pub(super) struct OpeningJob {
 }
 
 impl OpeningJob {
-    /// Which they are.
     pub(super) fn keys(&self) -> Vec<PartitionKey> {
         self.sites.iter().map(|site| site.key).collect()
     }
@@ -122,15 +111,15 @@ struct PartitionSite {
     key: PartitionKey,
     assignment: Assignment,
     config: PartitionConfig,
-    /// The directory in which the metadata has it.
+    /// The replica's directory according to the metadata.
     recorded: DirectoryId,
     log: LogSite,
 }
 
 impl HostedPartition {
-    /// Tells the partition and its log what the image says of them now. With a new leader for each of
-    /// thousands, their logs hear of no settings that stay.
-    pub fn tell(&self, rules: &Rules, partition: &PartitionImage) {
+    /// Sends the partition its assignment and configuration. The log gets a message only if its
+    /// configuration changed, which matters when thousands of leaders change at once.
+    pub fn update(&self, rules: &Rules, partition: &PartitionImage) {
         if self.dir().logs.reconfigure(&self.name, &rules.log) {
             self.log.do_send(Reconfigure(Arc::clone(&rules.log)));
         }
@@ -140,8 +129,10 @@ impl HostedPartition {
         });
     }
 
-    /// Tells the controller where it is if the metadata has another directory: word of a move that was given up may
-    /// arrive behind what took it back. Or none: the replica was moved away and back, and stayed open meanwhile.
+    /// Reports the replica's directory to the controller if the metadata has another one, or none.
+    ///
+    /// The report of an aborted move can arrive after its rollback. And a replica that was
+    /// reassigned away and back may have stayed open, without a directory in the metadata.
     pub(super) fn correct_directory(&self, key: PartitionKey, recorded: DirectoryId) {
         let found = self.dirs.resting_in(&self.name);
         if let Some(found) = found.filter(|found| recorded != LOST_DIRECTORY && *found != recorded)
@@ -150,14 +141,15 @@ impl HostedPartition {
         }
     }
 
-    /// The directory it is in.
+    /// The log's current directory.
     pub(super) fn dir(&self) -> Arc<LogDir> {
         let dir = self.dirs.directory_of(&self.name);
         dir.unwrap_or_else(|| Arc::clone(&self.opened_in))
     }
 
-    /// Closes its log for a clean stop, and has the directory remember it. Begins at once; comes
-    /// back with its name, or nothing when its log failed before: then it has marked its directory.
+    /// Starts closing the log for a clean shutdown, and records its state for the next start. The
+    /// future returns the partition's name, or `None` if the log had already failed and marked its
+    /// directory as unclean.
     pub(super) fn close(
         self,
         flush: bool,
@@ -176,22 +168,23 @@ impl HostedPartition {
         }
     }
 
-    /// Ends the partition because its directory has failed: who waits is told that nobody knows.
-    pub(super) fn leave_failed(self) {
+    /// Stops the partition because its directory has failed. Pending writes fail with an unknown
+    /// outcome.
+    pub(super) fn abandon(self) {
         self.partition.do_send(FromLog::Failed);
         self.partition.do_send(Retire);
         self.log.do_send(Abandon);
-        // Its place is free for another topic of the name.
+        // Free the name for a recreated topic.
         self.dirs.release(&self.name);
     }
 
-    /// Ends the partition and renames its directory; the files go later. Begins at once; comes back
-    /// with the directory in which the new name must be made to last.
+    /// Stops the partition and starts renaming its directory; the files are removed later. The
+    /// future returns the log directory, which the caller must sync.
     pub fn delete(self, unique: Uuid) -> impl Future<Output = Arc<LogDir>> {
         self.partition.do_send(Retire);
         let deletion = self.log.send(Delete(unique));
         async move {
-            // What stays is set aside when a topic of that name comes again.
+            // A directory that remains is set aside if a topic of that name is created again.
             match deletion.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
@@ -209,7 +202,7 @@ impl HostedPartition {
 }
 
 impl Opening {
-    /// What the settings of topics mean to their partitions under an image.
+    /// Returns a cache of the topic configurations in `image`.
     pub fn rules<'a>(&'a self, image: &'a Image) -> RuleBook<'a> {
         RuleBook::new(&self.settings, (self.of_broker)(image), image)
     }
@@ -219,8 +212,8 @@ impl Opening {
         find(image, key).is_some_and(|(_, found)| found.replicas.contains(&self.broker))
     }
 
-    /// How partitions that have a replica here are opened: those of one directory on its disk threads
-    /// side by side.
+    /// Splits the partitions that have a replica on this broker into jobs for their directories'
+    /// threads.
     pub(super) fn plan(&self, keys: Vec<PartitionKey>, image: &Image) -> Openings {
         let mut openings = Openings::default();
         for (dir, mut sites) in self.sites(keys, image, &mut openings).into_values() {
@@ -235,11 +228,12 @@ impl Opening {
         openings
     }
 
-    /// Opens partitions. One that cannot be opened is offline: it is logged, and asking for it is
-    /// answered with a storage error.
+    /// Runs an opening job. A partition that fails is logged and stays offline, so its requests get
+    /// a storage error.
     pub(super) async fn open(self, job: OpeningJob) -> Vec<Opened> {
-        let names = job.sites.iter();
-        let names: Vec<_> = names
+        let names: Vec<_> = job
+            .sites
+            .iter()
             .map(|site| (site.key, site.log.name.clone()))
             .collect();
         let dirs = Arc::clone(&self.dirs);
@@ -248,17 +242,19 @@ impl Opening {
             log::error!("partitions are offline: opening them failed: {error}");
             HashMap::new()
         });
-        let outcome = names.into_iter().map(|(key, name)| {
-            let hosted = opened.remove(&key);
-            if hosted.is_none() {
-                dirs.release(&name);
-            }
-            Opened { key, name, hosted }
-        });
-        outcome.collect()
+        names
+            .into_iter()
+            .map(|(key, name)| {
+                let hosted = opened.remove(&key);
+                if hosted.is_none() {
+                    dirs.release(&name);
+                }
+                Opened { key, name, hosted }
+            })
+            .collect()
     }
 
-    /// What is to be opened in each directory.
+    /// Locates the partitions and groups them by directory.
     fn sites(
         &self,
         keys: Vec<PartitionKey>,
@@ -298,7 +294,7 @@ impl Opening {
                 }
             };
             if begins_anew {
-                offline.begin_anew(&name);
+                offline.record_recreated(&name);
             }
             let rules = rules.of(topic);
             let site = PartitionSite {
@@ -323,11 +319,11 @@ impl Opening {
                 .or_insert_with(|| (dir, Vec::new()));
             sites.push(site);
         }
-        self.dirs.report(offline.tell());
+        self.dirs.report(offline.finish());
         sites
     }
 
-    /// What others have of a partition that has a replica here.
+    /// Classifies the other replicas of a partition that has a replica on this broker.
     fn elsewhere(&self, partition: &PartitionImage) -> Elsewhere {
         let eligible = &partition.special().eligible;
         match partition.isr.contains(&self.broker) || eligible.contains(&self.broker) {
@@ -356,7 +352,7 @@ impl Opening {
             sites.into_iter().map(open).collect()
         };
         let Ok(done) = dir.startup.threads().run(job).await else {
-            log::error!("partitions are offline: the threads of their directory have ended");
+            log::error!("partitions are offline: the disk threads of their directory have stopped");
             return HashMap::new();
         };
         let mut opened = HashMap::with_capacity(done.len());
@@ -378,19 +374,21 @@ impl Opening {
                         probe::report(Event::OpenedElectable(replica, log.log_end_offset()));
                     }
                     probe::reach_if(Point::DirectoryUnassigned, || site.recorded.is_zero());
-                    // The metadata may not have yet that it was lost.
+                    // The report that it was lost may not be in the metadata yet, so report it in
+                    // any case.
                     let was_lost = dir.startup.lost().remove(&site.key);
                     if was_lost || site.recorded != directory {
                         placed.push((site.key, directory));
                     }
-                    opened.insert(site.key, self.move_in(site, log, high_watermark));
+                    opened.insert(site.key, self.start_actors(site, log, high_watermark));
                 }
                 Err(error) => {
                     log::error!("{} is offline: {error}", site.log.name);
-                    // It was not recovered now, so it must be at the next start.
+                    // The log was not recovered now, so the next start must do it.
                     dir.device.mark_unclean();
                     dir.device.fail_if_device(&error);
-                    // A failed directory is reported as a whole. Its replicas keep their assignment for its return.
+                    // A failed directory is reported as a whole. Its replicas keep their assignment
+                    // for its return.
                     let is_reported = dir.device.is_offline() && site.recorded == dir.device.id();
                     if site.assignment.replicas.len() > 1 && !is_reported {
                         placed.push((site.key, LOST_DIRECTORY));
@@ -402,7 +400,7 @@ impl Opening {
         opened
     }
 
-    fn move_in(
+    fn start_actors(
         &self,
         site: PartitionSite,
         mut log: Log,
@@ -411,7 +409,9 @@ impl Opening {
         let LogSite {
             dir, name, config, ..
         } = site.log;
-        let (assignment, rules, now) = (site.assignment, site.config, self.clock.now());
+        let assignment = site.assignment;
+        let rules = site.config;
+        let now = self.clock.now();
         let machine = machine::load(
             &mut log,
             self.broker,
@@ -425,10 +425,10 @@ impl Opening {
         let reader = log.reader();
         let topic = self.metrics.topics.of(&name.topic);
         let gauges = Arc::new(PartitionGauges::new(topic));
-        let shown = Arc::clone(&gauges);
+        let log_gauges = Arc::clone(&gauges);
         let device = Arc::clone(&dir.device);
         let settings = Arc::clone(&config);
-        let log = LogActor::new(log, device, config, self.clock, shown, watch("log")).start();
+        let log = LogActor::new(log, device, config, self.clock, log_gauges, watch("log")).start();
         let parts = PartitionParts {
             key: site.key,
             name: name.clone(),
@@ -459,7 +459,7 @@ impl Opening {
         HostedPartition {
             partition,
             log,
-            counted: Counted::default(),
+            counted: ReplicaState::default(),
             name,
             opened_in: dir,
             dirs: Arc::clone(&self.dirs),
@@ -467,8 +467,8 @@ impl Opening {
     }
 }
 
-/// How many partitions are opened in one job. After a clean stop each takes a few microseconds,
-/// less than handing it over; after a crash one may take minutes, and nobody should wait behind it.
+/// Returns the number of partitions per job. After a clean shutdown each takes a few microseconds,
+/// less than dispatching a job. After a crash one may take minutes, and few should queue behind it.
 fn opened_together(dir: &LogDir, count: usize) -> usize {
     let together = if dir.startup.was_stopped_cleanly() {
         128
@@ -478,7 +478,7 @@ fn opened_together(dir: &LogDir, count: usize) -> usize {
     (count / JOBS_AT_LEAST).clamp(1, together)
 }
 
-/// A partition and its topic in an image.
+/// Looks up a partition and its topic in an image.
 pub fn find<'a>(
     image: &'a Image,
     key: &PartitionKey,
@@ -487,8 +487,9 @@ pub fn find<'a>(
     Some((topic, topic.partition(key.1)?))
 }
 
-/// What the settings of a topic mean to one partition. While the controller counts on eligible leaders too
-/// few are in sync, whatever the file of this node says: nothing is committed that they lack.
+/// Returns the replication settings of one partition. While it has eligible leader replicas, the
+/// ISR counts as below the minimum regardless of this node's configuration, so that nothing is
+/// committed that they lack.
 fn config(rules: &Rules, partition: &PartitionImage) -> PartitionConfig {
     let mut config = rules.partition;
     if !partition.special().eligible.is_empty() {

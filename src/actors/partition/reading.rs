@@ -1,7 +1,7 @@
-//! Reads: answered from memory, with a plan that the asker carries out.
+//! Serves reads from memory, by returning a plan that the caller executes.
 //!
-//! A replica's read also says how far its own log is. Invariant: that counts only when the replica is
-//! the partition's and both logs are the same up to there.
+//! A follower's read also reports its progress. Invariant: that progress counts only if the
+//! follower is an assigned replica and its log does not diverge.
 
 use std::sync::Arc;
 
@@ -21,14 +21,14 @@ impl Handler<Read> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, mut read: Read, ctx: &mut Context<Self>) {
-        // Before the read: the log may grow at any moment.
+        // Take the bounds before the read, because the log can grow at any moment.
         let ends = read.waker.is_some().then(|| self.ends());
         let mut reply = self.read(&read);
         self.count(&reply);
         if let (Some(mut waker), Some(ends), Ok(answer)) = (read.waker.take(), ends, &reply) {
             waker.begin(answer.plan.available(), read.bytes_max);
             if !waker.is_over() {
-                self.waiting.push(reader_of(&read), waker, ends);
+                self.delayed_fetches.push(reader_of(&read), waker, ends);
             }
         }
         if let (Some(session), Some(replica), Ok(answer)) =
@@ -38,15 +38,16 @@ impl Handler<Read> for PartitionActor {
         }
         read.slot.answer(reply);
         if read.replica.is_some() {
-            // What it has may be committed now.
-            self.carry_out(ctx);
+            // The follower's progress may have advanced the high watermark.
+            self.apply_effects(ctx);
         }
     }
 }
 
 impl PartitionActor {
-    /// Remembers to tell a follower of more, if it has all there is. While it is not in sync it is to come
-    /// again all the same: each fetch may be the one with which it is.
+    /// Registers the session of a follower that is at the log end, and returns whether the session
+    /// may skip this partition. A follower outside the ISR must keep fetching it, because any fetch
+    /// may let it join.
     fn watch(&mut self, replica: BrokerId, offset: Offset, session: WatchedBy) -> bool {
         self.watches.note_read(self.key, replica, &session);
         let log_end = self.partition.log_end_offset();
@@ -71,29 +72,30 @@ impl PartitionActor {
         leader.applies_to(&self.name.topic, self.name.partition)
     }
 
-    /// Whether a follower of a throttled partition gets nothing for now. Those in sync always get all.
-    fn waits(&self, replica: &Option<FetchingReplica>) -> bool {
-        self.is_late(replica) && self.throttles.leader.free_at(self.clock.now()).is_some()
+    /// Whether the throttle withholds records from this follower for now. ISR members are never
+    /// throttled.
+    fn must_wait_for_throttle(&self, replica: &Option<FetchingReplica>) -> bool {
+        self.is_out_of_sync(replica) && self.throttles.leader.free_at(self.clock.now()).is_some()
     }
 
-    fn is_late(&self, replica: &Option<FetchingReplica>) -> bool {
+    fn is_out_of_sync(&self, replica: &Option<FetchingReplica>) -> bool {
         replica.is_some_and(|replica| !self.partition.is_in_sync(replica.id))
     }
 
-    /// What a read says of the log of the broker that replicates with it.
+    /// Extracts the follower's progress and ISR eligibility from a replica's read.
     fn follower_of(&self, read: &Read) -> Option<FollowerFetch> {
         let replica = read.replica.filter(|replica| replica.id.0 >= 0)?;
-        let told = self.told.load();
-        let known = told.brokers.get(&replica.id);
+        let image = self.told.load();
+        let known = image.brokers.get(&replica.id);
         let is_alive = |known: &Arc<BrokerImage>| {
             !known.fenced && [-1, known.broker_epoch].contains(&replica.broker_epoch)
         };
         let (topic, index) = self.key;
-        let partition = told
+        let partition = image
             .topic_by_id(&topic)
             .and_then(|topic| topic.partition(index));
-        let is_usable =
-            partition.is_some_and(|partition| !told.is_in_offline_directory(partition, replica.id));
+        let is_usable = partition
+            .is_some_and(|partition| !image.is_in_offline_directory(partition, replica.id));
         Some(FollowerFetch {
             follower: replica.id,
             broker_epoch: replica.broker_epoch,
@@ -106,11 +108,11 @@ impl PartitionActor {
 
     fn read(&mut self, read: &Read) -> Result<ReadAnswer, ReadFailure> {
         let reader = reader_of(read);
-        let bound = match read.any_replica {
-            true => self
-                .partition
-                .read_bound_anywhere(reader, read.current_epoch)?,
-            false => self.partition.read_bound(reader, read.current_epoch)?,
+        let bound = if read.any_replica {
+            self.partition
+                .read_bound_anywhere(reader, read.current_epoch)?
+        } else {
+            self.partition.read_bound(reader, read.current_epoch)?
         };
         let nearest = self.partition.nearest(&read.nearer, read.offset);
         let follower = self.follower_of(read);
@@ -118,26 +120,29 @@ impl PartitionActor {
             self.partition.check_follower(fetch)?;
         }
         let diverging = self.divergence(read.last_fetched_epoch, read.offset)?;
-        // A reader that has to go back, or elsewhere, is told so, and gets nothing.
+        // A reader that must truncate, or switch to another replica, gets no records.
         let is_throttled = follower.is_some() && self.is_throttled();
         let (offset, bound) = match (diverging, nearest) {
-            (None, None) if is_throttled && self.waits(&read.replica) => (read.offset, read.offset),
+            (None, None) if is_throttled && self.must_wait_for_throttle(&read.replica) => {
+                (read.offset, read.offset)
+            }
             (None, None) => (read.offset, bound),
             _ => (self.reader.log_start_offset(), Offset::ZERO),
         };
         let plan = self
             .reader
             .plan(offset, read.bytes_max, bound, read.whole_first_batch)?;
-        let is_slowed = is_throttled && self.is_late(&read.replica);
+        let is_rate_limited = is_throttled && self.is_out_of_sync(&read.replica);
         if is_throttled {
             let leader = &self.throttles.leader;
-            leader.count(plan.length(), !is_slowed, self.clock.now());
+            leader.count(plan.length(), !is_rate_limited, self.clock.now());
         }
         if let (Some(fetch), None) = (&follower, diverging) {
-            let (now, effects) = (self.clock.now(), &mut self.effects);
+            let now = self.clock.now();
+            let effects = &mut self.effects;
             self.partition.handle_follower_fetched(fetch, now, effects);
             if !plan.is_empty() && self.partition.take_refusals(fetch.follower) {
-                self.check(fetch.offset, read.bytes_max);
+                self.verify_batches(fetch.offset, read.bytes_max);
             }
         }
         let aborted = match reader {
@@ -154,46 +159,48 @@ impl PartitionActor {
             diverging,
             threads: self.threads.clone(),
             counters: Arc::clone(self.gauges.topic()),
-            throttles: is_slowed.then(|| Arc::clone(&self.throttles)),
+            throttles: is_rate_limited.then(|| Arc::clone(&self.throttles)),
             aborted,
             plan,
         })
     }
 
-    /// Looks at what a follower does not take, away from here. Most often it has only waited for its turn.
-    fn check(&self, from: Offset, bytes_max: usize) {
-        let (reader, threads) = (self.reader.clone(), self.threads.clone());
+    /// Verifies on a disk thread the batches that a follower keeps refetching. Usually they are
+    /// intact, and the follower was only delayed.
+    fn verify_batches(&self, from: Offset, bytes_max: usize) {
+        let reader = self.reader.clone();
+        let threads = self.threads.clone();
         actix_rt::spawn(async move {
-            // Threads that have ended belong to a broker that stops.
+            // The threads stop only when the broker shuts down.
             let _ = threads.run(move || reader.check(from, bytes_max)).await;
         });
     }
 
-    /// The aborted transactions in what was found from an offset on.
+    /// Returns the aborted transactions that overlap the planned range.
     fn aborted(&self, from: Offset, plan: &ReadPlan) -> Result<Vec<AbortedTransaction>, ReadError> {
         let aborted = self.reader.aborted_transactions(from, plan.next_offset())?;
-        let told = aborted.iter().map(|transaction| AbortedTransaction {
+        let converted = aborted.iter().map(|transaction| AbortedTransaction {
             producer_id: transaction.producer_id,
             first_offset: transaction.first_offset,
         });
-        Ok(told.collect())
+        Ok(converted.collect())
     }
 
-    /// Where a reader's log left ours, if the epoch of its last record tells so (KIP-595). An
-    /// epoch this log never heard of tells nothing: such a reader is out of range, as in Kafka.
+    /// Returns the diverging epoch and its end offset if the reader's log diverges from this one
+    /// (KIP-595). As in Kafka, an epoch that this log cannot look up makes the offset out of range.
     fn divergence(
         &self,
         last_fetched_epoch: Option<LeaderEpoch>,
         offset: Offset,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ReadError> {
-        let Some(asked) = last_fetched_epoch else {
+        let Some(last_epoch) = last_fetched_epoch else {
             return Ok(None);
         };
-        let known = self.reader.end_offset_for_epoch(asked);
+        let known = self.reader.end_offset_for_epoch(last_epoch);
         let log_start_offset = self.reader.log_start_offset();
         match known.filter(|(epoch, _)| *epoch != LeaderEpoch::NONE) {
             Some((epoch, end)) if offset >= log_start_offset => {
-                Ok((epoch != asked || end < offset).then_some((epoch, end)))
+                Ok((epoch != last_epoch || end < offset).then_some((epoch, end)))
             }
             _ => Err(ReadError::OffsetOutOfRange {
                 offset,

@@ -1,10 +1,10 @@
-//! What the session of a follower is told by the partitions that it has read to their end.
+//! Notifies a follower's fetch session when a partition that it has read to the end changes.
 //!
-//! The session shares one [`ReplicaWatch`] with all its partitions, across arbiters. A partition that has
-//! nothing for the follower remembers it and says when that changes; until then nobody asks it, so that
-//! idle partitions cost nothing, however many there are. Invariant: between the read that found nothing
-//! and the next one, whatever the follower must hear of is told. While nothing happens the follower is
-//! as alive as its session: it fetched last when that did.
+//! The session shares one [`ReplicaWatch`] with all its partitions, across arbiters. It does not
+//! read an idle partition again until notified, so idle partitions cost nothing. While a partition
+//! is idle, the session's last fetch counts as the follower's last fetch of that partition.
+//!
+//! Invariant: every change that the follower needs after an empty read causes a notification.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,11 +15,11 @@ use tokio::sync::Notify;
 use super::messages::PartitionKey;
 use milena_wire::model::{BrokerId, Moment, Offset};
 
-/// The end of the session. It is over for the partitions when its last clone is dropped.
+/// The session's end. The watch ends when the last clone is dropped.
 #[derive(Debug, Clone, Default)]
 pub struct ReplicaWatch(Arc<Inner>);
 
-/// The end of one partition.
+/// A partition's weak reference to a session's watch.
 #[derive(Debug, Clone)]
 pub struct WatchedBy(Weak<Inner>);
 
@@ -28,12 +28,13 @@ struct Inner {
     changed: Mutex<Vec<PartitionKey>>,
     woken: Notify,
     fetched_at: AtomicU64,
-    /// Consumers read from the follower, so what is committed must not wait.
+    /// Whether consumers read from the follower, so that high watermark changes are urgent.
     serves_consumers: bool,
 }
 
 impl ReplicaWatch {
-    /// For the session of a follower, from which consumers may read (KIP-392).
+    /// Creates the watch of a session. `serves_consumers` is set if consumers may read from the
+    /// follower (KIP-392).
     pub fn new(serves_consumers: bool) -> ReplicaWatch {
         ReplicaWatch(Arc::new(Inner {
             serves_consumers,
@@ -41,17 +42,17 @@ impl ReplicaWatch {
         }))
     }
 
-    /// The end of a partition.
+    /// Creates the handle for one partition.
     pub fn partition(&self) -> WatchedBy {
         WatchedBy(Arc::downgrade(&self.0))
     }
 
-    /// The follower fetches now.
+    /// Records the time of the follower's latest fetch.
     pub fn note_fetch(&self, now: Moment) {
         self.0.fetched_at.store(now.0, Ordering::Relaxed);
     }
 
-    /// The partitions that have news, each at least once. What woke for them is settled with it.
+    /// Takes the changed partitions, possibly with duplicates, and clears the pending wake-up.
     pub fn take_changed(&self) -> Vec<PartitionKey> {
         pin!(self.0.woken.notified()).as_mut().enable();
         let mut changed = self
@@ -62,25 +63,25 @@ impl ReplicaWatch {
         std::mem::take(&mut *changed)
     }
 
-    /// Waits until a partition has news that must not wait.
+    /// Waits until a partition has an urgent change.
     pub async fn woken(&self) {
         self.0.woken.notified().await;
     }
 }
 
-/// A follower that has all there is.
+/// A follower that is at the log end.
 #[derive(Debug)]
 struct Watching {
     replica: BrokerId,
     session: WatchedBy,
-    /// Up to where it has been told of everything.
+    /// The bounds that the session already knows about.
     log_end: Offset,
     high_watermark: Offset,
 }
 
 impl Watching {
-    /// Whether the session is still there to hear it.
-    fn tell(&self, key: PartitionKey, is_urgent: bool) -> bool {
+    /// Marks the partition as changed. Returns `false` if the session has ended.
+    fn notify(&self, key: PartitionKey, is_urgent: bool) -> bool {
         let Some(session) = self.session.0.upgrade() else {
             return false;
         };
@@ -97,17 +98,16 @@ impl Watching {
     }
 }
 
-/// The followers of one partition that have all there is.
+/// The followers of one partition that are at the log end.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaWatches(Vec<Watching>);
 
 impl ReplicaWatches {
-    /// Whether there are none.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// A follower has read all up to there, and is told when there is more.
+    /// Registers a follower that has read up to these bounds, replacing its earlier entry.
     pub(super) fn push(
         &mut self,
         replica: BrokerId,
@@ -123,17 +123,17 @@ impl ReplicaWatches {
         });
     }
 
-    /// A follower reads in this session. Another one that watches for it reads again: this may be a fetch that the
-    /// network has held back, of a session that the follower has given up since.
+    /// Makes the follower's other session, if one is registered, read again. The current read may
+    /// be a delayed fetch from a session that the follower has already abandoned.
     pub(super) fn note_read(&mut self, key: PartitionKey, replica: BrokerId, session: &WatchedBy) {
         let is_other =
             |it: &mut Watching| it.replica == replica && !it.session.0.ptr_eq(&session.0);
         for watching in self.0.extract_if(.., is_other) {
-            watching.tell(key, false);
+            watching.notify(key, false);
         }
     }
 
-    /// Which they are, and when each fetched last.
+    /// Returns each follower with the time of its session's last fetch.
     pub(super) fn fetched(&self) -> impl Iterator<Item = (BrokerId, Moment)> + '_ {
         self.0.iter().filter_map(|watching| {
             let session = watching.session.0.upgrade()?;
@@ -142,8 +142,8 @@ impl ReplicaWatches {
         })
     }
 
-    /// The log ends there now, and is committed up to there. Records are told at once; that others have
-    /// them can wait for the next answer, as with Kafka, unless consumers read there.
+    /// Notifies the sessions of new bounds. New records wake them immediately. As in Kafka, a new
+    /// high watermark waits for the next response, unless the follower serves consumers.
     pub(super) fn advance(
         &mut self,
         key: PartitionKey,
@@ -151,19 +151,20 @@ impl ReplicaWatches {
     ) {
         self.0.retain_mut(|watching| {
             if log_end > watching.log_end {
-                watching.tell(key, true);
+                watching.notify(key, true);
                 return false;
             }
-            let is_news = high_watermark > watching.high_watermark;
+            let has_advanced = high_watermark > watching.high_watermark;
             watching.high_watermark = high_watermark;
-            !is_news || watching.tell(key, false)
+            !has_advanced || watching.notify(key, false)
         });
     }
 
-    /// Something happened that everybody must see: a new leader, a deleted topic, another log start.
+    /// Wakes all sessions, for example after a leader change, a topic deletion or a new log start
+    /// offset.
     pub(super) fn wake_all(&mut self, key: PartitionKey) {
         for watching in self.0.drain(..) {
-            watching.tell(key, true);
+            watching.notify(key, true);
         }
     }
 }
@@ -179,8 +180,8 @@ mod tests {
         (Offset(high_watermark), Offset(log_end))
     }
 
-    /// Whether it was woken, and how many partitions have news.
-    async fn heard(watch: &ReplicaWatch) -> (bool, usize) {
+    /// Returns whether the watch was woken, and the number of changed partitions.
+    async fn poll(watch: &ReplicaWatch) -> (bool, usize) {
         let woken = tokio::select! {
             biased;
             () = watch.woken() => true,
@@ -190,53 +191,58 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_wake_a_follower_and_commits_wait_for_its_next_answer() {
-        let (watch, mut watches) = (ReplicaWatch::default(), ReplicaWatches::default());
+    async fn records_wake_a_follower_and_commits_wait_for_its_next_response() {
+        let watch = ReplicaWatch::default();
+        let mut watches = ReplicaWatches::default();
         watches.push(BrokerId(2), watch.partition(), ends(3, 5));
         watches.advance(KEY, ends(3, 5));
-        assert_eq!(heard(&watch).await, (false, 0));
+        assert_eq!(poll(&watch).await, (false, 0));
         watches.advance(KEY, ends(5, 5));
         watches.advance(KEY, ends(5, 5));
-        assert_eq!(heard(&watch).await, (false, 1));
+        assert_eq!(poll(&watch).await, (false, 1));
         watches.advance(KEY, ends(5, 6));
-        assert!(watches.is_empty(), "it reads now, and comes again");
-        assert_eq!(heard(&watch).await, (true, 1));
-        assert_eq!(heard(&watch).await, (false, 0));
+        assert!(watches.is_empty(), "the next read registers it again");
+        assert_eq!(poll(&watch).await, (true, 1));
+        assert_eq!(poll(&watch).await, (false, 0));
     }
 
     #[tokio::test]
     async fn commits_wake_a_follower_from_which_consumers_read() {
-        let (watch, mut watches) = (ReplicaWatch::new(true), ReplicaWatches::default());
+        let watch = ReplicaWatch::new(true);
+        let mut watches = ReplicaWatches::default();
         watches.push(BrokerId(2), watch.partition(), ends(3, 5));
         watches.advance(KEY, ends(5, 5));
-        assert_eq!(heard(&watch).await, (true, 1));
+        assert_eq!(poll(&watch).await, (true, 1));
         watches.advance(KEY, ends(5, 5));
-        assert_eq!(heard(&watch).await, (false, 0));
+        assert_eq!(poll(&watch).await, (false, 0));
     }
 
     #[tokio::test]
-    async fn what_was_taken_already_wakes_nobody_later() {
-        let (watch, mut watches) = (ReplicaWatch::default(), ReplicaWatches::default());
+    async fn taking_the_changes_clears_the_pending_wake_up() {
+        let watch = ReplicaWatch::default();
+        let mut watches = ReplicaWatches::default();
         watches.push(BrokerId(2), watch.partition(), ends(5, 5));
         watches.wake_all(KEY);
         assert_eq!(watch.take_changed(), [KEY]);
-        assert_eq!(heard(&watch).await, (false, 0));
+        assert_eq!(poll(&watch).await, (false, 0));
     }
 
     #[test]
     fn a_late_fetch_of_an_old_session_does_not_silence_the_new_one() {
-        let (old, new) = (ReplicaWatch::default(), ReplicaWatch::default());
+        let old = ReplicaWatch::default();
+        let new = ReplicaWatch::default();
         let mut watches = ReplicaWatches::default();
-        for (session, news) in [(&new, 0), (&new, 0), (&old, 1), (&new, 0)] {
+        for (session, changes) in [(&new, 0), (&new, 0), (&old, 1), (&new, 0)] {
             watches.note_read(KEY, BrokerId(2), &session.partition());
             watches.push(BrokerId(2), session.partition(), ends(5, 5));
-            assert_eq!(new.take_changed().len(), news);
+            assert_eq!(new.take_changed().len(), changes);
         }
     }
 
     #[test]
-    fn a_follower_is_as_alive_as_its_session_and_gone_with_it() {
-        let (watch, mut watches) = (ReplicaWatch::default(), ReplicaWatches::default());
+    fn a_follower_has_the_fetch_time_and_lifetime_of_its_session() {
+        let watch = ReplicaWatch::default();
+        let mut watches = ReplicaWatches::default();
         for _ in 0..3 {
             watches.push(BrokerId(2), watch.partition(), ends(5, 5));
         }

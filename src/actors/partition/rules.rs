@@ -1,8 +1,7 @@
-//! What the settings of topics mean to their partitions, worked out as seldom as can be.
+//! Caches the log and replication configuration of topics for one metadata image.
 //!
-//! Used by `partition/opening` and `partition/host`, which ask for many partitions under one image.
-//! Invariant: topics without settings of their own share one value, so that 100,000 of them cost
-//! neither the time nor the memory of as many.
+//! The host resolves it for many partitions at once. All topics without overrides share one value,
+//! so 100,000 of them cost the time and memory of one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,25 +12,24 @@ use milena_replication::PartitionConfig;
 use milena_storage::LogConfig;
 use milena_wire::model::TopicId;
 
-/// What the settings of a topic mean to its partitions: the same for all of them.
+/// The configuration that all partitions of a topic share.
 #[derive(Clone)]
 pub struct Rules {
     pub(super) log: Arc<LogConfig>,
     pub(super) partition: PartitionConfig,
 }
 
-/// The rules of topics under one image.
+/// The resolved configurations of topics under one image.
 pub struct RuleBook<'a> {
     settings: &'a SettingsSource,
     of_broker: BrokerRules,
     image: &'a Image,
-    /// Those of every topic without settings of its own.
+    /// The configuration of all topics without overrides.
     plain: Option<Rules>,
     own: BTreeMap<TopicId, Rules>,
 }
 
 impl<'a> RuleBook<'a> {
-    /// An empty book.
     pub(super) fn new(
         settings: &'a SettingsSource,
         of_broker: BrokerRules,
@@ -46,9 +44,10 @@ impl<'a> RuleBook<'a> {
         }
     }
 
-    /// What the settings of a topic of the image mean to its partitions.
+    /// Returns a topic's configuration, resolving it on first use.
     pub fn of(&mut self, topic: &TopicImage) -> &Rules {
-        let (settings, image) = (self.settings, self.image);
+        let settings = self.settings;
+        let image = self.image;
         let of_broker = self.of_broker;
         let read = || {
             let settings = settings(image, &topic.name);
@@ -92,14 +91,14 @@ mod tests {
             key: "min.insync.replicas".to_owned(),
             value: Some("2".to_owned()),
         });
-        let asked: Arc<std::sync::Mutex<Vec<String>>> = Arc::default();
-        let asking = Arc::clone(&asked);
+        let resolved: Arc<std::sync::Mutex<Vec<String>>> = Arc::default();
+        let recorded = Arc::clone(&resolved);
         let tables = ConfigTables {
             topic: Arc::new(milena_wire::keys::topic_table()),
             ..ConfigTables::default()
         };
         let settings: SettingsSource = Arc::new(move |image, topic| {
-            asking.lock().unwrap().push(topic.to_owned());
+            recorded.lock().unwrap().push(topic.to_owned());
             TopicSettings::resolve(image, &tables, BrokerId(1), topic)
         });
         let of_broker = BrokerRules {
@@ -112,7 +111,7 @@ mod tests {
         for name in ["a", "b", "c", "b"] {
             logs.push(Arc::clone(&book.of(image.topic(name).unwrap()).log));
         }
-        assert_eq!(*asked.lock().unwrap(), ["a", "b"]);
+        assert_eq!(*resolved.lock().unwrap(), ["a", "b"]);
         assert!(Arc::ptr_eq(&logs[0], &logs[2]) && Arc::ptr_eq(&logs[1], &logs[3]));
         assert!(!Arc::ptr_eq(&logs[0], &logs[1]));
     }

@@ -6,34 +6,34 @@ use std::time::Duration;
 use milena_metadata::{Image, TopicSettings};
 use milena_storage::LogConfig;
 
-/// Answers what the settings of a topic are under an image. `broker.rs` makes one from the tables of
-/// keys and the values of the configuration file.
+/// Resolves a topic's settings under an image. The broker builds it from the key tables and its
+/// configuration file.
 pub type SettingsSource = Arc<dyn Fn(&Image, &str) -> TopicSettings + Send + Sync>;
 
 /// Returns the broker-level settings of partitions under an image.
 pub type BrokerRulesSource = Arc<dyn Fn(&Image) -> BrokerRules + Send + Sync>;
 
-/// What a coordinator may take to end a transaction whose time is over, as with Kafka.
+/// The time that a coordinator is allowed for aborting a timed-out transaction, as in Kafka.
 const TRANSACTION_END_MS: i64 = 5 * 60 * 1000;
 
-/// What only brokers have settings for.
+/// The partition settings that exist only at the broker level.
 #[derive(Debug, Clone, Copy)]
 pub struct BrokerRules {
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i64,
     /// `transaction.max.timeout.ms`.
     pub transaction_timeout_max_ms: i64,
-    /// `replica.lag.time.max.ms`: how long a replica in sync may lag.
+    /// `replica.lag.time.max.ms`: how long an ISR member may lag.
     pub replica_lag_time_max: Duration,
 }
 
-/// What a log does under these settings.
+/// Builds a log's configuration from the topic and broker settings.
 pub fn log_config(settings: &TopicSettings, of_broker: &BrokerRules) -> LogConfig {
     let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
     LogConfig {
         segment_bytes: bytes(settings.segment_bytes),
-        // What must be compacted soon must not stay in the active segment (Kafka's
-        // `LogConfig.maxSegmentMs`).
+        // Roll early enough for `max.compaction.lag.ms`, because the active segment is never
+        // compacted (Kafka's `LogConfig.maxSegmentMs`).
         segment_ms: match settings.max_compaction_lag_ms {
             lag @ 1.. if settings.compacts => settings.segment_ms.min(lag),
             _ => settings.segment_ms,

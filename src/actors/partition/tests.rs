@@ -1,4 +1,4 @@
-//! One partition with its log, in stopped time, on a disk in memory.
+//! Tests of one partition with its log, with paused time and an in-memory disk.
 
 mod following;
 mod leading;

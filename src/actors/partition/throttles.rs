@@ -1,9 +1,9 @@
-//! Replication that is slowed down on purpose, so that moving partitions leaves room for clients (Kafka's
+//! Replication throttles, which leave bandwidth for clients during reassignments (Kafka's
 //! `ReplicationQuotaManager`).
 //!
-//! Told of the metadata by `actors::fetcher`. Leaders ask before they give records to a follower that is
-//! not in sync, fetchers before they go on with a partition that is behind. Invariants: who is in sync is
-//! never slowed down; while nothing is throttled this costs a look at a flag.
+//! The fetcher manager applies metadata changes. A leader checks its throttle before it serves a
+//! follower outside the ISR, and a fetcher checks before it continues with a lagging partition. ISR
+//! members are never delayed. With no throttle configured, a check reads one flag.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,26 +13,27 @@ use std::time::Duration;
 use milena_metadata::{Delta, Image, ResourceKind, ThrottledReplicas};
 use milena_wire::model::{BrokerId, Moment};
 
-/// How far one may be ahead of the rate. Fetches come in pieces, with pauses.
+/// How far traffic may run ahead of the rate, because fetches arrive in bursts.
 const AHEAD_MAX: Duration = Duration::from_secs(1);
-/// How long others wait at the most for what went to those in sync (Kafka's window of eleven seconds).
+/// The longest delay that ISR traffic can cause for other replicas (Kafka's 11-second window).
 const IN_SYNC_OWED_MAX: Duration = Duration::from_secs(11);
 const LEADER: &str = "leader.replication.throttled.replicas";
 const FOLLOWER: &str = "follower.replication.throttled.replicas";
 
-/// The rates of leaders and of followers in bytes per second, as an image has them; `u64::MAX` is no limit.
+/// Returns the leader and follower rates of an image in bytes per second. `u64::MAX` means
+/// unlimited.
 pub type Rates = Arc<dyn Fn(&Image) -> [u64; 2] + Send + Sync>;
 
-/// Both directions.
+/// The two replication throttles of a broker.
 #[derive(Debug, Default)]
 pub struct Throttles {
-    /// What this broker's leaders send.
+    /// Limits the bytes that this broker sends as a leader.
     pub leader: Throttle,
-    /// What its followers take.
+    /// Limits the bytes that this broker fetches as a follower.
     pub follower: Throttle,
 }
 
-/// One direction.
+/// The rate limiter for one direction.
 #[derive(Debug, Default)]
 pub struct Throttle {
     is_on: AtomicBool,
@@ -43,24 +44,26 @@ pub struct Throttle {
 struct State {
     rate: Option<u64>,
     replicas: BTreeMap<Arc<str>, ThrottledReplicas>,
-    /// When what went until now has been paid for, in microseconds after moment 0.
+    /// The time at which the rate catches up with the bytes counted so far, in microseconds.
     paid_at: u64,
 }
 
 impl State {
-    /// How many microseconds so many bytes take.
-    fn price(&self, bytes: usize) -> u64 {
+    /// Returns the microseconds that `bytes` take at the configured rate.
+    fn micros_for(&self, bytes: usize) -> u64 {
         let micros = |rate| u128::from(bytes as u64) * 1_000_000 / u128::from(rate);
         u64::try_from(self.rate.map_or(0, micros)).unwrap_or(u64::MAX)
     }
 }
 
 impl Throttles {
-    /// Follows a change of the metadata.
+    /// Applies the changed throttle settings of a metadata image.
     pub fn follow(&self, broker: BrokerId, image: &Image, delta: &Delta, rates: &Rates) {
-        let set = delta.configs_changed.iter();
-        let set = set.filter(|resource| resource.kind == ResourceKind::Topic);
-        let set = set.map(|resource| resource.name.as_str());
+        let set = delta
+            .configs_changed
+            .iter()
+            .filter(|resource| resource.kind == ResourceKind::Topic)
+            .map(|resource| resource.name.as_str());
         let touched = delta.topics_created.iter().chain(&delta.topics_deleted);
         for name in set.chain(touched.map(|topic| &*topic.name)) {
             let values = image.config(ResourceKind::Topic, name);
@@ -71,8 +74,11 @@ impl Throttles {
             self.leader.set_topic(broker, name, replicas(LEADER));
             self.follower.set_topic(broker, name, replicas(FOLLOWER));
         }
-        let mut resources = delta.configs_changed.iter();
-        if resources.any(|resource| resource.kind == ResourceKind::Broker) {
+        if delta
+            .configs_changed
+            .iter()
+            .any(|resource| resource.kind == ResourceKind::Broker)
+        {
             let [leader, follower] = rates(image);
             self.leader.set_rate(leader);
             self.follower.set_rate(follower);
@@ -81,7 +87,7 @@ impl Throttles {
 }
 
 impl Throttle {
-    /// Bytes per second from now on; `u64::MAX` is no limit.
+    /// Sets the rate in bytes per second. `u64::MAX` means unlimited.
     pub fn set_rate(&self, rate: u64) {
         self.change(|state| {
             let rate = (rate != u64::MAX).then_some(rate.max(1));
@@ -91,7 +97,7 @@ impl Throttle {
         });
     }
 
-    /// Which partitions of a topic are throttled on this broker.
+    /// Sets a topic's throttled replicas, keeping only those on `broker`.
     pub fn set_topic(&self, broker: BrokerId, topic: &str, replicas: Option<ThrottledReplicas>) {
         let here = replicas.map(|replicas| match replicas {
             ThrottledReplicas::All => ThrottledReplicas::All,
@@ -113,7 +119,7 @@ impl Throttle {
         });
     }
 
-    /// Whether the traffic of a partition counts.
+    /// Whether a partition's traffic is throttled.
     pub fn applies_to(&self, topic: &str, partition: i32) -> bool {
         self.is_on.load(Ordering::Relaxed)
             && match self.state().replicas.get(topic) {
@@ -126,28 +132,28 @@ impl Throttle {
             }
     }
 
-    /// So many bytes of a throttled partition went to a replica. What goes to one in sync may be above the rate for
-    /// hours, and is not paid for afterwards.
+    /// Charges `bytes` of a throttled partition. ISR traffic may exceed the rate for hours, so the
+    /// debt that it causes is capped.
     pub fn count(&self, bytes: usize, is_in_sync: bool, now: Moment) {
         let mut state = self.state();
         let micros = |moment: Moment| moment.0.saturating_mul(1000);
         let mut paid_at = state
             .paid_at
             .max(micros(now))
-            .saturating_add(state.price(bytes));
+            .saturating_add(state.micros_for(bytes));
         if is_in_sync {
             paid_at = paid_at.min(micros(now + IN_SYNC_OWED_MAX));
         }
         state.paid_at = state.paid_at.max(paid_at);
     }
 
-    /// So many bytes that were counted did not go after all.
+    /// Refunds bytes that were charged but not sent.
     pub fn take_back(&self, bytes: usize) {
         let mut state = self.state();
-        state.paid_at = state.paid_at.saturating_sub(state.price(bytes));
+        state.paid_at = state.paid_at.saturating_sub(state.micros_for(bytes));
     }
 
-    /// When the next ones may go; `None` when they may now.
+    /// Returns the time at which traffic may resume, or `None` if it may flow now.
     pub fn free_at(&self, now: Moment) -> Option<Moment> {
         let paid_at = Moment(self.state().paid_at / 1000);
         let ahead = paid_at.since(now).checked_sub(AHEAD_MAX)?;
@@ -190,9 +196,10 @@ mod tests {
     }
 
     #[test]
-    fn it_lets_through_what_the_rate_allows() {
+    fn throughput_matches_the_rate() {
         let throttle = throttle("*");
-        let (mut now, mut sent) = (Moment(0), 0);
+        let mut now = Moment(0);
+        let mut sent = 0;
         while now < Moment(60_000) {
             match throttle.free_at(now) {
                 Some(later) => now = later,
@@ -208,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_went_to_those_in_sync_holds_others_back_for_seconds_only() {
+    fn isr_traffic_delays_other_replicas_for_seconds_only() {
         let throttle = throttle("*");
         for second in 0..=3600 {
             throttle.count(10_000, true, Moment(1000 * second));

@@ -1,7 +1,8 @@
-//! Batches of transactions wait here until their coordinator knows that this partition is part of them.
+//! Holds back transactional batches until their coordinator confirms that the transaction includes
+//! this partition.
 //!
-//! The rules are those of [`TransactionGate`]. Invariant: a batch that needs no coordinator, or whose
-//! transaction is known to have the partition, goes on at once.
+//! [`TransactionGate`] has the rules. A batch that needs no verification, or whose transaction is
+//! already verified, proceeds immediately.
 
 use std::sync::Arc;
 
@@ -17,53 +18,48 @@ use milena_replication::first_sequences::FirstSequences;
 use milena_replication::gate::{Entry, TransactionGate};
 use milena_wire::model::{ProducerEpoch, ProducerId, TopicPartition};
 
-/// By what the coordinator of a transaction is asked about it.
+/// The transaction of a produce request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Transaction {
     /// The transactional id.
     pub id: Arc<str>,
-    /// Whether a partition is added by being written to, as with transaction version 2; else the
-    /// producer has to have added it.
+    /// Whether the write adds the partition to the transaction (transaction version 2). Otherwise
+    /// the producer must have added it.
     pub adds: bool,
 }
 
-/// Ask the coordinator of a transaction whether that has a partition, or to add it.
+/// Requests that the coordinator verify that a transaction includes a partition, or add it.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Verify {
-    /// Which transaction.
     pub transaction: Arc<Transaction>,
-    /// Who writes.
     pub producer_id: ProducerId,
-    /// In which epoch.
     pub producer_epoch: ProducerEpoch,
-    /// To which partition.
     pub partition: TopicPartition,
-    /// Where the answer goes: why it is not so.
     pub slot: Slot<Result<(), TransactionError>>,
 }
 
-/// The coordinator's answer to a partition's question.
+/// The coordinator's response to a [`Verify`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Verified {
     producer: (ProducerId, ProducerEpoch),
-    question: u64,
+    verification: u64,
     answer: Result<(), TransactionError>,
 }
 
 /// The verification state of one partition.
-pub(super) struct Verifying {
+pub(super) struct Verification {
     gate: TransactionGate<Append>,
     /// Survives leader epochs: a batch that a leader change rejected is retried first.
     first_sequences: FirstSequences,
-    /// Asks coordinators. Without it all transactions are believed to have the partition.
+    /// Contacts the coordinators. Without it, verification is skipped.
     verifier: Option<Recipient<Verify>>,
 }
 
-impl Verifying {
-    pub(super) fn new(verifier: Option<Recipient<Verify>>) -> Verifying {
-        Verifying {
+impl Verification {
+    pub(super) fn new(verifier: Option<Recipient<Verify>>) -> Verification {
+        Verification {
             gate: TransactionGate::default(),
             first_sequences: FirstSequences::default(),
             verifier,
@@ -72,7 +68,8 @@ impl Verifying {
 
     /// A marker is about to be written. Returns the batches that must be verified again.
     pub(super) fn end(&mut self, marker: &Marker) -> Vec<Append> {
-        let (producer, epoch) = (marker.producer_id, marker.producer_epoch);
+        let producer = marker.producer_id;
+        let epoch = marker.producer_epoch;
         self.first_sequences.forget((producer, epoch));
         self.gate.handle_marker(producer, epoch, marker.is_raised())
     }
@@ -89,7 +86,7 @@ impl Verifying {
             .lowest((header.producer_id, header.producer_epoch))
     }
 
-    /// This broker leads in another epoch now, or not any more.
+    /// Rejects all queued batches after a change of the leader epoch.
     pub(super) fn leave(&mut self) {
         for append in self.gate.clear() {
             append.slot.answer(Err(AppendRefusal::NotLeader.into()));
@@ -98,7 +95,7 @@ impl Verifying {
 }
 
 impl PartitionActor {
-    /// Takes a batch that names its transaction.
+    /// Handles a transactional batch: forwards it to the log, or queues it for verification.
     pub(super) fn append_in(
         &mut self,
         transaction: Arc<Transaction>,
@@ -112,15 +109,15 @@ impl PartitionActor {
             sequences.note(producer, header.base_sequence, self.clock.now());
         }
         let Some(verifier) = &self.verifying.verifier else {
-            return self.pass_on(append);
+            return self.send_to_log(append);
         };
         if self.partition.check_leader(append.current_epoch).is_err() {
             return append.slot.answer(Err(AppendRefusal::NotLeader.into()));
         }
         match self.verifying.gate.enter(producer, append) {
-            Entry::Open(append) => self.pass_on(append),
+            Entry::Open(append) => self.send_to_log(append),
             Entry::Waits => {}
-            Entry::Ask(question) => {
+            Entry::Ask(verification) => {
                 probe::reach(Point::TransactionVerifying);
                 let partition = ctx.address();
                 verifier.do_send(Verify {
@@ -131,7 +128,7 @@ impl PartitionActor {
                     slot: Slot::calling(move |answer| {
                         partition.do_send(Verified {
                             producer,
-                            question,
+                            verification,
                             answer: answer
                                 .unwrap_or(Err(TransactionError::CoordinatorNotAvailable)),
                         });
@@ -148,16 +145,16 @@ impl Handler<Verified> for PartitionActor {
     fn handle(&mut self, verified: Verified, _: &mut Context<Self>) {
         let Verified {
             producer,
-            question,
+            verification,
             answer,
         } = verified;
         if answer.is_err_and(|error| !is_retriable(error)) {
             self.verifying.first_sequences.forget(producer);
         }
         let gate = &mut self.verifying.gate;
-        for append in gate.handle_answer(producer, question, answer.is_ok()) {
+        for append in gate.handle_answer(producer, verification, answer.is_ok()) {
             match answer {
-                Ok(()) => self.pass_on(append),
+                Ok(()) => self.send_to_log(append),
                 Err(error) => refuse(append, error),
             }
         }

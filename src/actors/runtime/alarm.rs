@@ -1,10 +1,9 @@
-//! Many waits with a deadline, on one timer for an arbiter.
+//! Multiplexes many deadlines onto one timer per arbiter.
 //!
-//! Fetches wait here for their time to be over. A timer of its own for each would be armed and
-//! disarmed with every answer, and to arm one costs a wake-up of the runtime; here the timer stays as
-//! it is when a wait ends early, and finds at the worst that nothing is due. Invariant: while anybody
-//! waits, the timer fires no later than the earliest deadline; when nobody does, it fires once more
-//! at most.
+//! Delayed fetches use it. With a timer per fetch, every response would cancel and re-arm one, and
+//! arming wakes the runtime. Here a wait that ends early leaves the timer untouched; at worst it
+//! fires when nothing is due. Invariant: while there are waiters, the timer fires no later than the
+//! earliest deadline; without waiters it fires at most once more.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,33 +16,35 @@ use tokio::task::JoinHandle;
 use super::clock::Clock;
 use milena_wire::model::Moment;
 
-/// See the module. Clones share the timer.
+/// A timer shared by many waiters. Clones use the same timer.
 #[derive(Clone)]
 pub struct Alarm {
     clock: Clock,
-    waits: Rc<RefCell<Waits>>,
+    waiters: Rc<RefCell<Waiters>>,
 }
 
 #[derive(Default)]
-struct Waits {
+struct Waiters {
     by_deadline: BTreeMap<(Moment, u64), Waker>,
     next_number: u64,
-    /// When the timer fires, and the task that waits for it.
+    /// The timer's deadline, and the task that sleeps until then.
     armed: Option<(Moment, JoinHandle<()>)>,
 }
 
-impl Waits {
-    /// Those whose time is over.
+impl Waiters {
+    /// Removes and returns the waiters whose deadline has passed.
     fn take_due(&mut self, now: Moment) -> BTreeMap<(Moment, u64), Waker> {
         let behind = (Moment(now.0.saturating_add(1)), 0);
         let later = self.by_deadline.split_off(&behind);
         std::mem::replace(&mut self.by_deadline, later)
     }
 
-    /// Sets the timer that has fired to the earliest deadline; to none when nobody waits.
+    /// Moves the fired timer to the earliest deadline, or disarms it if there are no waiters.
     fn rearm(&mut self) -> Option<Moment> {
-        let earliest = self.by_deadline.first_key_value();
-        let earliest = earliest.map(|((deadline, _), _)| *deadline);
+        let earliest = self
+            .by_deadline
+            .first_key_value()
+            .map(|((deadline, _), _)| *deadline);
         match (earliest, &mut self.armed) {
             (Some(earliest), Some((armed, _))) => *armed = earliest,
             _ => self.armed = None,
@@ -53,11 +54,10 @@ impl Waits {
 }
 
 impl Alarm {
-    /// An alarm that nobody waits for.
     pub fn new(clock: Clock) -> Alarm {
         Alarm {
             clock,
-            waits: Rc::default(),
+            waiters: Rc::default(),
         }
     }
 
@@ -70,24 +70,24 @@ impl Alarm {
         }
     }
 
-    fn arm(&self, waits: &mut Waits, at: Moment) {
-        if let Some((armed, timer)) = &waits.armed {
+    fn arm(&self, waiters: &mut Waiters, at: Moment) {
+        if let Some((armed, timer)) = &waiters.armed {
             if *armed <= at {
                 return;
             }
             timer.abort();
         }
-        let timer = actix_rt::spawn(self.clone().keep(at));
-        waits.armed = Some((at, timer));
+        let timer = actix_rt::spawn(self.clone().run_timer(at));
+        waiters.armed = Some((at, timer));
     }
 
-    /// Wakes who is due, at `next` and at every earliest deadline there is then.
-    async fn keep(self, mut next: Moment) {
+    /// Wakes the due waiters at `next`, and again at each following deadline until none is left.
+    async fn run_timer(self, mut next: Moment) {
         loop {
             tokio::time::sleep(self.clock.until(next)).await;
-            let due = self.waits.borrow_mut().take_due(self.clock.now());
+            let due = self.waiters.borrow_mut().take_due(self.clock.now());
             due.into_values().for_each(Waker::wake);
-            match self.waits.borrow_mut().rearm() {
+            match self.waiters.borrow_mut().rearm() {
                 Some(earliest) => next = earliest,
                 None => return,
             }
@@ -95,11 +95,11 @@ impl Alarm {
     }
 }
 
-/// A wait for a moment.
+/// The future returned by [`Alarm::at`].
 pub struct Until {
     alarm: Alarm,
     deadline: Moment,
-    /// Its number among the waits, once it is one of them.
+    /// Distinguishes waiters with the same deadline. Assigned on the first poll.
     number: Option<u64>,
 }
 
@@ -110,18 +110,18 @@ impl Future for Until {
         if self.alarm.clock.now() >= self.deadline {
             return Poll::Ready(());
         }
-        let waits = Rc::clone(&self.alarm.waits);
-        let waits = &mut *waits.borrow_mut();
+        let waiters = Rc::clone(&self.alarm.waiters);
+        let waiters = &mut *waiters.borrow_mut();
         let number = *self.number.get_or_insert_with(|| {
-            waits.next_number += 1;
-            waits.next_number
+            waiters.next_number += 1;
+            waiters.next_number
         });
-        waits
+        waiters
             .by_deadline
             .entry((self.deadline, number))
             .and_modify(|waker| waker.clone_from(cx.waker()))
             .or_insert_with(|| cx.waker().clone());
-        self.alarm.arm(waits, self.deadline);
+        self.alarm.arm(waiters, self.deadline);
         Poll::Pending
     }
 }
@@ -130,8 +130,8 @@ impl Drop for Until {
     fn drop(&mut self) {
         if let Some(number) = self.number {
             let wait = (self.deadline, number);
-            let waker = self.alarm.waits.borrow_mut().by_deadline.remove(&wait);
-            // Only now: what a waker takes with it may wait here, too.
+            let waker = self.alarm.waiters.borrow_mut().by_deadline.remove(&wait);
+            // Drop it after the borrow has ended: the waker may own another `Until` of this alarm.
             drop(waker);
         }
     }
@@ -145,26 +145,27 @@ mod tests {
     use milena_wire::model::Timestamp;
 
     #[actix::test]
-    async fn who_waits_is_woken_at_its_deadline_whoever_else_waits() {
+    async fn each_waiter_is_woken_at_its_own_deadline() {
         tokio::time::pause();
         let clock = Clock::simulated(Timestamp(0));
         let alarm = Alarm::new(clock);
         let woken = Rc::new(RefCell::new(Vec::new()));
         let deadlines = [500, 200, 900, 200, 350];
-        let waits = deadlines.map(|deadline| {
-            let (wait, woken) = (alarm.at(Moment(deadline)), Rc::clone(&woken));
+        let waiters = deadlines.map(|deadline| {
+            let wait = alarm.at(Moment(deadline));
+            let woken = Rc::clone(&woken);
             actix_rt::spawn(async move {
                 wait.await;
                 woken.borrow_mut().push((deadline, clock.now().0));
             })
         });
-        for wait in waits {
+        for wait in waiters {
             wait.await.unwrap();
         }
         let woken = woken.borrow();
         let order: Vec<u64> = woken.iter().map(|(deadline, _)| *deadline).collect();
         assert_eq!(order, [200, 200, 350, 500, 900]);
-        // A timer of tokio fires in the millisecond of its deadline or the next one.
+        // A tokio timer fires in the millisecond of its deadline or in the next one.
         assert!(
             woken.iter().all(|(due, at)| (*due..=*due + 1).contains(at)),
             "{woken:?}"
@@ -172,18 +173,18 @@ mod tests {
     }
 
     #[actix::test]
-    async fn waits_that_end_early_leave_the_timer_alone_and_nothing_behind() {
+    async fn cancelled_waits_keep_the_timer_and_leak_nothing() {
         tokio::time::pause();
         let alarm = Alarm::new(Clock::simulated(Timestamp(0)));
         for deadline in [100, 101, 500] {
             let early = tokio::time::timeout(Duration::from_millis(10), alarm.at(Moment(deadline)));
             early.await.unwrap_err();
-            let armed = alarm.waits.borrow().armed.as_ref().map(|(at, _)| *at);
+            let armed = alarm.waiters.borrow().armed.as_ref().map(|(at, _)| *at);
             assert_eq!(armed, Some(Moment(100)));
         }
-        assert!(alarm.waits.borrow().by_deadline.is_empty());
+        assert!(alarm.waiters.borrow().by_deadline.is_empty());
         tokio::time::sleep(Duration::from_millis(200)).await;
-        assert!(alarm.waits.borrow().armed.is_none());
+        assert!(alarm.waiters.borrow().armed.is_none());
         alarm.at(Moment(300)).await;
         assert!(alarm.clock.now() >= Moment(300));
     }

@@ -1,22 +1,24 @@
-//! The only place that asks what time it is.
+//! The broker's only source of monotonic and wall-clock time.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_wire::model::{Moment, Timestamp};
 
-/// Moments follow tokio's clock, so that a paused test pauses them too.
-/// Wall time is the system's, or in tests a fixed epoch that follows the moments.
+/// A monotonic clock and a wall clock.
+///
+/// Monotonic time follows tokio's clock, so it stops when a test pauses that. Wall time comes from
+/// the system, or in tests from a fixed epoch plus the monotonic time.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     started: tokio::time::Instant,
     epoch: Option<Timestamp>,
-    /// By how many milliseconds a simulated wall clock is ahead of the others, at the moment.
+    /// The current skew of a simulated wall clock, in milliseconds.
     ahead_ms: Option<&'static AtomicI64>,
 }
 
 impl Clock {
-    /// The system's time.
+    /// Returns a clock with the system's wall time.
     pub fn system() -> Clock {
         Clock {
             started: tokio::time::Instant::now(),
@@ -25,7 +27,7 @@ impl Clock {
         }
     }
 
-    /// Wall time that starts at `epoch` and passes as tokio's clock does.
+    /// Returns a clock whose wall time starts at `epoch` and advances with tokio's clock.
     pub fn simulated(epoch: Timestamp) -> Clock {
         Clock {
             epoch: Some(epoch),
@@ -33,7 +35,7 @@ impl Clock {
         }
     }
 
-    /// The same simulated time, shown by a wall clock that is as wrong as this says, and may jump.
+    /// Skews a simulated wall clock by `ahead_ms`. Changing that value makes the clock jump.
     pub fn set_by(self, ahead_ms: &'static AtomicI64) -> Clock {
         Clock {
             ahead_ms: Some(ahead_ms),
@@ -41,12 +43,12 @@ impl Clock {
         }
     }
 
-    /// For deadlines.
+    /// Returns the monotonic time, for deadlines.
     pub fn now(&self) -> Moment {
         Moment(millis(self.started.elapsed()))
     }
 
-    /// For records.
+    /// Returns the wall-clock time, for record timestamps.
     #[expect(
         clippy::disallowed_methods,
         reason = "the one place that reads the wall clock"
@@ -67,7 +69,7 @@ impl Clock {
         Timestamp(millis(since_epoch).cast_signed())
     }
 
-    /// How long until `at`; zero when it has passed.
+    /// Returns the time left until `at`, or zero if it has passed.
     pub fn until(&self, at: Moment) -> Duration {
         at.since(self.now())
     }

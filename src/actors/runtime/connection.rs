@@ -1,18 +1,18 @@
-//! The actor of one connection: `net::connection::serve` with an address.
+//! The actor that serves one accepted connection.
 //!
-//! Everything a connection does, from its handshake on, is one future, which this actor hosts, so that a
-//! panic in a handler ends this connection and nothing else.
+//! The handshake and [`serve`] run as a single future inside this actor, so a panic in a request
+//! handler closes only this connection.
 
 use actix::prelude::*;
 
 use super::panic_watch::PanicWatch;
 use milena_net::{ConnectionContext, ConnectionSlot, LocalBoxFuture, Service, Transport, serve};
 
-/// A connection that was accepted.
+/// An accepted connection.
 pub enum Opening {
-    /// Requests may come.
+    /// Ready for requests.
     Open(Transport),
-    /// There is a handshake first, after which there may be no connection.
+    /// A handshake must complete first. It yields `None` if it fails.
     ShakingHands(LocalBoxFuture<'static, Option<Transport>>),
 }
 
@@ -22,16 +22,16 @@ impl From<Transport> for Opening {
     }
 }
 
-/// See the module.
+/// Runs one connection and stops when it closes.
 pub struct ConnectionActor<S: Service> {
     parts: Option<(Opening, S, ConnectionContext)>,
-    /// Counts the connection as open until the actor is gone.
+    /// Counts against the connection limits until the actor is dropped.
     _slot: Option<ConnectionSlot>,
     _watch: PanicWatch,
 }
 
 impl<S: Service + Unpin> ConnectionActor<S> {
-    /// A connection, answered by `service`.
+    /// Creates the actor for a connection whose requests `service` handles.
     pub fn new(
         opening: impl Into<Opening>,
         service: S,

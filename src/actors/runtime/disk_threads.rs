@@ -1,10 +1,11 @@
-//! The threads of one log directory on which everything that can block is done.
+//! The thread pool that runs a log directory's blocking I/O.
 //!
-//! Log actors hand them flushes, throttled appends, cold reads, recovery and deletion as jobs and
-//! hear of the end by message. Order between the jobs of one log is its actor's business: it has at
-//! most one of each kind under way. In a simulation there are no threads, and a job takes simulated
-//! time instead. Invariants: nobody waits here on an arbiter; [`DiskThreads::run`] waits asynchronously
-//! when there is too much to do. A job that somebody waits for is never dropped.
+//! Log actors submit flushes, appends under backpressure, cold reads, recovery and deletion as
+//! jobs. The pool does not order the jobs of a log; its actor has at most one of each kind in
+//! flight. A simulation has no threads, and each job takes simulated time instead.
+//!
+//! Invariants: the pool never blocks an arbiter ([`DiskThreads::run`] waits asynchronously when it
+//! is full), and a job whose result is awaited is never dropped for lack of room.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -17,34 +18,33 @@ use milena_storage::disk::Disk;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A thread, and what is dropped when it has done its last job.
-type Living = (oneshot::Receiver<()>, JoinHandle<()>);
+/// A worker thread, and a channel that closes after its last job.
+type Worker = (oneshot::Receiver<()>, JoinHandle<()>);
 
-/// Jobs under way or queued at once; who comes then waits for a place, without a thread.
+/// The maximum awaited jobs that are queued or running. Further callers wait asynchronously.
 const JOBS_MAX: usize = 1024;
-/// Jobs queued at once, beyond which those that nobody waits for are dropped.
+/// The queue length above which fire-and-forget jobs are dropped.
 const QUEUED_MAX: usize = 2 * JOBS_MAX;
 
-/// How long the next job takes, in a simulation.
+/// Returns the duration of the next job in a simulation.
 pub type Pace = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// Who makes the threads of a broker.
+/// Determines how a broker runs blocking jobs.
 #[derive(Clone)]
 pub enum ThreadSource {
-    /// The system.
+    /// On operating system threads.
     System,
-    /// Nobody: each job is done at once, where it is asked for.
+    /// Inline, on the caller's thread.
     Nobody,
-    /// A simulation: jobs are done on the thread of who asks, as many at once as there would be
-    /// threads, and each takes its time.
+    /// On the caller's thread after a simulated delay, with the concurrency of a real pool.
     Simulated(Pace),
 }
 
 impl ThreadSource {
-    /// Threads for a disk whose operations may wait, none for one that never does.
+    /// Starts a pool for `disk`. A disk that never blocks gets no threads.
     ///
     /// # Errors
-    /// When the system refuses a thread.
+    /// If a thread cannot be spawned.
     pub fn start(&self, disk: &dyn Disk, name: &str, count: usize) -> std::io::Result<DiskThreads> {
         match self {
             ThreadSource::System if disk.waits() => DiskThreads::start(name, count),
@@ -53,7 +53,7 @@ impl ThreadSource {
         }
     }
 
-    /// Threads for work that takes the processor and is in no hurry.
+    /// Starts a low-priority pool for CPU-bound background work.
     ///
     /// # Errors
     /// As [`ThreadSource::start`].
@@ -65,35 +65,35 @@ impl ThreadSource {
         }
     }
 
-    /// Whether a job may sleep: it has a thread to itself.
+    /// Whether jobs run on threads of their own, and may therefore sleep.
     pub fn has_threads(&self) -> bool {
         matches!(self, ThreadSource::System)
     }
 }
 
-/// The niceness of threads that give way: each step is a tenth of the processor.
+/// The nice value of low-priority threads. Each step costs about a tenth of the CPU share.
 const NICE: i32 = 5;
 
-/// A pool of named threads. Cheap to clone; the threads end when the last clone is gone.
+/// A pool of named threads. Cheap to clone; the threads exit when the last clone is dropped.
 #[derive(Clone)]
 pub struct DiskThreads {
     jobs: Jobs,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     name: Arc<str>,
-    living: Arc<Mutex<Vec<Living>>>,
+    workers: Arc<Mutex<Vec<Worker>>>,
 }
 
-/// Where jobs go.
+/// The way in which jobs are executed.
 #[derive(Clone)]
 enum Jobs {
     Threads(Sender<Option<Job>>),
-    /// Nowhere: they are done where they are asked for.
+    /// On the caller's thread, immediately.
     Here,
-    /// Nowhere, and later.
+    /// On the caller's thread, after a simulated delay.
     Simulated(Simulated),
 }
 
-/// Threads that are not there: whoever has one of the turns does its job, and takes its time.
+/// A simulated pool, with one semaphore permit per thread.
 #[derive(Clone)]
 struct Simulated {
     turns: Arc<Semaphore>,
@@ -102,58 +102,59 @@ struct Simulated {
 }
 
 impl Simulated {
-    /// Does the job as a task of the node that asks, so that it ends with it. A crash finds it done
-    /// or not, and its end told or not.
+    /// Runs the job as a task of the calling node, so that a simulated crash cancels it. The crash
+    /// may come before the job, or between the job and the delivery of its result.
     fn begin(&self, job: Job) {
-        let (turns, pace) = (Arc::clone(&self.turns), Arc::clone(&self.pace));
+        let turns = Arc::clone(&self.turns);
+        let pace = Arc::clone(&self.pace);
         actix_rt::spawn(async move {
             let Ok(_turn) = turns.acquire_owned().await else {
                 return;
             };
             tokio::time::sleep(pace()).await;
-            do_job(job);
+            run_job(job);
         });
     }
 
     async fn end(&self) {
-        // Turns are given in the order in which they were asked for: everything before this is done.
+        // The semaphore is fair, so all earlier jobs have finished once this is acquired.
         let all = self.turns.acquire_many(self.count).await;
         self.turns.close();
         drop(all);
     }
 }
 
-/// The job's thread is gone: it panicked, or the pool was stopped.
+/// A job returned no result, because it panicked or the pool was stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the disk threads of this log directory have ended")]
+#[error("a disk job panicked, or the disk threads of this log directory have stopped")]
 pub struct DiskThreadsEnded;
 
 impl DiskThreads {
     /// Starts `count` threads named after `name`.
     ///
     /// # Errors
-    /// When the system refuses a thread.
+    /// If a thread cannot be spawned.
     pub fn start(name: &str, count: usize) -> std::io::Result<DiskThreads> {
         DiskThreads::start_with(name, count, || {})
     }
 
-    /// As [`DiskThreads::start`], of threads that give way: where there is not enough of the
-    /// processor, they get a third of what others get.
+    /// Like [`DiskThreads::start`], at low priority: under CPU contention these threads get about a
+    /// third of the share of other threads.
     ///
     /// # Errors
     /// As [`DiskThreads::start`].
     pub fn start_behind(name: &str, count: usize) -> std::io::Result<DiskThreads> {
-        // Of the calling thread, on Linux. Where it is refused, they are as all others.
-        let give_way = || {
+        // On Linux this applies to the calling thread. If it fails, the priority stays normal.
+        let lower_priority = || {
             let _ = rustix::process::setpriority_process(None, NICE);
         };
-        DiskThreads::start_with(name, count, give_way)
+        DiskThreads::start_with(name, count, lower_priority)
     }
 
     fn start_with(name: &str, count: usize, begin: fn()) -> std::io::Result<DiskThreads> {
-        // Whoever puts something in has a limit of its own.
+        // The queue is unbounded because each way of submitting has its own limit.
         let (jobs, queue) = unbounded();
-        let mut living = Vec::new();
+        let mut workers = Vec::new();
         for index in 0..count.max(1) {
             let queue = queue.clone();
             let (alive, ended) = oneshot::channel();
@@ -161,28 +162,28 @@ impl DiskThreads {
                 .name(format!("{name}-{index}"))
                 .spawn(move || {
                     begin();
-                    work_off(queue);
+                    run_worker(queue);
                     drop(alive);
                 })?;
-            living.push((ended, thread));
+            workers.push((ended, thread));
         }
-        let places = Arc::new(Semaphore::new(JOBS_MAX));
+        let permits = Arc::new(Semaphore::new(JOBS_MAX));
         Ok(DiskThreads {
             jobs: Jobs::Threads(jobs),
-            places,
+            permits,
             name: name.into(),
-            living: Arc::new(Mutex::new(living)),
+            workers: Arc::new(Mutex::new(workers)),
         })
     }
 
-    /// No threads: each job is done at once, where it is asked for. For tests whose time stands
-    /// still, and for disks that never block.
+    /// Returns a pool without threads, which runs each job inline. For tests with paused time, and
+    /// for disks that never block.
     pub fn here() -> DiskThreads {
         DiskThreads {
             jobs: Jobs::Here,
-            places: Arc::new(Semaphore::new(JOBS_MAX)),
+            permits: Arc::new(Semaphore::new(JOBS_MAX)),
             name: "here".into(),
-            living: Arc::default(),
+            workers: Arc::default(),
         }
     }
 
@@ -194,78 +195,80 @@ impl DiskThreads {
                 count,
                 pace: Arc::clone(pace),
             }),
-            places: Arc::new(Semaphore::new(JOBS_MAX)),
+            permits: Arc::new(Semaphore::new(JOBS_MAX)),
             name: name.into(),
-            living: Arc::default(),
+            workers: Arc::default(),
         }
     }
 
-    /// Ends the threads once they have done what is queued, and waits for it; who comes later, also
-    /// through a clone, is refused.
+    /// Runs the queued jobs, then stops and joins the threads. Later jobs fail, also through
+    /// clones.
     pub async fn end(&self) {
-        let living =
-            std::mem::take(&mut *self.living.lock().unwrap_or_else(PoisonError::into_inner));
+        let workers =
+            std::mem::take(&mut *self.workers.lock().unwrap_or_else(PoisonError::into_inner));
         let jobs = match &self.jobs {
             Jobs::Threads(jobs) => jobs,
             Jobs::Here => return,
             Jobs::Simulated(simulated) => return simulated.end().await,
         };
-        for _ in &living {
-            // Threads that have ended need no end.
+        for _ in &workers {
+            // Sending fails only if the threads have already exited.
             let _ = jobs.send(None);
         }
-        for (ended, thread) in living {
-            // It is dropped, never sent on.
+        for (ended, thread) in workers {
+            // The sender is only ever dropped.
             let _ = ended.await;
-            // Jobs that panic are caught, and the thread has nothing left to do.
+            // This does not block: the thread has finished its work, and job panics are caught.
             let _ = thread.join();
         }
     }
 
-    /// No threads: jobs gather until whoever holds the queue does them. For tests that look at what
-    /// happens meanwhile.
+    /// Returns a pool without threads, whose jobs stay queued until the test runs them.
     #[cfg(test)]
     pub(crate) fn by_hand() -> (DiskThreads, JobsByHand) {
         let (jobs, queue) = unbounded();
         let threads = DiskThreads {
             jobs: Jobs::Threads(jobs),
-            places: Arc::new(Semaphore::new(JOBS_MAX)),
+            permits: Arc::new(Semaphore::new(JOBS_MAX)),
             name: "by hand".into(),
-            living: Arc::default(),
+            workers: Arc::default(),
         };
         (threads, JobsByHand(queue))
     }
 
-    /// Runs a job on one of the threads and waits for what it returns.
+    /// Runs a job on the pool and returns its result.
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, DiskThreadsEnded> {
-        let places = Arc::clone(&self.places);
-        let place = places.acquire_owned().await.map_err(|_| DiskThreadsEnded)?;
+        let permits = Arc::clone(&self.permits);
+        let permit = permits
+            .acquire_owned()
+            .await
+            .map_err(|_| DiskThreadsEnded)?;
         let (done, result) = oneshot::channel();
         self.begin(move || {
-            let _place = place;
-            // Nobody waits any more when the caller's actor has stopped.
+            let _permit = permit;
+            // The receiver is gone if the calling actor has stopped.
             let _ = done.send(job());
         });
-        // A job that threads which have ended never did was dropped, and its end with it.
+        // A stopped pool drops the job, which closes the channel.
         result.await.map_err(|_| DiskThreadsEnded)
     }
 
-    /// Begins a job behind all others, however many there are: for a caller that has few under way,
-    /// and needs them done in its order. Threads that have ended drop it.
+    /// Queues a job immediately, ignoring the limits. For callers that have few jobs in flight and
+    /// need them queued in order. A stopped pool drops the job.
     pub fn begin(&self, job: impl FnOnce() + Send + 'static) {
         match &self.jobs {
-            Jobs::Here => do_job(Box::new(job)),
+            Jobs::Here => run_job(Box::new(job)),
             Jobs::Simulated(simulated) => simulated.begin(Box::new(job)),
             Jobs::Threads(jobs) => drop(jobs.send(Some(Box::new(job)))),
         }
     }
 
-    /// Runs a job nobody waits for, when there is room for it in the queue.
+    /// Queues a fire-and-forget job, or drops it if the queue is full.
     pub fn run_unwatched(&self, job: impl FnOnce() + Send + 'static) {
-        // Such jobs only clean up; what is not done now is done after the next start.
+        // These jobs only clean up, and the next start repeats any that were dropped.
         if self.queued() < QUEUED_MAX {
             self.begin(job);
         }
@@ -289,26 +292,26 @@ impl std::fmt::Debug for DiskThreads {
     clippy::needless_pass_by_value,
     reason = "the queue closes when the last thread has dropped its end"
 )]
-fn work_off(queue: Receiver<Option<Job>>) {
+fn run_worker(queue: Receiver<Option<Job>>) {
     while let Ok(Some(job)) = queue.recv() {
-        do_job(job);
+        run_job(job);
     }
 }
 
-/// A job that panics answers nobody: its caller sees the closed channel. The thread lives.
-fn do_job(job: Job) {
+/// Runs a job and catches its panic. The caller sees a closed channel, and the thread survives.
+fn run_job(job: Job) {
     let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
 }
 
-/// See [`DiskThreads::by_hand`].
+/// The job queue of a pool from [`DiskThreads::by_hand`].
 #[cfg(test)]
 pub(crate) struct JobsByHand(Receiver<Option<Job>>);
 
 #[cfg(test)]
 impl JobsByHand {
-    /// Does everything that is queued; how much that was.
+    /// Runs all queued jobs and returns their number.
     pub(crate) fn work_off(&self) -> usize {
-        self.0.try_iter().flatten().map(do_job).count()
+        self.0.try_iter().flatten().map(run_job).count()
     }
 }
 
@@ -317,7 +320,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_job_that_panics_is_told_and_the_thread_serves_the_next() {
+    async fn a_panicking_job_returns_an_error_and_the_thread_survives() {
         let threads = DiskThreads::start("test-disk", 1).unwrap();
         let broken: Result<(), _> = threads.run(|| panic!("expected in this test")).await;
         assert_eq!(broken, Err(DiskThreadsEnded));
@@ -325,13 +328,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn threads_that_were_ended_do_what_was_queued_and_refuse_the_rest() {
+    async fn a_stopped_pool_finishes_queued_jobs_and_rejects_new_ones() {
         let threads = DiskThreads::start("test-disk", 2).unwrap();
-        let (tell, told) = std::sync::mpsc::channel();
-        threads.run_unwatched(move || tell.send(1).unwrap());
+        let (sender, receiver) = std::sync::mpsc::channel();
+        threads.run_unwatched(move || sender.send(1).unwrap());
         let clone = threads.clone();
         threads.end().await;
-        assert_eq!(told.recv(), Ok(1));
+        assert_eq!(receiver.recv(), Ok(1));
         assert_eq!(clone.run(|| 7).await, Err(DiskThreadsEnded));
     }
 }

@@ -1,8 +1,8 @@
-//! Many answers gathered into one: what a request over many partitions waits on.
+//! Collects the replies to a request that spans many partitions.
 //!
-//! A request handler makes one gathering per request and hands a [`Slot`] with each question. Slots
-//! cross arbiters. Invariant: a gathering always completes, because a slot that is dropped without
-//! an answer (its actor is gone) counts as `None`.
+//! A request handler calls [`gather`] and sends one [`Slot`] with each message, possibly to other
+//! arbiters. Invariant: the collection always completes, because a slot that is dropped without a
+//! reply (its actor has stopped) yields `None`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,31 +10,31 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;
 
 struct Gathering<T> {
-    answers: Mutex<Vec<Option<T>>>,
+    replies: Mutex<Vec<Option<T>>>,
     missing: AtomicUsize,
     done: Mutex<Option<oneshot::Sender<Vec<Option<T>>>>>,
 }
 
 impl<T> Gathering<T> {
-    fn settle(&self, index: usize, answer: Option<T>) {
+    fn complete(&self, index: usize, answer: Option<T>) {
         if let Some(answer) = answer {
-            let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-            answers[index] = Some(answer);
+            let mut replies = self.replies.lock().unwrap_or_else(PoisonError::into_inner);
+            replies[index] = Some(answer);
         }
-        // The last one to settle sees what all others wrote.
+        // The last slot to complete sees the writes of all others.
         if self.missing.fetch_sub(1, Ordering::AcqRel) > 1 {
             return;
         }
-        let answers =
-            std::mem::take(&mut *self.answers.lock().unwrap_or_else(PoisonError::into_inner));
+        let replies =
+            std::mem::take(&mut *self.replies.lock().unwrap_or_else(PoisonError::into_inner));
         let done = self
             .done
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(done) = done {
-            // The asker may have hung up; that is its right.
-            let _ = done.send(answers);
+            // The caller may have stopped waiting.
+            let _ = done.send(replies);
         }
     }
 }
@@ -45,29 +45,29 @@ enum Target<T> {
     Many(Arc<Gathering<T>>, usize),
 }
 
-/// Where one answer goes.
+/// The sending end for one reply.
 pub struct Slot<T>(Option<Target<T>>);
 
 impl<T> Slot<T> {
-    /// A slot whose answer is taken by a function, for actors that wait for many answers, each for itself.
-    /// It is called with `None` when nobody is there to answer.
-    pub fn calling(taker: impl FnOnce(Option<T>) + Send + 'static) -> Slot<T> {
-        Slot(Some(Target::Call(Box::new(taker))))
+    /// Creates a slot that passes its reply to a callback, or `None` if the slot is dropped. For
+    /// actors that handle many replies individually.
+    pub fn calling(callback: impl FnOnce(Option<T>) + Send + 'static) -> Slot<T> {
+        Slot(Some(Target::Call(Box::new(callback))))
     }
 
-    /// Gives the answer.
+    /// Sends the reply.
     pub fn answer(mut self, answer: T) {
-        self.settle(Some(answer));
+        self.complete(Some(answer));
     }
 
-    fn settle(&mut self, answer: Option<T>) {
+    fn complete(&mut self, answer: Option<T>) {
         match self.0.take() {
-            Some(Target::Call(taker)) => taker(answer),
+            Some(Target::Call(callback)) => callback(answer),
             Some(Target::One(done)) => {
-                // The asker may have hung up; that is its right.
+                // The caller may have stopped waiting.
                 let _ = done.send(vec![answer]);
             }
-            Some(Target::Many(gathering, index)) => gathering.settle(index, answer),
+            Some(Target::Many(gathering, index)) => gathering.complete(index, answer),
             None => {}
         }
     }
@@ -75,21 +75,22 @@ impl<T> Slot<T> {
 
 impl<T> Drop for Slot<T> {
     fn drop(&mut self) {
-        self.settle(None);
+        self.complete(None);
     }
 }
 
-/// All answers to come, in the order of the slots; `None` where nobody was there to answer.
+/// The receiving end for all replies, in slot order. A dropped slot yields `None`.
 pub struct Gathered<T>(oneshot::Receiver<Vec<Option<T>>>);
 
 impl<T> Gathered<T> {
-    /// Waits for the last answer. The asker brings the deadline: parked writes and reads have one.
+    /// Waits for the last reply. There is no timeout here: delayed writes and reads have their own
+    /// deadlines.
     pub async fn all(self) -> Vec<Option<T>> {
         self.0.await.unwrap_or_default()
     }
 }
 
-/// Makes `count` slots and the place where their answers meet.
+/// Creates `count` slots and the receiver for their replies.
 pub fn gather<T>(count: usize) -> (Vec<Slot<T>>, Gathered<T>) {
     let (done, gathered) = oneshot::channel();
     if count == 1 {
@@ -100,7 +101,7 @@ pub fn gather<T>(count: usize) -> (Vec<Slot<T>>, Gathered<T>) {
         return (Vec::new(), Gathered(gathered));
     }
     let gathering = Arc::new(Gathering {
-        answers: Mutex::new((0..count).map(|_| None).collect()),
+        replies: Mutex::new((0..count).map(|_| None).collect()),
         missing: AtomicUsize::new(count),
         done: Mutex::new(Some(done)),
     });
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_come_in_the_order_of_the_slots_and_a_dropped_slot_is_none() {
+    async fn replies_are_in_slot_order_and_a_dropped_slot_is_none() {
         let (mut slots, gathered) = gather::<u8>(3);
         slots.pop().unwrap().answer(3);
         drop(slots.pop());
@@ -124,19 +125,19 @@ mod tests {
     }
 
     #[test]
-    fn a_function_takes_the_answer_or_hears_that_there_is_none() {
-        let (tell, told) = std::sync::mpsc::channel();
+    fn a_callback_receives_the_reply_or_none() {
+        let (sender, receiver) = std::sync::mpsc::channel();
         let slot = || {
-            let tell = tell.clone();
-            Slot::calling(move |answer: Option<u8>| tell.send(answer).unwrap())
+            let sender = sender.clone();
+            Slot::calling(move |answer: Option<u8>| sender.send(answer).unwrap())
         };
         slot().answer(1);
         drop(slot());
-        assert_eq!([told.recv(), told.recv()], [Ok(Some(1)), Ok(None)]);
+        assert_eq!([receiver.recv(), receiver.recv()], [Ok(Some(1)), Ok(None)]);
     }
 
     #[tokio::test]
-    async fn one_and_none_need_no_gathering() {
+    async fn one_slot_and_zero_slots_complete() {
         let (mut slots, gathered) = gather::<u8>(1);
         slots.pop().unwrap().answer(9);
         assert_eq!(gathered.all().await, [Some(9)]);

@@ -1,4 +1,5 @@
-//! What every actor stands on: threads, timers, the clock, and who notices a panic.
+//! Infrastructure shared by all actors: disk threads, timers, the clock, reply channels and panic
+//! detection.
 
 pub mod alarm;
 pub mod clock;

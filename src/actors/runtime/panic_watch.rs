@@ -1,35 +1,32 @@
-//! Panics seen: each actor that owns something carries a [`PanicWatch`].
+//! Detects actor panics. Every actor that owns state holds a [`PanicWatch`].
 //!
-//! actix never restarts an actor that panicked; its address closes and callers' slots are dropped.
-//! The watch makes it visible: a metric, a log line, and for the actors without which the broker is
-//! not right (controller, quorum, metadata) word to the broker, which ends.
+//! actix does not restart an actor after a panic: its mailbox closes and pending reply slots are
+//! dropped. The watch logs the panic and runs a callback, which counts it in a metric and, for the
+//! controller, quorum and metadata actors, shuts the broker down.
 
 use std::sync::Arc;
 
-/// What to do when an actor panics; given its name.
+/// A callback that receives the name of the actor that panicked.
 pub type OnPanic = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Lies in an actor and speaks when the actor is dropped by a panic.
+/// A field of an actor that reports when it is dropped during a panic.
 pub struct PanicWatch {
     name: String,
     on_panic: OnPanic,
 }
 
 impl PanicWatch {
-    /// Watches the actor `name`.
+    /// Creates a watch for the actor `name`.
     pub fn new(name: impl Into<String>, on_panic: OnPanic) -> PanicWatch {
         PanicWatch {
             name: name.into(),
             on_panic,
         }
     }
-}
-
-impl PanicWatch {
-    /// Tells of a panic: that of the actor itself, or of a job it gave to a thread.
+    /// Reports a panic of the actor, or of a job that it ran on another thread.
     pub fn report(&self) {
         log::error!(
-            "actor {} panicked and is gone; see the panic's message above",
+            "actor {} stopped after a panic; see the panic message above",
             self.name
         );
         (self.on_panic)(&self.name);

@@ -1,22 +1,22 @@
-//! Where actors live: here, or on an arbiter of their own.
+//! Selects the thread on which an actor runs.
 //!
-//! `broker.rs` starts the arbiters and hands placements in; tests place everything `Here`, on the
-//! one thread whose time they have stopped.
+//! The broker starts the arbiters and passes placements to its components. Tests use `Here` for
+//! everything, so that all actors share one thread with paused time.
 
 use actix::prelude::*;
 use actix_rt::ArbiterHandle;
 
-/// A place for actors.
+/// The thread for an actor.
 #[derive(Debug, Clone)]
 pub enum Placement {
     /// The thread that starts the actor.
     Here,
-    /// Another thread.
+    /// The thread of this arbiter.
     On(ArbiterHandle),
 }
 
 impl Placement {
-    /// Starts an actor there. The actor is made there too, so it need not be `Send`.
+    /// Starts an actor on this thread. It is also constructed there, so it need not be `Send`.
     pub fn start<A>(&self, make: impl FnOnce(&mut Context<A>) -> A + Send + 'static) -> Addr<A>
     where
         A: Actor<Context = Context<A>>,
@@ -27,11 +27,11 @@ impl Placement {
         }
     }
 
-    /// Runs a function there.
+    /// Runs a function on this thread.
     pub fn run(&self, function: impl FnOnce() + Send + 'static) {
         match self {
             Placement::Here => function(),
-            // An arbiter that has ended takes nothing; the broker is stopping then.
+            // A stopped arbiter drops the function. That happens only during shutdown.
             Placement::On(arbiter) => {
                 arbiter.spawn_fn(function);
             }

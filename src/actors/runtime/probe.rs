@@ -1,8 +1,10 @@
-//! Labelled points in the broker's code, at which the simulation injects faults and measures its reach.
+//! Labelled points in the broker's code, at which the simulation injects faults and measures its
+//! reach.
 //!
-//! Actors call [`reach`] at transitions where a crash, a pause or a network partition is most likely to expose a bug.
-//! They also [`report`] the facts from which the simulation checks that committed records survive.
-//! Outside this crate's tests the calls compile to nothing. Invariant: a probe can delay a step, but never changes the broker's state.
+//! Actors call [`reach`] at transitions where a crash, a pause or a network partition is most
+//! likely to expose a bug. They also [`report`] the facts from which the simulation checks that
+//! committed records survive. Outside tests the calls compile to nothing. Invariant: a probe can
+//! delay a step, but never changes the broker's state.
 
 use milena_wire::model::{Offset, TopicId, TopicPartition};
 
@@ -46,7 +48,7 @@ points! {
     DeposedWithUncommittedRecords,
     /// A leader appended records that are not committed yet.
     AppendedBeforeCommit,
-    /// A leader asked the controller to change the ISR.
+    /// A leader requested an ISR change from the controller.
     IsrChangeRequested,
     /// A leader's ISR is smaller than `min.insync.replicas`.
     BelowMinIsr,
@@ -66,7 +68,7 @@ points! {
     TransactionDecided,
 }
 
-/// What a node reports to the simulation.
+/// An event that a node reports to the simulation.
 #[derive(Debug, Clone, Copy)]
 pub enum Event<'a> {
     Reached(Point),
@@ -87,7 +89,8 @@ pub fn reach(point: Point) {
     reach_if(point, || true);
 }
 
-/// Reports `point` if `condition` holds. The condition is evaluated only while a simulation observes the node.
+/// Reports `point` if `condition` holds. The condition is evaluated only while a simulation
+/// observes the node.
 #[inline]
 pub fn reach_if(point: Point, condition: impl FnOnce() -> bool) {
     if is_observed() && condition() {
@@ -95,7 +98,8 @@ pub fn reach_if(point: Point, condition: impl FnOnce() -> bool) {
     }
 }
 
-/// Lets the simulation delay the step that follows `point`, which widens a window that is usually milliseconds long.
+/// Lets the simulation delay the step that follows `point`, which widens a window that is usually
+/// milliseconds long.
 #[cfg(not(any(test, feature = "test-support")))]
 pub async fn stall(_: Point) {}
 

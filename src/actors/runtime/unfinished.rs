@@ -1,23 +1,23 @@
-//! Work that somebody else waits for: whoever has a part of it keeps an [`Unfinished`] until it is
-//! done.
+//! A wait group: each participant holds an [`Unfinished`] guard, and the waiter resumes when the
+//! last one is dropped.
 //!
-//! Nothing is ever sent. Invariant: the wait ends, because what an actor held is dropped with it.
+//! The wait always ends, because an actor that stops or panics drops its guards.
 
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-/// A part of some work. Each clone is one more, and the work is finished when all are dropped.
+/// A guard for one part of the work. Each clone adds a part.
 #[derive(Debug, Clone)]
 pub struct Unfinished {
     _dropped_last: Arc<oneshot::Sender<()>>,
 }
 
-/// The end of some work.
+/// The waiting end of a wait group.
 #[derive(Debug)]
 pub struct Finished(oneshot::Receiver<()>);
 
-/// Work that is begun, and its end.
+/// Creates a wait group with one guard.
 pub fn unfinished() -> (Unfinished, Finished) {
     let (alive, ended) = oneshot::channel();
     let work = Unfinished {
@@ -27,13 +27,13 @@ pub fn unfinished() -> (Unfinished, Finished) {
 }
 
 impl Finished {
-    /// Returns when every part of the work was dropped.
+    /// Returns when all guards have been dropped.
     pub async fn wait(self) {
-        // It is dropped, never sent on.
+        // The sender is only ever dropped.
         let _ = self.0.await;
     }
 
-    /// Whether it is finished already.
+    /// Whether all guards have been dropped.
     #[cfg(test)]
     pub(crate) fn is_over(&mut self) -> bool {
         self.0.try_recv() != Err(oneshot::error::TryRecvError::Empty)

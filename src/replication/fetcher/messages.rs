@@ -1,46 +1,44 @@
-//! What the machine of a fetcher is told, and what it answers.
+//! The inputs and outputs of the replica fetcher's state machine.
 
 use std::time::Duration;
 
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, TopicId};
 
-/// The limits of fetches.
+/// The size and time limits of a follower's fetch requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchLimits {
-    /// `replica.fetch.max.bytes`: the most bytes of one partition.
+    /// `replica.fetch.max.bytes`: the maximum bytes per partition.
     pub partition_bytes_max: i32,
-    /// `replica.fetch.response.max.bytes`: the most bytes of all of them.
+    /// `replica.fetch.response.max.bytes`: the maximum bytes per response.
     pub bytes_max: i32,
-    /// `replica.fetch.min.bytes`: how many bytes a fetch waits for.
+    /// `replica.fetch.min.bytes`: the bytes for which the leader delays the response.
     pub bytes_min: i32,
-    /// `replica.fetch.wait.max.ms`: how long at the most.
+    /// `replica.fetch.wait.max.ms`: the maximum time for which the leader delays the response.
     pub wait_max: Duration,
-    /// `replica.fetch.backoff.ms`: how long a partition is left alone at the most after a failure.
+    /// `replica.fetch.backoff.ms`: the maximum backoff after a failure.
     pub backoff: Duration,
 }
 
-/// A partition, by the id of its topic and its index.
+/// A topic id and a partition index.
 pub type PartitionKey = (TopicId, i32);
 
-/// Where the log of a follower stands.
+/// The offsets of a follower's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
-    /// Where it begins.
     pub log_start: Offset,
-    /// Where it ends, and is fetched from.
+    /// The log end offset, which is also the next fetch offset.
     pub log_end: Offset,
-    /// The leader epoch of its last record, if there is one.
+    /// The leader epoch of the last record, if there is one.
     pub last_epoch: Option<LeaderEpoch>,
-    /// Up to where it knows records to be committed.
     pub high_watermark: Offset,
 }
 
-/// What the leader remembers, as a fetch names it.
+/// The id and epoch of an incremental fetch session (KIP-227).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FetchSession {
-    /// Its number, 0 for none.
+    /// The session id, or 0 without a session.
     pub id: i32,
-    /// How many fetches it has seen; with 0 all is told anew, and another one begins.
+    /// The sequence number of the request. Epoch 0 is a full fetch, which starts a new session.
     pub epoch: i32,
 }
 
@@ -49,8 +47,8 @@ impl FetchSession {
         self.epoch != 0
     }
 
-    /// After an answer that names this session.
-    pub(super) fn answered(self, id: i32) -> FetchSession {
+    /// Returns the session for the next request, given the session id in a response.
+    pub(super) fn next(self, id: i32) -> FetchSession {
         match id {
             0 => FetchSession::default(),
             id if self.is_open() && id != self.id => FetchSession::default(),
@@ -62,90 +60,86 @@ impl FetchSession {
     }
 }
 
-/// The next fetch.
+/// The contents of the next fetch request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetch {
-    /// What it goes on with.
     pub session: FetchSession,
-    /// The partitions of which the leader is told where they stand, those first that have waited longest
-    /// for records.
+    /// The partitions to add to the session or to update, least recently served first.
     pub partitions: Vec<(PartitionKey, LeaderEpoch, Position)>,
-    /// Those that it is to forget.
+    /// The partitions to remove from the session.
     pub forgotten: Vec<PartitionKey>,
 }
 
-/// How a fetch ended.
+/// The outcome of a fetch request as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FetchEnd {
-    /// The leader answered, and goes on with this session, or with none (0).
+    /// The leader responded with this session id, or with 0 if it keeps no session.
     Answered(i32),
-    /// The leader does not remember the session.
+    /// The leader does not know the session.
     SessionLost,
-    /// There was no answer, or one that makes no sense.
+    /// The request failed or the response was invalid.
     Failed,
 }
 
-/// What a leader answered about one partition.
+/// One partition's part of a fetch response, without the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchAnswer {
-    /// [`ErrorCode::None`] if it could be read.
+    /// [`ErrorCode::None`] on success.
     pub error: ErrorCode,
-    /// Up to where the leader knows records to be committed.
+    /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// Where its log begins.
+    /// The leader's log start offset.
     pub log_start: Offset,
-    /// The last epoch that both logs may have in common, and where it ended there.
+    /// If the logs diverge: the last epoch they may share, and its end offset on the leader.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// Whether records came with it.
     pub has_records: bool,
 }
 
-/// Something to be done with the log of one partition; the machine is told where it stands afterwards.
+/// An operation on one partition's log. The actor runs it and reports the resulting [`Position`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Task {
-    /// The partition.
     pub key: PartitionKey,
-    /// The leader epoch in which it is followed.
+    /// The leader epoch in which the partition is followed.
     pub epoch: LeaderEpoch,
-    /// What to do.
     pub step: Step,
-    /// Tells this following of the partition from those before it.
-    pub(super) number: u64,
+    /// Identifies the `follow` call, so that the results of tasks from an earlier one are ignored.
+    pub(super) generation: u64,
 }
 
-/// See [`Task`].
+/// The operation of a [`Task`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Only look where it stands.
+    /// Read the log's position.
     Look,
-    /// Append what came, which may be nothing, and believe the leader.
+    /// Append the fetched records, if any, and adopt the leader's offsets.
     Append {
-        /// Up to where the leader knows records to be committed.
+        /// The leader's high watermark.
         high_watermark: Offset,
-        /// Where its log begins.
+        /// The leader's log start offset.
         log_start: Offset,
     },
-    /// Cut it back to where it may be the same as the leader's; see
+    /// Truncate the log, given the leader's diverging epoch and its end offset. See
     /// [`truncation_offset`](crate::truncation_offset).
     Truncate((LeaderEpoch, Offset)),
-    /// It ends outside the leader's log: ask the leader for its bounds, and go on within them.
+    /// The fetch offset is out of range. Request the leader's start and end offsets, and resume
+    /// between them.
     Realign,
 }
 
 impl Position {
-    /// Whether the log need not be told what the leader says without records.
-    pub(super) fn knows(&self, answer: &FetchAnswer) -> bool {
-        self.high_watermark >= answer.high_watermark.min(self.log_end)
-            && self.log_start >= answer.log_start
+    /// Whether the leader's high watermark and log start offset would change nothing in this log.
+    pub(super) fn is_up_to_date_with(&self, response: &FetchAnswer) -> bool {
+        self.high_watermark >= response.high_watermark.min(self.log_end)
+            && self.log_start >= response.log_start
     }
 
-    /// Whether a leader would answer the same.
-    pub(super) fn is_at(&self, other: &Position) -> bool {
+    /// Whether both positions have the same log end offset and last epoch.
+    pub(super) fn has_same_end(&self, other: &Position) -> bool {
         (self.log_end, self.last_epoch) == (other.log_end, other.last_epoch)
     }
 
-    /// Whether the leader is told the same of both.
-    pub(super) fn is_asked_as(&self, other: &Position) -> bool {
-        self.is_at(other) && self.log_start == other.log_start
+    /// Whether both positions produce the same entry in a fetch request.
+    pub(super) fn has_same_request(&self, other: &Position) -> bool {
+        self.has_same_end(other) && self.log_start == other.log_start
     }
 }

@@ -1,10 +1,11 @@
-//! How a host follows the metadata.
+//! Applies metadata changes to the partitions of a host.
 //!
-//! Partitions that are open are told of their role and settings at once, while the host handles the
-//! change. Openings and deletions go on behind that, each for itself, so that a slow log holds back no
-//! other partition. Whoever waits for a change ([`MetadataChanged::unfinished`]) waits for them.
-//! Invariants: what a partition was told last is what the newest metadata says, also when its log was
-//! just being opened; `LogDirs` sees to it that of one name one log is here at a time.
+//! Open partitions receive their role and configuration while the host handles the change. Logs are
+//! opened and deleted in the background and independently, so that a slow log delays no other
+//! partition. They hold [`MetadataChanged::unfinished`] until they are done.
+//!
+//! Invariants: a partition always ends up with the newest metadata, even if that arrived while its
+//! log was being opened; `LogDirs` allows only one log per name at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionHost;
-use super::replica_gauges::Counted;
+use super::replica_gauges::ReplicaState;
 use crate::log_dir::LogDir;
 use crate::partition::messages::PartitionKey;
 use crate::partition::opening::{HostedPartition, Opened, Opening, find};
@@ -21,20 +22,20 @@ use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
 use milena_wire::model::{DirectoryId, TopicPartition, Uuid};
 
-/// A partition whose log is being opened, or waits for that.
-pub(super) struct ToCome {
-    /// What the metadata said of it meanwhile.
-    news: News,
-    /// Who waits until it is here.
+/// A partition whose log is being opened, or is waiting for its name to become free.
+pub(super) struct PendingPartition {
+    /// How the metadata has changed since the opening began.
+    change: PendingChange,
+    /// Guards to drop when the partition is open.
     pub(super) awaited: Vec<Unfinished>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum News {
+enum PendingChange {
     None,
-    /// It has another leader, or other settings.
+    /// The assignment or the configuration changed.
     Changed,
-    /// It did not belong here any more. Perhaps it does again: the newest metadata knows.
+    /// The replica was removed from this broker. The newest metadata may have added it again.
     Gone,
 }
 
@@ -42,67 +43,73 @@ impl Handler<MetadataChanged> for PartitionHost {
     type Result = ();
 
     fn handle(&mut self, changed: MetadataChanged, ctx: &mut Context<Self>) {
-        let (image, delta) = (&changed.image, &changed.delta);
+        let image = &changed.image;
+        let delta = &changed.delta;
         self.image = Arc::clone(image);
         if self.opening.told.load().version < image.version {
             self.opening.told.store(Arc::clone(image));
         }
-        self.let_go(&changed, ctx);
-        let new = self.tell(self.changed(delta, image), image);
+        self.remove_unassigned(&changed, ctx);
+        let new = self.update_partitions(self.changed(delta, image), image);
         self.open(new, image, std::slice::from_ref(&changed.unfinished), ctx);
-        self.gauges.show(self.partitions.len());
+        self.gauges.publish(self.partitions.len());
     }
 }
 
 impl PartitionHost {
-    /// Ends the partitions that do not belong here any more.
-    fn let_go(&mut self, changed: &MetadataChanged, ctx: &mut Context<Self>) {
-        let (image, unfinished) = (&changed.image, &changed.unfinished);
+    /// Stops and deletes the partitions that are no longer assigned to this broker.
+    fn remove_unassigned(&mut self, changed: &MetadataChanged, ctx: &mut Context<Self>) {
+        let image = &changed.image;
+        let unfinished = &changed.unfinished;
         let gone = self.gone(&changed.delta);
         let mut rules = self.opening.rules(image);
         let mut retired = Vec::new();
         for (key, name) in gone {
             if let Some(mut hosted) = self.partitions.remove(&key) {
                 self.replicas
-                    .change(&mut hosted.counted, Counted::default());
+                    .change(&mut hosted.counted, ReplicaState::default());
                 if let Some((topic, partition)) = find(image, &key) {
-                    // Who waits is told that others lead it now.
-                    hosted.tell(rules.of(topic), partition);
+                    // Apply the new assignment first, so that delayed requests fail with a leader
+                    // change.
+                    hosted.update(rules.of(topic), partition);
                 }
                 retired.push(hosted);
-            } else if let Some(to_come) = self.to_come.get_mut(&key) {
-                to_come.news = News::Gone;
-                to_come.awaited.push(unfinished.clone());
+            } else if let Some(pending) = self.pending.get_mut(&key) {
+                pending.change = PendingChange::Gone;
+                pending.awaited.push(unfinished.clone());
             } else {
                 self.opening.dirs.forget_offline(&name);
-                self.gauges.found(&key);
+                self.gauges.remove_offline(&key);
             }
         }
         self.delete(retired, vec![unfinished.clone()], ctx);
     }
 
-    /// The partitions of the share whose topics are deleted, or whose replicas are on other brokers
-    /// now. What the metadata does not know of is left alone.
+    /// Returns this host's partitions that were deleted or reassigned to other brokers. Partitions
+    /// that the metadata does not mention are not included.
     fn gone(&self, delta: &Delta) -> Vec<(PartitionKey, TopicPartition)> {
         let broker = self.opening.broker;
         let named = |topic: &TopicImage, index| {
             let name = TopicPartition::new(Arc::clone(&topic.name), index);
             ((topic.id, index), name)
         };
-        let deleted = delta.topics_deleted.iter();
-        let deleted =
-            deleted.flat_map(|topic| keys_of(topic).map(|(_, index)| named(topic, index)));
+        let deleted = delta
+            .topics_deleted
+            .iter()
+            .flat_map(|topic| keys_of(topic).map(|(_, index)| named(topic, index)));
         let moved = delta.partitions_changed.iter().filter(|changed| {
             let is_here = |partition: &PartitionImage| partition.replicas.contains(&broker);
             let was_here = changed.before.as_ref().is_some_and(is_here);
             was_here && changed.after().is_some_and(|after| !is_here(after))
         });
         let moved = moved.map(|moved| named(&moved.topic, moved.partition));
-        let gone = deleted.chain(moved);
-        gone.filter(|(key, _)| self.share.has(key)).collect()
+        deleted
+            .chain(moved)
+            .filter(|(key, _)| self.share.has(key))
+            .collect()
     }
 
-    /// The partitions of the share that are new, or changed, or whose settings changed.
+    /// Returns this host's partitions that are new, or whose assignment or configuration changed.
     fn changed(&self, delta: &Delta, image: &Image) -> Vec<PartitionKey> {
         let created = delta.topics_created.iter().flat_map(|topic| keys_of(topic));
         let changed = delta
@@ -120,9 +127,9 @@ impl PartitionHost {
                     let partitions = topic.into_iter().flat_map(|topic| keys_of(topic));
                     keys.extend(partitions.filter(|key| self.share.has(key)));
                 }
-                // The default of every topic may have changed with it.
+                // A broker setting can be the default for every topic.
                 ResourceKind::Broker => {
-                    keys.extend(self.partitions.keys().chain(self.to_come.keys()));
+                    keys.extend(self.partitions.keys().chain(self.pending.keys()));
                 }
                 ResourceKind::Group | ResourceKind::ClientMetrics => {}
             }
@@ -132,23 +139,29 @@ impl PartitionHost {
         keys
     }
 
-    /// Tells changed partitions that are here, and has those remember it that are being opened. The
-    /// others come back: they are to be opened.
-    fn tell(&mut self, mut keys: Vec<PartitionKey>, image: &Image) -> Vec<PartitionKey> {
+    /// Updates the open partitions among `keys`, and marks those being opened as changed. Returns
+    /// the rest, which must be opened.
+    fn update_partitions(
+        &mut self,
+        mut keys: Vec<PartitionKey>,
+        image: &Image,
+    ) -> Vec<PartitionKey> {
         let mut rules = self.opening.rules(image);
         keys.retain(|key| {
             if let Some(hosted) = self.partitions.get_mut(key) {
                 if let Some((topic, partition)) = find(image, key) {
                     let rules = rules.of(topic);
-                    hosted.tell(rules, partition);
+                    hosted.update(rules, partition);
                     hosted.correct_directory(*key, partition.directory_of(self.opening.broker));
-                    let counted = Counted::of(self.opening.broker, partition, rules.partition);
+                    let counted = ReplicaState::of(self.opening.broker, partition, rules.partition);
                     self.replicas.change(&mut hosted.counted, counted);
                 }
                 return false;
             }
-            match self.to_come.get_mut(key) {
-                Some(to_come) if to_come.news == News::None => to_come.news = News::Changed,
+            match self.pending.get_mut(key) {
+                Some(pending) if pending.change == PendingChange::None => {
+                    pending.change = PendingChange::Changed
+                }
                 Some(_) => {}
                 None => return true,
             }
@@ -157,7 +170,7 @@ impl PartitionHost {
         keys
     }
 
-    /// Opens those of the partitions that have a replica here.
+    /// Opens the partitions among `keys` that have a replica on this broker.
     fn open(
         &mut self,
         keys: Vec<PartitionKey>,
@@ -168,32 +181,32 @@ impl PartitionHost {
         if self.closing.is_some() {
             return;
         }
-        let to_come = || ToCome {
-            news: News::None,
+        let pending = || PendingPartition {
+            change: PendingChange::None,
             awaited: awaited.to_vec(),
         };
         let openings = self.opening.plan(keys, image);
-        self.gauges.lost(openings.offline);
+        self.gauges.add_offline(openings.offline);
         for (key, free) in openings.later {
-            self.to_come.insert(key, to_come());
+            self.pending.insert(key, pending());
             let free = free.wait().into_actor(self);
             ctx.spawn(free.map(move |(), host, ctx| {
-                if let Some(to_come) = host.to_come.remove(&key) {
-                    host.open_if_wanted(key, &to_come.awaited, ctx);
+                if let Some(pending) = host.pending.remove(&key) {
+                    host.open_if_wanted(key, &pending.awaited, ctx);
                 }
-                host.go_on_closing();
+                host.maybe_finish_closing();
             }));
         }
         for job in openings.jobs {
             let keys = job.keys().into_iter();
-            self.to_come.extend(keys.map(|key| (key, to_come())));
+            self.pending.extend(keys.map(|key| (key, pending())));
             let opened = self.opening.clone().open(job).into_actor(self);
             ctx.spawn(opened.map(|opened, host, ctx| {
                 for opened in opened {
-                    host.take_in(opened, ctx);
+                    host.handle_opened(opened, ctx);
                 }
-                host.gauges.show(host.partitions.len());
-                host.go_on_closing();
+                host.gauges.publish(host.partitions.len());
+                host.maybe_finish_closing();
             }));
         }
     }
@@ -208,13 +221,13 @@ impl PartitionHost {
         self.open(vec![key], &image, awaited, ctx);
     }
 
-    /// The log of a partition is open, or could not be opened.
-    fn take_in(&mut self, opened: Opened, ctx: &mut Context<Self>) {
+    /// Handles the result of opening a partition's log.
+    fn handle_opened(&mut self, opened: Opened, ctx: &mut Context<Self>) {
         let Opened { key, name, hosted } = opened;
-        let Some(ToCome { news, awaited }) = self.to_come.remove(&key) else {
+        let Some(PendingPartition { change, awaited }) = self.pending.remove(&key) else {
             return;
         };
-        if news == News::Gone {
+        if change == PendingChange::Gone {
             match hosted {
                 Some(hosted) => self.delete(vec![hosted], awaited.clone(), ctx),
                 None => self.opening.dirs.forget_offline(&name),
@@ -222,34 +235,34 @@ impl PartitionHost {
             return self.open_if_wanted(key, &awaited, ctx);
         }
         let Some(mut hosted) = hosted else {
-            return self.gauges.lost([key]);
+            return self.gauges.add_offline([key]);
         };
         if hosted.dir().device.is_offline() {
-            // It failed meanwhile.
-            hosted.leave_failed();
-            return self.gauges.lost([key]);
+            // The directory failed while the log was being opened.
+            hosted.abandon();
+            return self.gauges.add_offline([key]);
         }
         if let Some(closing) = &self.closing {
             if let Some(late) = &closing.late {
-                // Who has asked for the stop waits for this.
+                // The `CloseAll` handler is waiting to close this partition.
                 let _ = late.send(hosted);
             }
             return;
         }
-        self.gauges.found(&key);
+        self.gauges.remove_offline(&key);
         let image = Arc::clone(&self.image);
         if let Some((topic, partition)) = find(&image, &key) {
             let rules = self.opening.rules(&image).of(topic).partition;
-            let counted = Counted::of(self.opening.broker, partition, rules);
+            let counted = ReplicaState::of(self.opening.broker, partition, rules);
             self.replicas.change(&mut hosted.counted, counted);
         }
         self.partitions.insert(key, hosted);
-        if news == News::Changed {
-            self.tell(vec![key], &image);
+        if change == PendingChange::Changed {
+            self.update_partitions(vec![key], &image);
         }
     }
 
-    /// Ends partitions and deletes their logs.
+    /// Stops partitions and deletes their logs.
     fn delete(
         &mut self,
         retired: Vec<HostedPartition>,
@@ -264,7 +277,7 @@ impl PartitionHost {
         ctx.spawn(deleted.map(|(), host, _| {
             drop(awaited);
             host.deletions -= 1;
-            host.go_on_closing();
+            host.maybe_finish_closing();
         }));
     }
 }
@@ -275,8 +288,8 @@ fn keys_of(topic: &TopicImage) -> impl Iterator<Item = PartitionKey> + '_ {
         .map(|(index, _)| (topic.id, index))
 }
 
-/// Renames the directories of retired partitions side by side, then makes the new names last. The old
-/// name is free as soon as its own directory is renamed.
+/// Renames the directories of deleted partitions concurrently, then syncs their log directories.
+/// Each name is free as soon as its own directory is renamed.
 async fn delete_all(retired: Vec<HostedPartition>, opening: Opening) {
     let deletions: Vec<_> = retired
         .into_iter()
@@ -294,8 +307,9 @@ async fn delete_all(retired: Vec<HostedPartition>, opening: Opening) {
             .run(move || dir.device.disk().sync_dir(dir.device.path()))
             .await;
         if let Ok(Err(error)) = synced {
-            // After a loss of power the directory may be back: of a topic nobody knows, left alone.
-            log::warn!("deleted partitions may come back after a loss of power: {error}");
+            // The directory may reappear after a power failure. It then belongs to no topic and is
+            // ignored.
+            log::warn!("deleted partitions may reappear after a power failure: {error}");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! What a host shows: how many partitions it has, and how many it should have and has not.
+//! A host's contribution to the gauges of hosted and offline partitions.
 //!
-//! All hosts show one sum, so each adds what changed since it last did.
+//! All hosts share the gauges, so each adds the difference from its previous value.
 
 use std::collections::HashSet;
 
@@ -9,20 +9,20 @@ use prometheus_client::metrics::gauge::Gauge;
 use crate::partition::messages::PartitionKey;
 use milena_telemetry::metrics::Metrics;
 
-/// See the module.
+/// The partition counts of one host.
 pub(super) struct HostGauges {
-    partitions: Shown,
-    offline: Shown,
+    partitions: GaugePart,
+    offline: GaugePart,
     offline_keys: HashSet<PartitionKey>,
 }
 
-/// This host's part of a sum.
-struct Shown {
+/// One host's part of a shared gauge.
+struct GaugePart {
     sum: Gauge,
     part: i64,
 }
 
-impl Shown {
+impl GaugePart {
     fn set(&mut self, count: usize) {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         self.sum.inc_by(count - self.part);
@@ -32,29 +32,29 @@ impl Shown {
 
 impl HostGauges {
     pub(super) fn new(metrics: &Metrics) -> HostGauges {
-        let shown = |sum: &Gauge| Shown {
+        let part_of = |sum: &Gauge| GaugePart {
             sum: sum.clone(),
             part: 0,
         };
         HostGauges {
-            partitions: shown(&metrics.partitions),
-            offline: shown(&metrics.partitions_offline),
+            partitions: part_of(&metrics.partitions),
+            offline: part_of(&metrics.partitions_offline),
             offline_keys: HashSet::new(),
         }
     }
 
-    /// Partitions that should be here are not.
-    pub(super) fn lost(&mut self, keys: impl IntoIterator<Item = PartitionKey>) {
+    /// Counts partitions as offline.
+    pub(super) fn add_offline(&mut self, keys: impl IntoIterator<Item = PartitionKey>) {
         self.offline_keys.extend(keys);
     }
 
-    /// A partition is here, or nobody wants it any more.
-    pub(super) fn found(&mut self, key: &PartitionKey) {
+    /// Stops counting a partition as offline, because it was opened or unassigned.
+    pub(super) fn remove_offline(&mut self, key: &PartitionKey) {
         self.offline_keys.remove(key);
     }
 
-    /// Shows how many there are now.
-    pub(super) fn show(&mut self, partitions: usize) {
+    /// Publishes the current counts.
+    pub(super) fn publish(&mut self, partitions: usize) {
         self.partitions.set(partitions);
         self.offline.set(self.offline_keys.len());
     }
@@ -63,6 +63,6 @@ impl HostGauges {
 impl Drop for HostGauges {
     fn drop(&mut self) {
         self.offline_keys.clear();
-        self.show(0);
+        self.publish(0);
     }
 }

@@ -1,8 +1,9 @@
-//! What is asked of the partitions of a host, and what is answered for one that is not open here.
+//! Routes requests to the partitions of a host, and handles those for partitions that are not open.
 //!
-//! As with Kafka, a partition that the metadata has here and that is still being opened, or that was
-//! moved to other brokers, answers NOT_LEADER_OR_FOLLOWER: clients look at the metadata and try again.
-//! A question about one that is offline or deleted is dropped, and the asker finds out which it is.
+//! As in Kafka, a partition that is still being opened, or that was moved to other brokers,
+//! responds with `NOT_LEADER_OR_FOLLOWER`, so that clients refresh their metadata and retry. A
+//! request for an offline or deleted partition is dropped; its handler chooses the error from the
+//! metadata.
 
 use actix::dev::ToEnvelope;
 use actix::prelude::*;
@@ -16,13 +17,14 @@ use crate::partition::opening::find;
 use crate::runtime::unfinished::Unfinished;
 use milena_replication::{Acks, AppendRefusal, FetchRefusal};
 
-/// Something a partition can be asked.
+/// A message that can be routed to a partition.
 pub trait Question: Message<Result = ()> + Send + 'static {
-    /// Answers that this broker does not lead the partition; nothing has happened.
+    /// Rejects the request, without any effect, because this broker does not lead the partition.
     fn refuse(self);
 
-    /// Whether it is refused while the leader lease suspends the partition. Replication and coordinators are exempt, so
-    /// that both continue when the lease is renewed in the same leader epoch.
+    /// Whether the request is rejected while the leader lease suspends the partition. Replication
+    /// and coordinators are exempt, so that both continue when the lease is renewed in the same
+    /// leader epoch.
     fn needs_lease(&self) -> bool {
         false
     }
@@ -74,7 +76,7 @@ impl Question for Listen {
     fn refuse(self) {}
 }
 
-/// Questions to partitions of one host, each with the partition it is for.
+/// A batch of requests for the partitions of one host.
 pub struct ToPartitions<M>(pub Vec<(PartitionKey, M)>);
 
 impl<M: Question> Message for ToPartitions<M> {
@@ -89,11 +91,11 @@ where
 {
     type Result = ();
 
-    fn handle(&mut self, ToPartitions(questions): ToPartitions<M>, _: &mut Context<Self>) {
-        for (key, question) in questions {
+    fn handle(&mut self, ToPartitions(requests): ToPartitions<M>, _: &mut Context<Self>) {
+        for (key, request) in requests {
             match self.partitions.get(&key) {
-                Some(hosted) => hosted.partition.do_send(question),
-                None if self.is_elsewhere_or_to_come(&key) => question.refuse(),
+                Some(hosted) => hosted.partition.do_send(request),
+                None if self.is_reassigned_or_opening(&key) => request.refuse(),
                 None => {}
             }
         }
@@ -101,14 +103,14 @@ where
 }
 
 impl PartitionHost {
-    fn is_elsewhere_or_to_come(&self, key: &PartitionKey) -> bool {
+    fn is_reassigned_or_opening(&self, key: &PartitionKey) -> bool {
         let exists_elsewhere =
             || find(&self.image, key).is_some() && !self.opening.is_assigned(key, &self.image);
-        self.to_come.contains_key(key) || exists_elsewhere()
+        self.pending.contains_key(key) || exists_elsewhere()
     }
 }
 
-/// Drop `until` when the partition is open, or is not about to be.
+/// Holds `until` while the partition is being opened.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct AwaitOpen {
@@ -120,8 +122,8 @@ impl Handler<AwaitOpen> for PartitionHost {
     type Result = ();
 
     fn handle(&mut self, AwaitOpen { key, until }: AwaitOpen, _: &mut Context<Self>) {
-        if let Some(to_come) = self.to_come.get_mut(&key) {
-            to_come.awaited.push(until);
+        if let Some(pending) = self.pending.get_mut(&key) {
+            pending.awaited.push(until);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! How the replicas of a host's partitions are, added up for people to see.
+//! A host's contribution to the ISR and leadership metrics.
 //!
-//! Each partition remembers what it was counted as. Invariant: what was counted is taken back when the
-//! partition goes, and when the host does.
+//! Each partition keeps the state in which it was last counted. Invariant: its contribution is
+//! subtracted when the partition is removed or the host stops.
 
 use prometheus_client::metrics::gauge::Gauge;
 
@@ -10,11 +10,11 @@ use milena_replication::PartitionConfig;
 use milena_telemetry::replication_metrics::ReplicationMetrics;
 use milena_wire::model::BrokerId;
 
-/// What one partition is counted as.
+/// The state in which one partition is counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::partition) struct Counted {
+pub(in crate::partition) struct ReplicaState {
     leader_epoch: i32,
-    /// How many replicas are in sync, of a leader.
+    /// The ISR size, on the leader only.
     in_sync: Option<u16>,
     is_under_replicated: bool,
     is_under_min_isr: bool,
@@ -22,20 +22,21 @@ pub(in crate::partition) struct Counted {
     has_no_leader: bool,
 }
 
-impl Counted {
-    /// What a partition is counted as on a broker that has a replica of it.
+impl ReplicaState {
+    /// Computes the state of a partition as seen by one of its replicas.
     pub(super) fn of(
         broker: BrokerId,
         partition: &PartitionImage,
         rules: PartitionConfig,
-    ) -> Counted {
-        let (in_sync, replicas) = (partition.isr.len(), partition.replicas.len());
+    ) -> ReplicaState {
+        let in_sync = partition.isr.len();
+        let replicas = partition.replicas.len();
         let needed = rules.min_insync_replicas.min(replicas);
         let leads = partition.leader == broker;
-        Counted {
+        ReplicaState {
             leader_epoch: partition.leader_epoch.0,
             in_sync: leads.then(|| u16::try_from(in_sync).unwrap_or(u16::MAX)),
-            // Those that a reassignment adds are not missed before they have come.
+            // Replicas that a reassignment is still adding do not count as missing.
             is_under_replicated: leads && in_sync + partition.special().adding.len() < replicas,
             is_under_min_isr: leads && in_sync < needed,
             is_at_min_isr: leads && in_sync == needed,
@@ -44,7 +45,7 @@ impl Counted {
     }
 }
 
-/// See the module.
+/// Maintains one host's part of the replication gauges.
 pub(super) struct ReplicaGauges {
     metrics: ReplicationMetrics,
     /// This host's part of each gauge.
@@ -59,10 +60,11 @@ impl ReplicaGauges {
         }
     }
 
-    /// A partition is something else now; with the default it is here no more, or was not.
-    pub(super) fn change(&mut self, before: &mut Counted, after: Counted) {
+    /// Replaces a partition's counted state. The default state stands for a partition that is not
+    /// hosted.
+    pub(super) fn change(&mut self, before: &mut ReplicaState, after: ReplicaState) {
         let before = std::mem::replace(before, after);
-        let flags = |counted: Counted| {
+        let flags = |counted: ReplicaState| {
             [
                 counted.is_under_replicated,
                 counted.is_under_min_isr,
@@ -74,8 +76,8 @@ impl ReplicaGauges {
         for (part, (before, after)) in self.parts.iter_mut().zip(changes) {
             *part += i64::from(after) - i64::from(before);
         }
-        self.show(flags(before), flags(after));
-        if before == Counted::default() || after == Counted::default() {
+        self.publish(flags(before), flags(after));
+        if before == ReplicaState::default() || after == ReplicaState::default() {
             return;
         }
         if after.leader_epoch != before.leader_epoch {
@@ -87,7 +89,7 @@ impl ReplicaGauges {
         }
     }
 
-    fn show(&self, before: [bool; 4], after: [bool; 4]) {
+    fn publish(&self, before: [bool; 4], after: [bool; 4]) {
         let changes = before.into_iter().zip(after);
         for (gauge, (before, after)) in self.gauges().into_iter().zip(changes) {
             if before != after {
@@ -123,7 +125,7 @@ mod tests {
     use milena_metadata::{Image, MetadataRecord};
     use milena_wire::model::{DirectoryId, TopicId};
 
-    fn counted(leader: i32, epoch: i32, isr: &[i32]) -> Counted {
+    fn counted(leader: i32, epoch: i32, isr: &[i32]) -> ReplicaState {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
         let topic_id = TopicId::ZERO;
         let mut image = Image::default();
@@ -146,11 +148,11 @@ mod tests {
             min_insync_replicas: 2,
             replica_lag_time_max: Duration::ZERO,
         };
-        Counted::of(BrokerId(1), partition, rules)
+        ReplicaState::of(BrokerId(1), partition, rules)
     }
 
     #[test]
-    fn partitions_are_counted_as_what_they_are_now() {
+    fn gauges_follow_the_state_of_a_partition() {
         let metrics = ReplicationMetrics::default();
         let mut gauges = ReplicaGauges::new(&metrics);
         let shown = || {
@@ -162,7 +164,7 @@ mod tests {
             ];
             gauges.map(|gauge| gauge.get())
         };
-        let mut one = Counted::default();
+        let mut one = ReplicaState::default();
         let steps = [
             (counted(1, 0, &[1, 2, 3]), [0, 0, 0, 0]),
             (counted(1, 0, &[1, 2]), [1, 0, 1, 0]),

@@ -1,4 +1,4 @@
-//! Partitions and their logs behind a host, in stopped time, on a disk in memory.
+//! Tests of a partition host with its partitions and logs, with paused time and an in-memory disk.
 
 mod closing;
 mod data;

@@ -1,4 +1,4 @@
-//! A follower takes what its leader sends.
+//! Tests of a follower's appends and truncations.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use milena_wire::record::BatchBuilder;
 
 const LEADER: BrokerId = BrokerId(2);
 
-/// A host whose partition follows another broker in epoch 1.
+/// Starts a host whose partition follows another broker in epoch 1.
 async fn follower(disk: Arc<dyn Disk>, configs: &[(&str, &str)]) -> Fixture {
     let mut fixture = Fixture::by_hand(disk, &topic("t", 1, configs)).await;
-    let told = fixture.send_change(&[elect(LEADER)]);
+    let applied = fixture.send_change(&[elect(LEADER)]);
     fixture.work_all().await;
-    told.wait().await;
+    applied.wait().await;
     fixture
 }
 
@@ -31,7 +31,7 @@ fn memory() -> Arc<MemoryDisk> {
     Arc::new(MemoryDisk::new())
 }
 
-/// Batches of one record, as a leader wrote them in epoch 1, from an offset on.
+/// Returns single-record batches of leader epoch 1, starting at offset `from`.
 fn sent(from: i64, values: &[&str]) -> Bytes {
     let batch = |(at, value): (i64, &&str)| {
         let builder = BatchBuilder::new().base_offset(Offset(at));
@@ -72,9 +72,9 @@ fn truncate(fixture: &Fixture, epoch: i32, to: Truncation) -> Gathered<FollowerR
     gathered
 }
 
-/// Where the log ends now, or what went wrong as text.
-async fn end(answer: Gathered<FollowerReply>) -> Result<i64, String> {
-    match answer.all().await.pop().flatten() {
+/// Returns the new log end offset, or the error text.
+async fn end(reply: Gathered<FollowerReply>) -> Result<i64, String> {
+    match reply.all().await.pop().flatten() {
         Some(Ok(position)) => Ok(position.log_end.0),
         Some(Err(error)) => Err(error.to_string()),
         None => Err("gone".to_owned()),
@@ -93,7 +93,7 @@ async fn view(fixture: &Fixture) -> View {
 }
 
 #[actix::test]
-async fn a_follower_takes_its_leaders_batches_and_what_the_leader_knows_to_be_committed() {
+async fn a_follower_adopts_the_batches_and_high_watermark_of_its_leader() {
     tokio::time::pause();
     let fixture = follower(memory(), &[]).await;
     let first = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 2);
@@ -109,7 +109,7 @@ async fn a_follower_takes_its_leaders_batches_and_what_the_leader_knows_to_be_co
 }
 
 #[actix::test]
-async fn a_follower_tells_of_its_producers() {
+async fn a_follower_lists_its_producers() {
     tokio::time::pause();
     let fixture = follower(memory(), &[]).await;
     let builder = BatchBuilder::new().leader_epoch(LeaderEpoch(1));
@@ -127,13 +127,13 @@ async fn a_follower_tells_of_its_producers() {
 }
 
 #[actix::test]
-async fn what_was_decided_in_another_epoch_changes_nothing() {
+async fn follower_operations_from_another_epoch_are_rejected() {
     tokio::time::pause();
     let mut fixture = follower(memory(), &[]).await;
     let taken = replicate(&fixture, 1, sent(0, &["a", "b"]), 0);
     fixture.work_all().await;
     assert_eq!(end(taken).await, Ok(2));
-    let refused = Err("this broker does not follow in that leader epoch".to_owned());
+    let refused = Err("this broker is not a follower in that leader epoch".to_owned());
     for epoch in [0, 2] {
         assert_eq!(
             end(replicate(&fixture, epoch, sent(2, &["x"]), 0)).await,
@@ -154,31 +154,31 @@ async fn what_was_decided_in_another_epoch_changes_nothing() {
 }
 
 #[actix::test]
-async fn a_new_leader_is_asked_in_vain_while_records_of_the_one_before_are_on_their_way() {
+async fn a_view_of_a_new_leader_waits_for_queued_follower_appends() {
     tokio::time::pause();
     let mut fixture = follower(memory(), &[]).await;
     let late = replicate(&fixture, 1, sent(0, &["a", "b"]), 0);
     let led = fixture.send_change(&[elect(NODE)]);
     fixture.settle().await;
-    let (mut slots, asked) = gather(1);
+    let (mut slots, pending_view) = gather(1);
     let look = Look {
         current_epoch: Some(LeaderEpoch(2)),
         any_replica: false,
         slot: slots.pop().unwrap(),
     };
     fixture.ask(1, look);
-    let mut asked = Box::pin(asked.all());
-    let in_vain = tokio::time::timeout(Duration::from_secs(1), &mut asked).await;
-    assert!(in_vain.is_err());
+    let mut pending_view = Box::pin(pending_view.all());
+    let timed_out = tokio::time::timeout(Duration::from_secs(1), &mut pending_view).await;
+    assert!(timed_out.is_err());
     fixture.work_all().await;
     assert_eq!(end(late).await, Ok(2));
     led.wait().await;
-    let view = asked.await.pop().flatten().unwrap().unwrap();
+    let view = pending_view.await.pop().flatten().unwrap().unwrap();
     assert_eq!(view.log.log_end_offset(), Offset(2));
 }
 
 #[actix::test]
-async fn damaged_batches_are_refused_and_the_log_goes_on() {
+async fn corrupt_batches_are_rejected_and_the_log_stays_usable() {
     tokio::time::pause();
     let fixture = follower(memory(), &[]).await;
     let mut damaged = sent(0, &["a", "b"]).to_vec();
@@ -194,7 +194,7 @@ async fn damaged_batches_are_refused_and_the_log_goes_on() {
 }
 
 #[actix::test]
-async fn a_follower_is_cut_back_and_goes_on_from_there() {
+async fn a_follower_resumes_after_a_truncation() {
     tokio::time::pause();
     let fixture = follower(memory(), &[]).await;
     let taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 3);
@@ -215,7 +215,7 @@ async fn a_follower_is_cut_back_and_goes_on_from_there() {
 }
 
 #[actix::test]
-async fn a_follower_that_was_cut_back_goes_on_when_no_checkpoint_says_that_it_has_more() {
+async fn a_truncation_completes_after_the_recovery_point_is_checkpointed() {
     tokio::time::pause();
     let fixture = follower(memory(), &[("flush.messages", "1")]).await;
     let taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 3);
@@ -235,14 +235,14 @@ async fn a_follower_that_was_cut_back_goes_on_when_no_checkpoint_says_that_it_ha
 }
 
 #[actix::test]
-async fn a_follower_answers_when_the_flush_policy_is_met() {
+async fn a_follower_replies_when_the_flush_policy_is_met() {
     tokio::time::pause();
     let fixture = follower(memory(), &[("flush.messages", "1")]).await;
     let first = replicate(&fixture, 1, sent(0, &["a"]), 0);
     assert_eq!(
         fixture.work().await,
         1,
-        "the files are made on a disk thread"
+        "the files are created on a disk thread"
     );
     let view = view(&fixture).await;
     assert_eq!(view.log.log_end_offset(), Offset(1));

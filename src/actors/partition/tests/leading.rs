@@ -1,4 +1,4 @@
-//! The leader epoch on its way to the log.
+//! Tests of leader epoch changes while appends are in progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use milena_storage::disk::MemoryDisk;
 use milena_wire::model::{BrokerId, LeaderEpoch};
 use milena_wire::record::batches;
 
-/// The controller makes a broker the leader, in the next leader epoch.
+/// Returns the record that elects `broker` in the next leader epoch.
 pub(super) fn elect(broker: BrokerId) -> MetadataRecord {
     MetadataRecord::PartitionChange {
         topic_id: topic_id(1),
@@ -28,11 +28,11 @@ pub(super) fn elect(broker: BrokerId) -> MetadataRecord {
 
 /// The leader epoch of each batch in the log.
 pub(super) async fn epochs(fixture: &Fixture) -> Vec<i32> {
-    let answer = fixture.read(1, 0, None).await.unwrap();
+    let reply = fixture.read(1, 0, None).await.unwrap();
     let mut bytes = BytesMut::new();
-    answer.plan.read(&mut bytes).unwrap();
-    let headers = batches(&bytes).map(|batch| batch.unwrap().0);
-    headers
+    reply.plan.read(&mut bytes).unwrap();
+    batches(&bytes)
+        .map(|batch| batch.unwrap().0)
         .map(|header| header.partition_leader_epoch.0)
         .collect()
 }
@@ -41,38 +41,38 @@ pub(super) async fn epochs(fixture: &Fixture) -> Vec<i32> {
 async fn each_batch_is_written_in_the_epoch_it_was_accepted_in() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
-    let mut answers = Vec::new();
+    let mut replies = Vec::new();
     for _ in 0..3 {
-        answers.push(fixture.append(1, batch("a", EPOCH)));
-        answers.push(fixture.append(1, batch("b", EPOCH)));
-        // What was appended may still be on its way, or wait for the disk.
-        let told = fixture.send_change(&[elect(NODE)]);
+        replies.push(fixture.append(1, batch("a", EPOCH)));
+        replies.push(fixture.append(1, batch("b", EPOCH)));
+        // The appends may still be queued, or waiting for the disk.
+        let applied = fixture.send_change(&[elect(NODE)]);
         fixture.settle().await;
-        drop(told);
+        drop(applied);
     }
     fixture.work_all().await;
     assert_eq!(epochs(&fixture).await, [0, 0, 1, 1, 2, 2]);
 }
 
 #[actix::test]
-async fn who_waits_when_the_leader_changes_is_told_to_ask_again() {
+async fn a_leader_change_fails_pending_and_new_writes() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
     let waits = fixture.append(1, batch("a", EPOCH));
     fixture.settle().await;
-    let told = fixture.send_change(&[elect(BrokerId(2))]);
+    let applied = fixture.send_change(&[elect(BrokerId(2))]);
     fixture.settle().await;
     let refused = fixture.append(1, batch("b", EPOCH));
     fixture.work_all().await;
-    drop(told);
-    let changed = Err("another broker leads now; whether it stays is not known".to_owned());
+    drop(applied);
+    let changed = Err("the leader changed; the write may or may not be committed".to_owned());
     assert_eq!(outcome(waits).await, changed);
     let not_leader = Err("this broker does not lead the partition".to_owned());
     assert_eq!(outcome(refused).await, not_leader);
 }
 
 #[actix::test]
-async fn a_log_refuses_what_was_accepted_in_another_epoch() {
+async fn a_log_rejects_a_batch_accepted_in_another_epoch() {
     tokio::time::pause();
     let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
     fixture.change(&[elect(NODE)]).await;

@@ -1,4 +1,4 @@
-//! A leader serves its followers.
+//! Tests of how a leader serves follower fetches.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 
 const FOLLOWER: i32 = 2;
 
-/// A topic whose partition is led here and has another replica, which is in sync.
+/// Starts a host that leads a partition with one other ISR member.
 async fn leader() -> Fixture {
     let mut records = topic("t", 1, &[]);
     for record in &mut records {
@@ -95,12 +95,12 @@ async fn a_follower_that_waits_is_woken_by_the_append_and_its_next_fetch_commits
     assert_eq!(
         fixture.clock.now().0,
         0,
-        "nobody had to wait for a deadline"
+        "no request waited for its deadline"
     );
 }
 
 #[actix::test]
-async fn a_fetch_counts_only_when_it_is_the_partitions_replica_with_the_same_history() {
+async fn only_a_fetch_of_an_assigned_replica_without_divergence_commits() {
     tokio::time::pause();
     let fixture = leader().await;
     let written = fixture.append(1, batch("a", EPOCH));
@@ -108,7 +108,7 @@ async fn a_fetch_counts_only_when_it_is_the_partitions_replica_with_the_same_his
     let stranger = Fetch { id: 9, ..from(1) };
     let refused = fetch(&fixture, stranger).await.unwrap_err().to_string();
     assert_eq!(refused, "the leader epoch is newer than the current one, 0");
-    // A tool that sees what replicas see.
+    // A debugging tool that reads like a replica.
     let tool = Fetch { id: -2, ..from(0) };
     assert_eq!(
         fetch(&fixture, tool).await.unwrap().plan.next_offset(),

@@ -1,4 +1,4 @@
-//! Up to where readers of committed transactions may read.
+//! Tests of the last stable offset and of transaction markers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(super) fn ends(producer: i64, epoch: i16, version: i8) -> Marker {
     }
 }
 
-/// Has a coordinator's marker written; its offset, or what went wrong.
+/// Writes a marker, and returns its offset or the error text.
 pub(super) async fn end(fixture: &Fixture, marker: Marker) -> Result<i64, String> {
     let (mut slots, gathered) = gather(1);
     let write = WriteMarker {
@@ -72,8 +72,8 @@ async fn read_committed(fixture: &Fixture, from: i64, waiter: &DelayedFetch) -> 
 }
 
 async fn stable_and_committed(fixture: &Fixture) -> (i64, i64) {
-    let answer = fixture.read(1, 0, None).await.unwrap();
-    (answer.last_stable_offset.0, answer.high_watermark.0)
+    let reply = fixture.read(1, 0, None).await.unwrap();
+    (reply.last_stable_offset.0, reply.high_watermark.0)
 }
 
 #[actix::test]
@@ -143,7 +143,7 @@ async fn an_open_transaction_is_known_after_a_start() {
 }
 
 #[actix::test]
-async fn a_coordinator_ends_transactions_and_may_say_so_twice() {
+async fn a_marker_ends_a_transaction_and_may_be_repeated() {
     tokio::time::pause();
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
     for (version, epoch) in [(0, 0), (2, 1)] {
@@ -162,7 +162,7 @@ async fn a_coordinator_ends_transactions_and_may_say_so_twice() {
 }
 
 #[actix::test]
-async fn markers_of_the_past_end_nothing() {
+async fn markers_with_stale_epochs_are_rejected() {
     tokio::time::pause();
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
     end(&fixture, ends(1, 0, 0)).await.unwrap();
@@ -175,7 +175,7 @@ async fn markers_of_the_past_end_nothing() {
     };
     let refused = end(&fixture, zombie).await.unwrap_err();
     assert!(refused.contains("zombie"), "{refused}");
-    // With version 2 the epoch of a marker is above that of what it ends.
+    // Under version 2, a marker's epoch is higher than that of the transaction it ends.
     let refused = end(&fixture, ends(1, 0, 2)).await.unwrap_err();
     assert!(refused.contains("begun another transaction"), "{refused}");
     assert_eq!(stable_and_committed(&fixture).await, (1, 2));
@@ -186,7 +186,7 @@ async fn markers_of_the_past_end_nothing() {
 }
 
 #[actix::test]
-async fn a_transaction_that_nobody_ends_is_counted_until_it_is_ended() {
+async fn a_hanging_transaction_is_counted_until_it_ends() {
     tokio::time::pause();
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
     let (_, log) = fixture.dir.logs.list().pop().unwrap();

@@ -1,4 +1,5 @@
-//! The first batches of a transaction, which wait for the coordinator and can be retried out of order.
+//! Tests of a transaction's first batches, which wait for the coordinator and can be retried out of
+//! order.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Clean stops of many partitions, and starts after them.
+//! Tests of clean shutdowns with many partitions, and of the starts after them.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use milena_storage::closed_logs::CLOSED_LOGS_FILE;
 use milena_storage::disk::{Call, Disk, FaultyDisk, MemoryDisk, OpenMode};
 use milena_wire::model::Offset;
 
-/// Enough for their directory to be flushed as a whole.
+/// Enough partitions to make a shutdown sync the whole file system.
 const MANY: u8 = 100;
 
 fn many() -> Vec<MetadataRecord> {
@@ -80,14 +80,14 @@ async fn a_start_after_a_clean_stop_reads_no_file_of_any_partition() {
     fixture.change(&many()).await;
     assert_eq!(fixture.dir.logs.count(), usize::from(MANY));
     disk.repair();
-    // Nor does a stop, when nothing was written since.
+    // A shutdown without new records writes to no partition either.
     disk.fail_after(Call::Write, 0);
     fixture.host.send(CloseAll).await.unwrap().unwrap();
     assert_eq!(fixture.dir.logs.unflushed_logs(), 0);
 }
 
 #[actix::test]
-async fn what_one_stop_said_is_not_believed_after_a_later_crash() {
+async fn the_closed_logs_file_is_ignored_after_a_later_crash() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = Fixture::start(Arc::new(disk.clone()), &many()).await;
@@ -96,7 +96,7 @@ async fn what_one_stop_said_is_not_believed_after_a_later_crash() {
     let fixture = Fixture::start(Arc::new(disk.clone()), &many()).await;
     write_all(&fixture, "b").await;
     drop(fixture);
-    // The file of the stop is still there, but not its mark.
+    // The closed-logs file of the earlier shutdown remains, but the clean-shutdown marker is gone.
     let left = std::path::Path::new(DIRECTORY).join(CLOSED_LOGS_FILE);
     assert!(disk.exists(&left).unwrap());
     let fixture = Fixture::start(Arc::new(disk), &many()).await;
@@ -104,7 +104,7 @@ async fn what_one_stop_said_is_not_believed_after_a_later_crash() {
 }
 
 #[actix::test]
-async fn a_damaged_description_only_costs_time() {
+async fn a_corrupt_closed_logs_file_falls_back_to_recovery() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = Fixture::start(Arc::new(disk.clone()), &many()).await;

@@ -1,4 +1,4 @@
-//! Appending, flushing, waiting, reading.
+//! Tests of appends, flushes, reads and delayed fetches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +20,14 @@ fn memory() -> Arc<MemoryDisk> {
 }
 
 #[actix::test]
-async fn what_was_appended_is_answered_with_its_offset_and_read_back() {
+async fn an_append_returns_its_offset_and_can_be_read() {
     tokio::time::pause();
     let fixture = Fixture::start(memory(), &topic("t", 1, &[])).await;
     assert_eq!(fixture.write(1, "a").await, Ok(0));
     assert_eq!(fixture.write(1, "b").await, Ok(1));
     let found = fixture.read_all(1).await;
     assert_eq!(found, [(0, "a".to_owned()), (1, "b".to_owned())]);
-    assert_eq!(fixture.write(9, "nobody").await, Err("gone".to_owned()));
+    assert_eq!(fixture.write(9, "unknown").await, Err("gone".to_owned()));
 }
 
 #[actix::test]
@@ -38,7 +38,7 @@ async fn appends_that_wait_for_the_disk_share_a_flush() {
     assert_eq!(
         fixture.work().await,
         1,
-        "the files are made on a disk thread"
+        "the files are created on a disk thread"
     );
     let more: Vec<_> = (0..10)
         .map(|_| fixture.append(1, batch("b", EPOCH)))
@@ -54,22 +54,22 @@ async fn appends_that_wait_for_the_disk_share_a_flush() {
     assert_eq!(
         fixture.work().await,
         1,
-        "one flush for all that came meanwhile"
+        "one flush covers all later appends"
     );
-    for (at, answer) in more.into_iter().enumerate() {
-        assert_eq!(outcome(answer).await, Ok(at as i64 + 1));
+    for (at, reply) in more.into_iter().enumerate() {
+        assert_eq!(outcome(reply).await, Ok(at as i64 + 1));
     }
     assert_eq!(fixture.work().await, 0);
 }
 
 #[actix::test]
-async fn a_flush_that_is_wanted_while_the_log_is_away_is_not_forgotten() {
+async fn a_flush_requested_while_the_log_is_on_a_disk_thread_still_runs() {
     tokio::time::pause();
     let fixture = Fixture::by_hand(memory(), &topic("t", 1, FLUSHED)).await;
     let first = fixture.append(1, batch("a", EPOCH));
     fixture.work().await;
-    // The flush of the first is under way; another append wants the next, and a round takes the
-    // log.
+    // While the first flush is running, a second append requests another, and retention takes the
+    // log to a disk thread.
     let second = fixture.append(1, batch("b", EPOCH));
     fixture.settle().await;
     for (_, log) in fixture.dir.logs.list() {
@@ -83,27 +83,27 @@ async fn a_flush_that_is_wanted_while_the_log_is_away_is_not_forgotten() {
     assert_eq!(
         fixture.clock.now().0,
         0,
-        "nobody had to wait for a deadline"
+        "no request waited for its deadline"
     );
 }
 
 #[actix::test]
-async fn appends_keep_their_order_while_the_log_is_away() {
+async fn appends_keep_their_order_while_the_log_is_on_a_disk_thread() {
     tokio::time::pause();
     let fixture = Fixture::by_hand(memory(), &topic("t", 1, &[])).await;
-    let mut answers = Vec::new();
+    let mut replies = Vec::new();
     for sequence in 0..6 {
-        answers.push(fixture.append(1, numbered(sequence, EPOCH)));
+        replies.push(fixture.append(1, numbered(sequence, EPOCH)));
         if sequence % 2 == 0 {
             fixture.settle().await;
         }
     }
-    // A retry of the last one meets it in the log.
-    answers.push(fixture.append(1, numbered(5, EPOCH)));
+    // A retry of the last batch is detected as a duplicate.
+    replies.push(fixture.append(1, numbered(5, EPOCH)));
     fixture.work_all().await;
     let mut offsets = Vec::new();
-    for answer in answers {
-        offsets.push(outcome(answer).await.unwrap());
+    for reply in replies {
+        offsets.push(outcome(reply).await.unwrap());
     }
     assert_eq!(offsets, [0, 1, 2, 3, 4, 5, 5]);
 }
@@ -113,27 +113,27 @@ async fn a_write_the_disk_does_not_confirm_times_out_at_its_deadline() {
     tokio::time::pause();
     let fixture = Fixture::by_hand(memory(), &topic("t", 1, FLUSHED)).await;
     let timeout = Duration::from_millis(700);
-    let answer = fixture.append_as(1, batch("a", EPOCH), Acks::All, timeout);
+    let reply = fixture.append_as(1, batch("a", EPOCH), Acks::All, timeout);
     fixture.work().await;
-    let outcome = outcome(answer).await;
+    let outcome = outcome(reply).await;
     assert_eq!(
         outcome,
-        Err("not on enough replicas in time; whether it stays is not known".to_owned())
+        Err("timed out waiting for replication; the write may or may not be committed".to_owned())
     );
     assert!((700..=701).contains(&fixture.clock.now().0));
 }
 
 #[actix::test]
-async fn a_topic_that_is_deleted_answers_who_waits_and_makes_room_for_the_next() {
+async fn deleting_a_topic_drops_pending_writes_and_frees_its_name() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(memory(), &topic("t", 1, FLUSHED)).await;
     let parked = fixture.append(1, batch("a", EPOCH));
     fixture.work().await;
     let mut records = vec![milena_metadata::MetadataRecord::RemoveTopic { id: topic_id(1) }];
     records.extend(topic("t", 2, &[]));
-    let told = fixture.send_change(&records);
+    let applied = fixture.send_change(&records);
     fixture.work_all().await;
-    told.wait().await;
+    applied.wait().await;
     assert_eq!(outcome(parked).await, Err("gone".to_owned()));
     let new = fixture.append(2, batch("new", EPOCH));
     fixture.work_all().await;
@@ -142,37 +142,37 @@ async fn a_topic_that_is_deleted_answers_who_waits_and_makes_room_for_the_next()
 }
 
 #[actix::test]
-async fn who_waits_in_a_deleted_partition_learns_so_before_that_is_published() {
+async fn a_delayed_fetch_sees_a_deletion_before_the_image_is_published() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(memory(), &topic("t", 1, &[])).await;
     let waiter = DelayedFetch::new(1);
     let read = fixture.read(1, 0, Some(waiter.waker())).await.unwrap();
     assert!(read.plan.is_empty());
     let deletion = milena_metadata::MetadataRecord::RemoveTopic { id: topic_id(1) };
-    let told = fixture.send_change(&[deletion]);
+    let applied = fixture.send_change(&[deletion]);
     waiter.woken().await;
     let newest = fixture.router.newest(&ArcSwap::default());
     assert!(newest.version > 0 && newest.topic_by_id(&topic_id(1)).is_none());
     fixture.work_all().await;
-    told.wait().await;
+    applied.wait().await;
 }
 
 #[actix::test]
-async fn other_partitions_are_served_while_a_topic_is_made() {
+async fn other_partitions_are_served_while_a_topic_is_created() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(memory(), &topic("t", 1, &[])).await;
     let first = fixture.append(1, batch("a", EPOCH));
     fixture.work_all().await;
     assert_eq!(outcome(first).await, Ok(0));
-    let told = fixture.send_change(&topic("slow", 2, &[]));
+    let applied = fixture.send_change(&topic("slow", 2, &[]));
     fixture.settle().await;
     assert_eq!(fixture.write(1, "b").await, Ok(1), "the disk does nothing");
     fixture.work_all().await;
-    told.wait().await;
+    applied.wait().await;
 }
 
 #[actix::test]
-async fn a_reader_who_waits_is_woken_when_enough_is_committed() {
+async fn a_delayed_fetch_is_woken_when_enough_is_committed() {
     tokio::time::pause();
     let fixture = Fixture::by_hand(memory(), &topic("t", 1, FLUSHED)).await;
     let size = batch("a", EPOCH).bytes.len();
@@ -192,13 +192,14 @@ async fn a_reader_who_waits_is_woken_when_enough_is_committed() {
 }
 
 #[actix::test]
-async fn a_reader_who_waits_is_woken_whenever_asking_again_gives_enough() {
+async fn a_delayed_fetch_is_woken_whenever_a_new_read_would_satisfy_it() {
     tokio::time::pause();
     let configs = [("segment.bytes", "1000"), FLUSHED[0]];
     let fixture = Fixture::by_hand(memory(), &topic("t", 1, &configs)).await;
     let enough =
         |read: &ReadAnswer, wanted| read.plan.is_complete() || read.plan.available() >= wanted;
-    let (mut from, mut waited) = (0, 0);
+    let mut from = 0;
+    let mut waited = 0;
     for step in 0..300 {
         let wanted = 1 + step * 7919 % 1500;
         let waiter = DelayedFetch::new(wanted);
@@ -220,12 +221,12 @@ async fn a_reader_who_waits_is_woken_whenever_asking_again_gives_enough() {
 }
 
 #[actix::test]
-async fn a_reader_hears_of_what_was_appended_during_the_flush_before() {
+async fn a_delayed_fetch_counts_records_appended_during_the_previous_flush() {
     tokio::time::pause();
     let fixture = Fixture::by_hand(memory(), &topic("t", 1, FLUSHED)).await;
     let first = fixture.append(1, batch("a", EPOCH));
     fixture.work().await;
-    // The flush of the first is under way, and does not count for the second.
+    // The first flush is already running and does not cover the second append.
     let second = fixture.append(1, batch("b", EPOCH));
     fixture.work().await;
     assert_eq!(outcome(first).await, Ok(0));

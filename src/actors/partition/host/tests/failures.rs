@@ -1,4 +1,4 @@
-//! Disks that fail, power that goes, actors that panic.
+//! Tests of disk failures, power failures and actor panics.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -20,7 +20,7 @@ fn faulty() -> FaultyDisk {
 }
 
 #[actix::test]
-async fn after_a_failed_flush_nothing_is_written_and_what_was_committed_is_read() {
+async fn a_failed_flush_rejects_writes_and_keeps_committed_records_readable() {
     tokio::time::pause();
     let disk = faulty();
     let records = topic("t", 1, &[("flush.messages", "1")]);
@@ -28,7 +28,10 @@ async fn after_a_failed_flush_nothing_is_written_and_what_was_committed_is_read(
     assert_eq!(fixture.write(1, "safe").await, Ok(0));
     disk.fail_after(Call::Sync, 0);
     let unknown = fixture.write(1, "unknown").await.unwrap_err();
-    assert!(unknown.contains("the log has failed since"), "{unknown}");
+    assert!(
+        unknown.contains("the log failed after the append"),
+        "{unknown}"
+    );
     disk.repair();
     let refused = fixture.write(1, "later").await.unwrap_err();
     assert!(refused.contains("offline"), "{refused}");
@@ -37,12 +40,12 @@ async fn after_a_failed_flush_nothing_is_written_and_what_was_committed_is_read(
     assert_eq!(
         fixture.clock.now().0,
         0,
-        "nobody had to wait for a deadline"
+        "no request waited for its deadline"
     );
 }
 
 #[actix::test]
-async fn without_space_writes_are_refused_and_go_on_when_there_is_some() {
+async fn writes_are_rejected_on_a_full_disk_and_resume_with_space() {
     tokio::time::pause();
     let disk = faulty();
     let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
@@ -84,7 +87,7 @@ async fn a_log_opens_after_a_crash_without_any_space_and_serves_its_readers() {
     assert_eq!(String::from_utf8(epochs).unwrap(), "0\n2\n0 0\n1 1\n");
 }
 
-/// Writes `count` records, loses the power, and reads what is there in the next start.
+/// Writes `count` records, simulates a power failure, and returns the records after a restart.
 async fn after_a_loss_of_power(configs: &[(&str, &str)], count: i64) -> Vec<(i64, String)> {
     let disk = MemoryDisk::new();
     let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, configs)).await;
@@ -166,7 +169,7 @@ impl Handler<PanicInThePartition> for PartitionActor {
 }
 
 #[actix::test]
-async fn a_panic_stays_in_its_partition_is_counted_and_answered_at_once() {
+async fn a_panic_affects_only_its_partition_and_fails_requests_immediately() {
     tokio::time::pause();
     let mut records = topic("handler", 1, &[]);
     records.extend(topic("job", 2, &[]));
@@ -195,17 +198,17 @@ async fn a_panic_stays_in_its_partition_is_counted_and_answered_at_once() {
     assert_eq!(fixture.write(4, "b").await, Ok(1));
     assert!(
         fixture.dir.device.is_unclean(),
-        "what a panic left is recovered"
+        "a panic forces recovery at the next start"
     );
     assert_eq!(
         fixture.clock.now().0,
         0,
-        "nobody had to wait for a deadline"
+        "no request waited for its deadline"
     );
 }
 
 #[actix::test]
-async fn a_log_that_does_not_open_keeps_its_checkpoints_and_spoils_the_clean_stop() {
+async fn a_log_that_fails_to_open_keeps_its_checkpoints_and_forces_recovery() {
     tokio::time::pause();
     let disk = faulty();
     let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
@@ -222,14 +225,14 @@ async fn a_log_that_does_not_open_keeps_its_checkpoints_and_spoils_the_clean_sto
     disk.repair();
     assert_eq!(fixture.write(1, "d").await, Err("gone".to_owned()));
     assert!(fixture.dir.device.is_unclean());
-    // The directory has failed with it, and what it shows now is not what its files should say.
+    // The directory has failed too, so its checkpoints must not be overwritten.
     assert!(fixture.dir.logs.write_checkpoints(true).is_err());
     drop(fixture);
     let fixture = Fixture::start(Arc::new(disk), &topic("t", 1, &[])).await;
     assert_eq!(fixture.read_all(1).await, [(2, "c".to_owned())]);
 }
 
-/// Hears what the controller is to be told.
+/// Records the replica placements that would be sent to the controller.
 struct Reporter(Arc<Mutex<Vec<(PartitionKey, DirectoryId)>>>);
 
 impl Actor for Reporter {
@@ -251,7 +254,7 @@ impl Handler<DirectoryFailed> for Reporter {
 }
 
 #[actix::test]
-async fn a_replica_whose_log_has_failed_is_left_to_others_in_sync() {
+async fn a_failed_log_is_reported_as_lost_only_if_the_isr_has_other_members() {
     tokio::time::pause();
     let mut records = topic("copied", 1, &[]);
     records.extend(topic("only", 2, &[]));
@@ -263,13 +266,17 @@ async fn a_replica_whose_log_has_failed_is_left_to_others_in_sync() {
         replicas: Some((vec![NODE, BrokerId(2)], vec![DirectoryId::ZERO; 2])),
     });
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &records).await;
-    let told = Arc::default();
-    let reporter = Reporter(Arc::clone(&told)).start();
-    let (placed, failed) = (reporter.clone().recipient(), reporter.recipient());
+    let reported = Arc::default();
+    let reporter = Reporter(Arc::clone(&reported)).start();
+    let placed = reporter.clone().recipient();
+    let failed = reporter.recipient();
     fixture.dirs.report_to(placed, &failed);
     for (_, log) in fixture.dir.logs.list() {
         log.actor.do_send(PanicInAJob);
     }
     fixture.settle().await;
-    assert_eq!(*told.lock().unwrap(), [((topic_id(1), 0), LOST_DIRECTORY)]);
+    assert_eq!(
+        *reported.lock().unwrap(),
+        [((topic_id(1), 0), LOST_DIRECTORY)]
+    );
 }

@@ -1,4 +1,4 @@
-//! A host over one log directory, as a broker has it, without a broker.
+//! A test fixture that runs a partition host on one log directory, without a broker.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -45,14 +45,14 @@ use milena_wire::record::{BatchBuilder, Scratch, ValidBatch, batches, records};
 pub(crate) const DIRECTORY: &str = "/logs";
 pub(crate) const EPOCH: Timestamp = Timestamp(1_700_000_000_000);
 pub(crate) const NODE: BrokerId = BrokerId(1);
-/// How many files the logs keep open.
+/// The limit on files that the logs keep open.
 pub(crate) const OPEN_FILES_MAX: usize = 3;
-/// More than a test writes.
+/// Limits that no test reaches.
 const LIMITS: LogDirLimits = LogDirLimits {
     unflushed_bytes_max: 1 << 30,
     write_back_bytes: 1 << 20,
 };
-/// How long a write waits, unless a test says otherwise.
+/// The default timeout of a write.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const OF_BROKER: BrokerRules = BrokerRules {
@@ -78,7 +78,7 @@ impl Handler<Verify> for Verifier {
     }
 }
 
-/// A life of a host.
+/// One run of a partition host.
 pub(crate) struct Fixture {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: Arc<LogDir>,
@@ -88,7 +88,7 @@ pub(crate) struct Fixture {
     pub(crate) panics: Arc<AtomicUsize>,
     pub(crate) dirs: Arc<LogDirs>,
     pub(crate) metrics: Metrics,
-    /// How often the settings of a topic were worked out.
+    /// How often topic settings were resolved.
     pub(crate) settings_read: Arc<AtomicUsize>,
     /// Requests to the transaction coordinator that a test has not answered yet.
     pub(crate) verifications: Verifications,
@@ -102,7 +102,7 @@ pub(crate) fn topic_id(number: u8) -> TopicId {
     Uuid([number; 16])
 }
 
-/// The records of a topic with one partition.
+/// Returns the metadata records of a topic with one partition.
 pub(crate) fn topic(name: &str, id: u8, configs: &[(&str, &str)]) -> Vec<MetadataRecord> {
     let mut records = vec![
         MetadataRecord::Topic {
@@ -145,7 +145,7 @@ pub(crate) fn numbered(sequence: i32, timestamp: Timestamp) -> ValidBatch {
     ValidBatch::from_builder(builder.build().unwrap(), &mut Scratch::new()).unwrap()
 }
 
-/// The settings of topics, and a count of how often they were worked out.
+/// Returns a settings source that counts its calls in `read`.
 fn settings(read: Arc<AtomicUsize>) -> SettingsSource {
     let tables = ConfigTables {
         topic: Arc::new(milena_wire::keys::topic_table()),
@@ -158,19 +158,19 @@ fn settings(read: Arc<AtomicUsize>) -> SettingsSource {
 }
 
 impl Fixture {
-    /// A host whose disk never blocks, with these topics.
+    /// Starts a host with these topics, whose disk jobs run inline.
     pub(crate) async fn start(disk: Arc<dyn Disk>, records: &[MetadataRecord]) -> Fixture {
         let mut fixture = Fixture::empty(disk, DiskThreads::here(), None, Vec::new());
         fixture.change(records).await;
         fixture
     }
 
-    /// A host whose disk works when [`Self::work`] is called; its topics are open already.
+    /// Starts a host with these topics open, whose disk jobs run only in [`Self::work`].
     pub(crate) async fn by_hand(disk: Arc<dyn Disk>, records: &[MetadataRecord]) -> Fixture {
         Fixture::beside(Vec::new(), disk, records).await
     }
 
-    /// As [`Self::by_hand`], with further log directories that partitions may move to.
+    /// Like [`Self::by_hand`], with more log directories as destinations for moves.
     pub(crate) async fn beside(
         others: Vec<Arc<LogDir>>,
         disk: Arc<dyn Disk>,
@@ -178,9 +178,9 @@ impl Fixture {
     ) -> Fixture {
         let (threads, jobs) = DiskThreads::by_hand();
         let mut fixture = Fixture::empty(disk, threads, Some(jobs), others);
-        let told = fixture.send_change(records);
+        let applied = fixture.send_change(records);
         fixture.work_all().await;
-        told.wait().await;
+        applied.wait().await;
         fixture
     }
 
@@ -200,8 +200,11 @@ impl Fixture {
         let cluster = "a-cluster-of-one-node".to_owned();
         let taken = take_directories(disk.as_ref(), configured, NODE, cluster, &*random);
         let taken = taken.unwrap().taken.pop().unwrap();
-        let found = taken.partitions.iter().map(|name| (name.clone(), 0));
-        let found = found.collect();
+        let found = taken
+            .partitions
+            .iter()
+            .map(|name| (name.clone(), 0))
+            .collect();
         let parts = DeviceParts {
             id: taken.id,
             path: taken.path,
@@ -262,7 +265,7 @@ impl Fixture {
         }
     }
 
-    /// Lets the directory make its rounds.
+    /// Starts the directory's periodic tasks.
     pub(crate) fn make_rounds(&mut self, every: Duration) {
         let intervals = LogDirIntervals {
             checkpoint: every,
@@ -274,7 +277,7 @@ impl Fixture {
         self.rounds = Some(rounds.start());
     }
 
-    /// Starts a cleaner of this directory that works where it is.
+    /// Starts a cleaner for this directory, whose jobs run inline.
     pub(crate) fn start_cleaner(&self, settings: CleanerSettings) -> Addr<CleanerActor> {
         let tables = ConfigTables {
             broker: Arc::new(milena_wire::keys::broker_table()),
@@ -292,7 +295,7 @@ impl Fixture {
         CleanerActor::new(parts).start()
     }
 
-    /// What the metadata log says more; returns when the host has carried it out.
+    /// Applies metadata records, and waits until the host has processed them.
     pub(crate) async fn change(&mut self, records: &[MetadataRecord]) {
         self.send_change(records).wait().await;
     }
@@ -310,14 +313,14 @@ impl Fixture {
         finished
     }
 
-    /// Lets actors do what they can.
+    /// Yields until the actors are idle.
     pub(crate) async fn settle(&self) {
         for _ in 0..50 {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Lets the disk do what is queued, then the actors what they can; how many jobs there were.
+    /// Runs the queued disk jobs, lets the actors react, and returns the number of jobs.
     pub(crate) async fn work(&self) -> usize {
         self.settle().await;
         let done = self.jobs.as_ref().map_or(0, JobsByHand::work_off);
@@ -354,7 +357,7 @@ impl Fixture {
         gathered
     }
 
-    /// Appends with acks=all and tells the offset, or what went wrong as text.
+    /// Appends with `acks=all`, and returns the offset or the error text.
     pub(crate) async fn write(&self, topic: u8, value: &str) -> Result<i64, String> {
         outcome(self.append(topic, batch(value, self.clock.wall()))).await
     }
@@ -380,9 +383,10 @@ impl Fixture {
         gathered.all().await.pop().flatten().unwrap()
     }
 
-    /// Everything there is to read, as offset and value.
+    /// Returns the offset and value of every readable record.
     pub(crate) async fn read_all(&self, topic: u8) -> Vec<(i64, String)> {
-        let (mut found, mut scratch) = (Vec::new(), Scratch::new());
+        let mut found = Vec::new();
+        let mut scratch = Scratch::new();
         let mut from = self.log_start(topic).await;
         loop {
             let answer = self.read(topic, from, None).await.unwrap();
@@ -433,14 +437,14 @@ impl Fixture {
         gathered.all().await.pop().flatten()
     }
 
-    pub(crate) fn ask<M>(&self, topic: u8, question: M)
+    pub(crate) fn ask<M>(&self, topic: u8, request: M)
     where
         M: Question,
         PartitionActor: Handler<M>,
         <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
     {
-        let questions = vec![((topic_id(topic), 0), question)];
-        self.host.do_send(ToPartitions(questions));
+        let requests = vec![((topic_id(topic), 0), request)];
+        self.host.do_send(ToPartitions(requests));
     }
 
     pub(crate) fn names(&self, directory: &str) -> Vec<String> {
@@ -448,7 +452,7 @@ impl Fixture {
         entries.into_iter().map(|entry| entry.name).collect()
     }
 
-    /// Stops as a broker does.
+    /// Shuts down cleanly, as a broker does.
     pub(crate) async fn stop(self) {
         self.host.send(CloseAll).await.unwrap().unwrap();
         self.dir.logs.write_checkpoints(true).unwrap();
@@ -458,7 +462,7 @@ impl Fixture {
     }
 }
 
-/// The offset an append was answered with, or what went wrong as text; "gone" for no answer.
+/// Returns the offset of an append, the error text, or "gone" if the request was dropped.
 pub(crate) async fn outcome(answer: Gathered<AppendReply>) -> Result<i64, String> {
     match answer.all().await.pop().flatten() {
         Some(Ok(answer)) => Ok(answer.base_offset.0),

@@ -1,5 +1,5 @@
-//! Changes of the metadata while logs are being opened and deleted, on a disk that stands still until
-//! a test says otherwise.
+//! Tests of metadata changes that arrive while logs are being opened or deleted. The tests run the
+//! disk jobs manually.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,7 @@ fn memory() -> Arc<dyn Disk> {
     Arc::new(MemoryDisk::new())
 }
 
-/// The only partition of a topic has another leader.
+/// Returns the record that changes the leader of a topic's only partition.
 fn led_by(leader: BrokerId, topic: u8) -> [MetadataRecord; 1] {
     [MetadataRecord::PartitionChange {
         topic_id: topic_id(topic),
@@ -39,15 +39,15 @@ fn deleted(topic: u8) -> MetadataRecord {
     }
 }
 
-/// Writes and lets the disk work; the offset, or what went wrong.
+/// Appends and runs the disk jobs. Returns the offset or the error text.
 async fn write(fixture: &Fixture, topic: u8) -> Result<i64, String> {
-    let answer = fixture.append(topic, batch("x", fixture.clock.wall()));
+    let reply = fixture.append(topic, batch("x", fixture.clock.wall()));
     fixture.work_all().await;
-    outcome(answer).await
+    outcome(reply).await
 }
 
 #[actix::test]
-async fn an_open_partition_hears_of_its_new_leader_while_other_logs_are_opened_and_deleted() {
+async fn a_leader_change_applies_while_other_logs_are_opened_and_deleted() {
     tokio::time::pause();
     let topics = [topic("t", 1, &[]), topic("old", 2, &[])].concat();
     let mut fixture = Fixture::by_hand(memory(), &topics).await;
@@ -65,21 +65,21 @@ async fn an_open_partition_hears_of_its_new_leader_while_other_logs_are_opened_a
 }
 
 #[actix::test]
-async fn a_partition_that_is_being_opened_sends_clients_to_the_metadata() {
+async fn a_partition_that_is_being_opened_responds_with_not_leader() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(memory(), &[]).await;
-    let told = fixture.send_change(&topic("slow", 1, &[]));
+    let applied = fixture.send_change(&topic("slow", 1, &[]));
     let opened = fixture.router.opened((topic_id(1), 0));
     fixture.settle().await;
     assert_eq!(fixture.write(1, "x").await, Err(NOT_LEADER.to_owned()));
     fixture.work_all().await;
-    told.wait().await;
+    applied.wait().await;
     opened.await;
     assert_eq!(write(&fixture, 1).await, Ok(0));
 }
 
 #[actix::test]
-async fn a_partition_that_was_opened_knows_who_led_it_last() {
+async fn a_leader_change_during_the_opening_is_applied_afterwards() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(memory(), &[]).await;
     fixture.send_change(&topic("t", 1, &[]));
@@ -90,7 +90,7 @@ async fn a_partition_that_was_opened_knows_who_led_it_last() {
 }
 
 #[actix::test]
-async fn topics_deleted_and_made_anew_while_their_logs_are_opened_leave_the_last_one() {
+async fn recreating_a_topic_while_its_log_is_opened_leaves_only_the_last_one() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(memory(), &[]).await;
     fixture.send_change(&topic("t", 1, &[]));
@@ -116,7 +116,7 @@ async fn a_name_is_free_when_the_log_that_had_it_is_deleted() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(memory(), &topic("t", 1, &[])).await;
     let name = TopicPartition::new("t", 0);
-    // As asked by the host of another arbiter, which the new topic's id may name.
+    // The new topic id may hash to another host, which would make this call.
     let locate = |fixture: &Fixture| {
         fixture
             .dirs
@@ -134,7 +134,7 @@ async fn a_name_is_free_when_the_log_that_had_it_is_deleted() {
 }
 
 #[actix::test]
-async fn a_clean_stop_closes_what_was_being_opened() {
+async fn a_clean_stop_closes_logs_that_were_being_opened() {
     tokio::time::pause();
     let disk = memory();
     let topics = [topic("a", 1, &[]), topic("b", 2, &[])].concat();
@@ -152,21 +152,21 @@ async fn a_clean_stop_closes_what_was_being_opened() {
     fixture.work_all().await;
     stopped.await.unwrap().unwrap().unwrap();
     assert_eq!(fixture.dir.logs.unflushed_logs(), 0);
-    // Nothing is opened for a broker that stops.
+    // No log is opened once the shutdown has begun.
     fixture.send_change(&topic("c", 3, &[])).wait().await;
     assert_eq!(fixture.work().await, 0);
 }
 
 #[actix::test]
-async fn a_directory_that_fails_while_a_log_in_it_is_opened_takes_it_along() {
+async fn a_directory_failure_during_the_opening_leaves_the_partition_offline() {
     tokio::time::pause();
     let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let mut fixture = Fixture::by_hand(Arc::new(disk.clone()), &[]).await;
-    let told = fixture.send_change(&topic("t", 1, &[]));
+    let applied = fixture.send_change(&topic("t", 1, &[]));
     fixture.settle().await;
     disk.fail_after(Call::Name, 0);
     fixture.work_all().await;
-    told.wait().await;
+    applied.wait().await;
     disk.repair();
     assert_eq!(fixture.write(1, "x").await, Err("gone".to_owned()));
     let again = fixture.send_change(&led_by(NODE, 1));
@@ -176,7 +176,7 @@ async fn a_directory_that_fails_while_a_log_in_it_is_opened_takes_it_along() {
 }
 
 #[actix::test]
-async fn a_thousand_changes_of_leader_are_one_message_and_one_look_at_the_settings() {
+async fn a_thousand_leader_changes_resolve_the_topic_settings_once() {
     tokio::time::pause();
     let mut records = topic("t", 1, &[]);
     for index in 1..1000 {
@@ -188,17 +188,18 @@ async fn a_thousand_changes_of_leader_are_one_message_and_one_look_at_the_settin
     }
     let mut fixture = Fixture::start(memory(), &records).await;
     fixture.settings_read.store(0, Ordering::Relaxed);
-    let led_elsewhere = (0..1000).map(|partition| MetadataRecord::PartitionChange {
-        topic_id: topic_id(1),
-        partition,
-        isr: None,
-        leader: Some(BrokerId(2)),
-        replicas: None,
-    });
-    let changes: Vec<_> = led_elsewhere.collect();
+    let changes: Vec<_> = (0..1000)
+        .map(|partition| MetadataRecord::PartitionChange {
+            topic_id: topic_id(1),
+            partition,
+            isr: None,
+            leader: Some(BrokerId(2)),
+            replicas: None,
+        })
+        .collect();
     fixture.change(&changes).await;
     assert_eq!(fixture.settings_read.load(Ordering::Relaxed), 1);
-    let (slots, answers) = gather(1000);
+    let (slots, replies) = gather(1000);
     let looks = slots.into_iter().zip(0..).map(|(slot, partition)| {
         let look = Look {
             current_epoch: None,
@@ -208,15 +209,12 @@ async fn a_thousand_changes_of_leader_are_one_message_and_one_look_at_the_settin
         ((topic_id(1), partition), look)
     });
     fixture.router.send(looks.collect());
-    let answers = answers.all().await;
-    let refused = |answer: &Option<_>| matches!(answer, Some(Err(FetchRefusal::NotLeader)));
-    assert_eq!(
-        answers.iter().filter(|answer| refused(answer)).count(),
-        1000
-    );
+    let replies = replies.all().await;
+    let refused = |reply: &Option<_>| matches!(reply, Some(Err(FetchRefusal::NotLeader)));
+    assert_eq!(replies.iter().filter(|reply| refused(reply)).count(), 1000);
 }
 
-/// The only partition of a topic has its replica on this broker.
+/// Returns the record that moves a topic's only replica to `broker`.
 fn moved_to(broker: BrokerId, topic: u8) -> [MetadataRecord; 1] {
     [MetadataRecord::PartitionChange {
         topic_id: topic_id(topic),
@@ -227,7 +225,7 @@ fn moved_to(broker: BrokerId, topic: u8) -> [MetadataRecord; 1] {
     }]
 }
 
-/// The numbers shown of partitions that are here, and of those that should be and are not.
+/// Returns the gauges of hosted and offline partitions.
 fn shown(fixture: &Fixture) -> (i64, i64) {
     let metrics = &fixture.metrics;
     (metrics.partitions.get(), metrics.partitions_offline.get())
@@ -252,7 +250,7 @@ async fn a_partition_that_was_moved_to_another_broker_ends_here_and_its_log_is_d
     fixture.settle().await;
     assert_eq!(
         outcome(parked).await,
-        Err("another broker leads now; whether it stays is not known".to_owned())
+        Err("the leader changed; the write may or may not be committed".to_owned())
     );
     assert!(waiter.waker().is_over());
     assert_eq!(fixture.write(1, "x").await, Err(NOT_LEADER.to_owned()));
@@ -263,8 +261,9 @@ async fn a_partition_that_was_moved_to_another_broker_ends_here_and_its_log_is_d
     let checkpoints = fixture.dir.logs.checkpoints();
     assert_eq!(checkpoints.high_watermarks.len(), 1);
     let remains = |fixture: &Fixture| {
-        let names = fixture.names(DIRECTORY).into_iter();
-        names
+        fixture
+            .names(DIRECTORY)
+            .into_iter()
             .filter(|name| name.starts_with("t-0"))
             .collect::<Vec<_>>()
     };
@@ -279,14 +278,14 @@ async fn a_partition_that_comes_back_begins_with_an_empty_log() {
     tokio::time::pause();
     let mut fixture = Fixture::by_hand(memory(), &topic("t", 1, &[])).await;
     assert_eq!(write(&fixture, 1).await, Ok(0));
-    // Before its log has another name.
+    // The partition returns before its old directory is renamed.
     fixture.send_change(&moved_to(BrokerId(2), 1));
     let back = fixture.send_change(&moved_to(NODE, 1));
     fixture.work_all().await;
     back.wait().await;
     assert_eq!(fixture.read_all(1).await, []);
     assert_eq!(write(&fixture, 1).await, Ok(0));
-    // And while its log is opened.
+    // It leaves and returns again while its log is being opened.
     fixture.send_change(&moved_to(BrokerId(2), 1));
     fixture.work_all().await;
     for broker in [NODE, BrokerId(2), NODE] {
@@ -300,7 +299,7 @@ async fn a_partition_that_comes_back_begins_with_an_empty_log() {
 }
 
 #[actix::test]
-async fn an_offline_partition_that_was_moved_away_is_not_missed() {
+async fn a_reassigned_partition_no_longer_counts_as_offline() {
     tokio::time::pause();
     let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let mut fixture = Fixture::start(Arc::new(disk.clone()), &[]).await;

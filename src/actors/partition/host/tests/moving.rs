@@ -1,4 +1,4 @@
-//! The last step of a move, with everything that may happen while it is made.
+//! Tests of events that coincide with the last step of a move between log directories.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -105,7 +105,7 @@ impl Moving {
         actix_rt::spawn(self.actor.send(switch))
     }
 
-    /// Has both disks do what they are asked until nothing is asked any more.
+    /// Runs the jobs of both disks until none is left.
     async fn work_all(&self) {
         loop {
             self.fixture.settle().await;
@@ -118,10 +118,10 @@ impl Moving {
 }
 
 #[actix::test]
-async fn who_waits_for_a_flush_during_the_last_step_is_answered_after_it() {
+async fn a_write_that_awaits_a_flush_during_the_switch_completes_after_it() {
     let mut moving = Moving::begin().await;
     let fixture = &moving.fixture;
-    // The flush of the first is under way, that of the second is wanted.
+    // The flush of the first append is running, and that of the second is pending.
     let first = fixture.append(1, batch("1", fixture.clock.wall()));
     fixture.settle().await;
     let second = fixture.append(1, batch("2", fixture.clock.wall()));
@@ -141,12 +141,12 @@ async fn who_waits_for_a_flush_during_the_last_step_is_answered_after_it() {
 }
 
 #[actix::test]
-async fn records_deleted_during_the_last_step_stay_deleted_where_the_log_is_then() {
+async fn records_deleted_during_the_switch_stay_deleted_in_the_destination() {
     let mut moving = Moving::begin().await;
     let switched = moving.switch();
     moving.fixture.settle().await;
-    let (answer, ()) = tokio::join!(moving.fixture.delete_records(1, 1), moving.work_all());
-    assert!(matches!(answer, Some(Ok(Offset(1)))));
+    let (reply, ()) = tokio::join!(moving.fixture.delete_records(1, 1), moving.work_all());
+    assert!(matches!(reply, Some(Ok(Offset(1)))));
     assert!(switched.await.unwrap().unwrap().is_ok());
     let path = Path::new(OTHER).join(LOG_START_CHECKPOINT);
     let starts = read_offsets(moving.fixture.disk.as_ref(), &path).unwrap();
@@ -154,7 +154,7 @@ async fn records_deleted_during_the_last_step_stay_deleted_where_the_log_is_then
 }
 
 #[actix::test]
-async fn a_moved_log_lives_in_its_directory_though_the_other_one_failed_meanwhile() {
+async fn a_switch_completes_although_the_source_directory_failed() {
     let mut moving = Moving::begin().await;
     let switched = moving.switch();
     moving.fixture.settle().await;
@@ -163,14 +163,14 @@ async fn a_moved_log_lives_in_its_directory_though_the_other_one_failed_meanwhil
     assert!(switched.await.unwrap().unwrap().is_ok());
     assert!(moving.to.logs.list_future().is_empty());
     let log = moving.to.logs.open_log(&moving.name).unwrap();
-    // It is watched as every log there.
+    // The moved log reports corruption to its new directory.
     assert!(moving.to.logs.suspects().take().is_none());
     log.reader.suspect(Offset(0));
     assert!(moving.to.logs.suspects().take().is_some());
 }
 
 #[actix::test]
-async fn a_log_abandoned_during_the_last_step_ends_when_no_job_has_it_any_more() {
+async fn a_log_abandoned_during_the_switch_stops_after_the_job() {
     let mut moving = Moving::begin().await;
     let switched = moving.switch();
     moving.fixture.settle().await;
@@ -192,8 +192,10 @@ async fn a_log_abandoned_during_the_last_step_ends_when_no_job_has_it_any_more()
 #[actix::test]
 async fn a_log_is_found_at_every_moment_of_a_move() {
     let moving = Moving::begin().await;
-    let (dirs, name) = (Arc::clone(&moving.fixture.dirs), moving.name.clone());
-    let (here, there) = (Arc::clone(&moving.fixture.dir), Arc::clone(&moving.to));
+    let dirs = Arc::clone(&moving.fixture.dirs);
+    let name = moving.name.clone();
+    let here = Arc::clone(&moving.fixture.dir);
+    let there = Arc::clone(&moving.to);
     let watched = std::thread::spawn(move || {
         for looks in 0..100_000 {
             assert!(dirs.open_log(&name).is_some(), "after {looks} looks");

@@ -1,4 +1,4 @@
-//! Damage under a running host: found by rounds and by readers, answered for, kept, and gone again.
+//! Tests of how corruption is detected by the scrubber and by readers, remembered and cleared.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use milena_telemetry::metrics::Metrics;
 use milena_wire::model::Offset;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// A hundred thousand bytes a second: ten seconds for a segment.
+/// 100,000 bytes per second, which is ten seconds per segment.
 const PACE: ScrubPace = ScrubPace {
     bytes_per_second: 100_000,
     interval: Duration::from_secs(7 * 86_400),
@@ -44,12 +44,12 @@ fn segment(base: u8) -> PathBuf {
     PathBuf::from(format!("/logs/t-0/{base:020}.log"))
 }
 
-/// Which of the offsets 0 to 2 are served.
+/// Returns which of the offsets 0 to 2 can be read.
 async fn served(fixture: &Fixture) -> [bool; 3] {
     let mut served = [false; 3];
     for (offset, served) in (0..).zip(&mut served) {
         *served = match fixture.read(1, offset, None).await {
-            Ok(answer) => answer.plan.next_offset() == Offset(offset + 1),
+            Ok(reply) => reply.plan.next_offset() == Offset(offset + 1),
             Err(crate::partition::messages::ReadFailure::Log(ReadError::Damaged(_))) => false,
             Err(error) => panic!("{error}"),
         };
@@ -58,19 +58,23 @@ async fn served(fixture: &Fixture) -> [bool; 3] {
 }
 
 #[actix::test]
-async fn a_round_finds_what_rotted_and_the_next_one_that_it_was_restored() {
+async fn a_round_detects_corruption_and_the_next_clears_it_after_a_restore() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = three_segments(&disk).await;
     disk.flip_bit(&segment(1), 500_000, 2).unwrap();
     let metrics = scrub(&fixture, PACE);
     tokio::time::sleep(Duration::from_secs(290)).await;
-    assert_eq!(metrics.scrubbed_bytes.get(), 0, "the start comes first");
+    assert_eq!(
+        metrics.scrubbed_bytes.get(),
+        0,
+        "still in the startup delay"
+    );
     assert_eq!(served(&fixture).await, [true; 3]);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(served(&fixture).await, [true, false, true]);
     assert_eq!(metrics.damaged_ranges.get(), 1);
-    // The active segment is left to whoever reads it.
+    // The scrubber skips the active segment.
     let round = metrics.scrubbed_bytes.get();
     assert!((2_000_000..2_100_000).contains(&round), "{round}");
     tokio::time::sleep(5 * DAY).await;
@@ -82,7 +86,7 @@ async fn a_round_finds_what_rotted_and_the_next_one_that_it_was_restored() {
 }
 
 #[actix::test]
-async fn a_restart_does_not_forget_what_is_damaged() {
+async fn corrupt_ranges_are_remembered_across_a_restart() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = three_segments(&disk).await;
@@ -95,7 +99,8 @@ async fn a_restart_does_not_forget_what_is_damaged() {
     let configs = [("retention.ms", "-1"), ("segment.bytes", "1048576")];
     let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &configs)).await;
     assert_eq!(served(&fixture).await, [false, true, true]);
-    // Restored while the broker was down: seen at once, not in a week.
+    // A range that was restored while the broker was down is cleared at once, not in the next
+    // round.
     disk.flip_bit(&segment(0), 70, 2).unwrap();
     let metrics = scrub(&fixture, PACE);
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -104,7 +109,7 @@ async fn a_restart_does_not_forget_what_is_damaged() {
 }
 
 #[actix::test]
-async fn what_a_reader_meets_is_looked_at_even_where_no_rounds_are_made() {
+async fn a_segment_suspected_by_a_reader_is_inspected_with_rounds_disabled() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = three_segments(&disk).await;

@@ -1,4 +1,4 @@
-//! Retention, DeleteRecords, and directories of topics that are gone.
+//! Tests of retention, DeleteRecords and the directories of removed topics.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use milena_wire::model::Offset;
 const ROUND: Duration = Duration::from_secs(300);
 
 #[actix::test]
-async fn segments_older_than_retention_vanish_with_a_round_and_their_files_a_minute_later() {
+async fn expired_segments_are_deleted_and_their_files_removed_a_minute_later() {
     tokio::time::pause();
     let configs = [("retention.ms", "650000"), ("segment.ms", "60000")];
     let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &configs)).await;
@@ -24,19 +24,22 @@ async fn segments_older_than_retention_vanish_with_a_round_and_their_files_a_min
     tokio::time::sleep(Duration::from_secs(400)).await;
     fixture.write(1, "young").await.unwrap();
     assert_eq!(fixture.log_start(1).await, 0);
-    // The round at 900 s finds the first segment 900 s old, the second 500 s.
+    // At the retention run at 900 s, the first segment is 900 s old and the second 500 s.
     tokio::time::sleep(Duration::from_secs(501)).await;
     assert_eq!(fixture.read_all(1).await, [(1, "young".to_owned())]);
     let logs = |fixture: &Fixture| {
         let names = fixture.names("/logs/t-0");
-        let logs = names.into_iter().filter(|name| name.contains(".log"));
-        logs.collect::<Vec<_>>()
+        names
+            .into_iter()
+            .filter(|name| name.contains(".log"))
+            .collect::<Vec<_>>()
     };
-    let (old, young) = ("00000000000000000000.log", "00000000000000000001.log");
+    let old = "00000000000000000000.log";
+    let young = "00000000000000000001.log";
     assert_eq!(logs(&fixture), [format!("{old}.deleted"), young.to_owned()]);
     tokio::time::sleep(Duration::from_secs(61)).await;
     assert_eq!(logs(&fixture), [young]);
-    // In the end the active one goes, too; offsets go on.
+    // Eventually the active segment expires too, and offsets continue.
     tokio::time::sleep(Duration::from_secs(1200)).await;
     assert_eq!(fixture.read_all(1).await, []);
     assert_eq!(fixture.log_start(1).await, 2);
@@ -44,8 +47,7 @@ async fn segments_older_than_retention_vanish_with_a_round_and_their_files_a_min
 }
 
 #[actix::test]
-async fn a_broker_left_alone_deletes_half_a_minute_after_its_start_and_new_settings_count_in_the_next_round()
- {
+async fn retention_runs_after_the_initial_delay_and_applies_new_settings() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let configs = [("retention.ms", "1000"), ("file.delete.delay.ms", "5000")];
@@ -83,7 +85,7 @@ async fn deleted_records_stay_deleted_after_a_crash_at_once() {
         fixture.write(1, value).await.unwrap();
     }
     fixture.delete_records(1, 2).await.unwrap().unwrap();
-    // The process dies before any round of checkpoints.
+    // The process dies before the first periodic checkpoint.
     drop(fixture);
     let fixture = Fixture::start(Arc::new(disk), &topic("t", 1, &[])).await;
     assert_eq!(fixture.read_all(1).await, [(2, "c".to_owned())]);
@@ -91,11 +93,14 @@ async fn deleted_records_stay_deleted_after_a_crash_at_once() {
 }
 
 #[actix::test]
-async fn many_logs_keep_few_files_open_and_none_when_nobody_uses_them() {
+async fn open_files_are_bounded_and_closed_when_idle() {
     tokio::time::pause();
     let names: Vec<String> = (0..10).map(|number| format!("t{number}")).collect();
-    let topics = names.iter().zip(1..);
-    let topics: Vec<_> = topics.flat_map(|(name, id)| topic(name, id, &[])).collect();
+    let topics: Vec<_> = names
+        .iter()
+        .zip(1..)
+        .flat_map(|(name, id)| topic(name, id, &[]))
+        .collect();
     let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topics).await;
     fixture.make_rounds(ROUND);
     for offset in 0..3 {
@@ -146,7 +151,7 @@ async fn deleted_records_stay_deleted_over_a_restart_and_are_counted_from_the_st
 }
 
 #[actix::test]
-async fn a_topic_made_again_has_nothing_of_the_one_before_not_even_after_a_crash() {
+async fn a_recreated_topic_inherits_nothing_even_after_a_crash() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
@@ -163,14 +168,14 @@ async fn a_topic_made_again_has_nothing_of_the_one_before_not_even_after_a_crash
     fixture.change(&topic("t", 2, &[])).await;
     assert_eq!(fixture.log_start(2).await, 0);
     assert_eq!(fixture.write(2, "new").await, Ok(0));
-    // The process dies before any round of checkpoints.
+    // The process dies before the first periodic checkpoint.
     drop(fixture);
     let fixture = Fixture::start(Arc::new(disk), &topic("t", 2, &[])).await;
     assert_eq!(fixture.read_all(2).await, [(0, "new".to_owned())]);
 }
 
 #[actix::test]
-async fn a_deleted_partition_waits_under_another_name_until_its_files_go() {
+async fn a_deleted_partition_is_renamed_and_removed_after_the_delay() {
     tokio::time::pause();
     let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
     fixture.write(1, "a").await.unwrap();
@@ -179,8 +184,10 @@ async fn a_deleted_partition_waits_under_another_name_until_its_files_go() {
         .await;
     let partitions = |fixture: &Fixture| {
         let names = fixture.names(DIRECTORY);
-        let names = names.into_iter().filter(|name| name.starts_with("t-0"));
-        names.collect::<Vec<_>>()
+        names
+            .into_iter()
+            .filter(|name| name.starts_with("t-0"))
+            .collect::<Vec<_>>()
     };
     assert!(partitions(&fixture)[0].ends_with("-delete"));
     tokio::time::sleep(Duration::from_secs(61)).await;
@@ -215,7 +222,7 @@ async fn the_directory_of_an_unknown_topic_is_left_alone_and_set_aside_before_th
 }
 
 #[actix::test]
-async fn what_moved_to_other_brokers_meanwhile_is_set_aside_at_the_start() {
+async fn partitions_reassigned_while_the_broker_was_down_are_set_aside() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let stays = topic("stays", 2, &[]);
@@ -231,7 +238,7 @@ async fn what_moved_to_other_brokers_meanwhile_is_set_aside_at_the_start() {
     let mut image = Image::default();
     after.iter().for_each(|record| image.replay(record));
     let fixture = Fixture::start(Arc::new(disk.clone()), &stays).await;
-    // What is not known stays as it is.
+    // A partition that the metadata does not know stays untouched.
     let nothing = Image::default();
     for image in [&nothing, &image] {
         fixture.dirs.set_strays_aside(image, NODE, &|| [5; 16]);
@@ -252,29 +259,30 @@ async fn partitions_of_a_new_topic_spread_over_the_log_directories() {
     let fixture = Fixture::start(Arc::new(MemoryDisk::new()), &[]).await;
     let dirs = vec![Arc::clone(&fixture.dir), Arc::clone(&fixture.dir)];
     let dirs = LogDirs::new(dirs, Default::default());
-    let names = (0..6).map(|partition| milena_wire::model::TopicPartition::new("t", partition));
-    names.for_each(|name| {
-        let located = dirs.locate(&name, DirectoryId::ZERO, &[], Elsewhere::Nothing);
-        assert!(located.is_ok());
-    });
+    (0..6)
+        .map(|partition| milena_wire::model::TopicPartition::new("t", partition))
+        .for_each(|name| {
+            let located = dirs.locate(&name, DirectoryId::ZERO, &[], Elsewhere::Nothing);
+            assert!(located.is_ok());
+        });
     assert_eq!(dirs.counts(), [3, 3]);
 }
 
 #[actix::test]
-async fn logs_are_opened_by_threads_of_their_own_until_the_start_has_ended() {
+async fn logs_are_opened_on_the_recovery_threads_until_startup_ends() {
     tokio::time::pause();
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let mut fixture = Fixture::by_hand(disk, &[]).await;
     let (own, opening) = DiskThreads::by_hand();
     fixture.dir.startup.set_recovery_threads(own);
-    let told = fixture.send_change(&topic("early", 1, &[]));
+    let applied = fixture.send_change(&topic("early", 1, &[]));
     fixture.settle().await;
     assert_eq!(fixture.work().await, 0);
     assert_eq!(opening.work_off(), 1);
-    told.wait().await;
+    applied.wait().await;
     fixture.dir.startup.end();
-    let told = fixture.send_change(&topic("late", 2, &[]));
+    let applied = fixture.send_change(&topic("late", 2, &[]));
     assert_eq!(fixture.work().await, 1);
     assert_eq!(opening.work_off(), 0);
-    told.wait().await;
+    applied.wait().await;
 }
