@@ -66,7 +66,7 @@
 pub mod network;
 mod node;
 mod pause;
-mod woken;
+mod wake_filter;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -78,7 +78,7 @@ use milena_wire::model::Timestamp;
 
 use self::network::SimulatedNetwork;
 pub use self::node::Node;
-use self::woken::WhenWoken;
+use self::wake_filter::WakeFilter;
 
 /// The wall-clock time at which every simulation starts: 2026-01-01T00:00:00Z.
 const EPOCH: Timestamp = Timestamp(1_767_225_600_000);
@@ -108,7 +108,7 @@ impl Simulation {
                 .expect("failed to build the simulation runtime")
         };
         let system = actix_rt::System::with_tokio_rt(runtime);
-        system.block_on(WhenWoken::new(async {
+        system.block_on(WakeFilter::new(async {
             let mut random = Random::new(seed);
             scenario(Simulation {
                 network: SimulatedNetwork::new(random.next()),

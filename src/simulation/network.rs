@@ -30,8 +30,8 @@
 //! Invariant: the network's behaviour depends only on the seed and the order of calls.
 
 #[cfg(test)]
-mod calls_tests;
-mod courier;
+mod connector_tests;
+mod delivery;
 mod flow;
 mod state;
 mod stream;
@@ -245,7 +245,7 @@ impl SimulatedHost {
         let mut state = self.network.lock();
         self.network.0.delivery_task.call_once(|| {
             let network = Arc::downgrade(&self.network.0);
-            tokio::spawn(courier::deliver(
+            tokio::spawn(delivery::deliver(
                 network,
                 state.deliveries.reschedule_signal(),
             ));

@@ -15,7 +15,7 @@ use tokio::task::{JoinHandle, LocalSet};
 
 use super::network::SimulatedNetwork;
 use super::pause::Pause;
-use super::woken::WhenWoken;
+use super::wake_filter::WakeFilter;
 use crate::broker::{BrokerHandle, Environment, StartError, World, live};
 use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
@@ -87,7 +87,7 @@ impl Node {
         let (started_tx, started_rx) = oneshot::channel();
         let broker_task = CURRENT_NODE.scope(self.name.clone(), async {
             let tasks = LocalSet::new();
-            let broker_task = WhenWoken::new(live(world, config, environment, started_tx));
+            let broker_task = WakeFilter::new(live(world, config, environment, started_tx));
             let notify_stopped = tasks.run_until(broker_task).await;
             drop(tasks);
             notify_stopped();

@@ -12,11 +12,11 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// The time after which a stuck test fails. Far longer than any operation should take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-/// The interval at which [`until`] polls.
+/// The interval at which [`wait_until`] polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Polls `check` until it returns a value. Panics after [`TIMEOUT`].
-pub(crate) fn until<T>(description: &str, mut check: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn wait_until<T>(description: &str, mut check: impl FnMut() -> Option<T>) -> T {
     for _ in 0..TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
         if let Some(found) = check() {
             return found;
@@ -76,18 +76,18 @@ fn signal(id: u32, signal: Signal) {
 impl Server {
     /// Starts a server and waits for its ready line.
     pub(crate) fn start(dir: &Path, overrides: &[&str]) -> Server {
-        Server::of(command(dir, overrides))
+        Server::from_command(command(dir, overrides))
     }
 
     /// Spawns `command` and waits for its ready line.
-    pub(crate) fn of(command: Command) -> Server {
-        let mut server = Server::begin(command);
+    pub(crate) fn from_command(command: Command) -> Server {
+        let mut server = Server::spawn(command);
         server.wait_until_ready();
         server
     }
 
     /// Spawns `command` without waiting, for a node that needs other nodes to become ready.
-    pub(crate) fn begin(mut command: Command) -> Server {
+    pub(crate) fn spawn(mut command: Command) -> Server {
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -148,8 +148,8 @@ impl Server {
     }
 
     /// Waits for the process to exit. Returns its status and its log.
-    pub(crate) fn ended(mut self) -> (ExitStatus, String) {
-        let status = until("the server to exit", || {
+    pub(crate) fn wait(mut self) -> (ExitStatus, String) {
+        let status = wait_until("the server to exit", || {
             self.child.try_wait().expect("wait for the process")
         });
         // If startup failed, `wait_until_ready` has already consumed the log.
@@ -161,7 +161,7 @@ impl Server {
     /// Stops the server with SIGTERM, asserts a clean exit and returns its log.
     pub(crate) fn stop(self) -> String {
         self.signal(Signal::TERM);
-        let (status, log) = self.ended();
+        let (status, log) = self.wait();
         assert!(status.success(), "{status}\n{log}");
         assert!(!log.contains("panicked"), "{log}");
         log
@@ -205,7 +205,7 @@ impl Client {
         response.split_off(4)
     }
 
-    pub(crate) fn ask(&mut self, key: i16, version: i16, body: &[u8]) -> Vec<u8> {
+    pub(crate) fn call(&mut self, key: i16, version: i16, body: &[u8]) -> Vec<u8> {
         self.send(key, version, body);
         self.receive()
     }

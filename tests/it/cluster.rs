@@ -21,12 +21,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::Signal;
 
-use self::client::{Client, Led, below};
+use self::client::{Client, Target, below};
 use self::load::{Load, read_replica};
 use self::nodes::{NODES, Nodes};
 use self::relay::Node;
-use crate::binary::until;
-use crate::history::{Outcome, broken_promises};
+use crate::binary::wait_until;
+use crate::history::{Outcome, violations};
 use crate::kill::PARTITIONS;
 
 /// A fault that the test injects and then repairs.
@@ -41,10 +41,10 @@ enum Fault {
     /// One broker is cut off from the others. Clients still reach all brokers.
     Isolate(Node),
     /// Two brokers are cut off from each other. The third reaches both.
-    Part(Node, Node),
+    Cut(Node, Node),
     /// One broker misses some writes, and then the others are killed. It must not become leader
     /// before one of them is back.
-    Outdate(Node),
+    StaleReplica(Node),
     /// One broker gets an empty disk.
     Wipe(Node),
     /// All but one are killed at the same time.
@@ -65,9 +65,9 @@ impl Fault {
             3 => Fault::Stop(one),
             4..=6 => Fault::Pause(one),
             7..=8 => Fault::Isolate(one),
-            9 => Fault::Part(one, (one + 1) % NODES),
+            9 => Fault::Cut(one, (one + 1) % NODES),
             10 => Fault::KillOthers(one),
-            11..=12 => Fault::Outdate(one),
+            11..=12 => Fault::StaleReplica(one),
             13..=14 => Fault::Wipe(one),
             _ => Fault::KillAll,
         }
@@ -79,46 +79,50 @@ impl Fault {
             Fault::Kill(node) | Fault::Stop(node) => {
                 let is_kill = matches!(self, Fault::Kill(_));
                 nodes.end(&[node], if is_kill { Signal::KILL } else { Signal::TERM });
-                load.wait_for_work();
+                load.wait_for_progress();
                 nodes.start(&[node]);
             }
             Fault::Pause(node) => {
                 nodes.signal(node, Signal::STOP);
                 wait_until_fenced(load, node);
-                load.wait_for_work();
+                load.wait_for_progress();
                 nodes.signal(node, Signal::CONT);
             }
             Fault::Isolate(node) => {
-                others(node).for_each(|other| nodes.links.part(node, other));
+                others(node).for_each(|other| nodes.links.cut(node, other));
                 wait_until_fenced(load, node);
-                load.wait_for_work();
-                nodes.links.join_all();
+                load.wait_for_progress();
+                nodes.links.heal();
             }
-            Fault::Outdate(node) => {
+            Fault::StaleReplica(node) => {
                 let others: Vec<Node> = others(node).collect();
                 others
                     .iter()
-                    .for_each(|other| nodes.links.part(node, *other));
+                    .for_each(|other| nodes.links.cut(node, *other));
                 wait_until_fenced(load, node);
-                load.wait_for_work();
+                load.wait_for_progress();
                 nodes.end(&others, Signal::KILL);
-                nodes.links.join_all();
+                nodes.links.heal();
                 nodes.start(&others[..1]);
-                load.wait_for_work();
+                load.wait_for_progress();
                 nodes.start(&others[1..]);
             }
             Fault::Wipe(node) => {
                 let mut client = Client::new(load.addresses);
-                until("all replicas in sync", || client.is_whole().then_some(()));
+                wait_until("all replicas in sync", || {
+                    client.is_fully_replicated().then_some(())
+                });
                 nodes.end(&[node], Signal::KILL);
                 nodes.wipe(node);
                 nodes.start(&[node]);
-                until("all replicas in sync", || client.is_whole().then_some(()));
+                wait_until("all replicas in sync", || {
+                    client.is_fully_replicated().then_some(())
+                });
             }
-            Fault::Part(one, other) => {
-                nodes.links.part(one, other);
-                load.wait_for_work();
-                nodes.links.join_all();
+            Fault::Cut(one, other) => {
+                nodes.links.cut(one, other);
+                load.wait_for_progress();
+                nodes.links.heal();
             }
             Fault::KillOthers(_) | Fault::KillAll => {
                 let killed: Vec<Node> = match self {
@@ -140,7 +144,7 @@ fn others(node: Node) -> impl Iterator<Item = Node> {
 /// Waits until another broker no longer lists `node` in its metadata.
 fn wait_until_fenced(load: &Load, node: Node) {
     let mut client = Client::new(load.addresses);
-    until("the broker to be fenced", || {
+    wait_until("the broker to be fenced", || {
         let brokers = client.brokers((node + 1) % NODES).ok()?;
         (!brokers.contains(&node)).then_some(())
     });
@@ -169,9 +173,9 @@ impl Trial {
     fn begin(nodes: Nodes) -> Trial {
         let load = Arc::new(Load::new(nodes.addresses));
         let mut client = Client::new(nodes.addresses);
-        until("the topic", || client.create_topic().ok());
+        wait_until("the topic", || client.create_topic().ok());
         let clients = load.begin();
-        load.wait_for_work();
+        load.wait_for_progress();
         Trial {
             nodes,
             load,
@@ -185,15 +189,15 @@ impl Trial {
         load.end(self.clients);
         let mut client = Client::new(load.addresses);
         for key in 0..PARTITIONS {
-            let leader = until("a leader", || client.leader(Led::Partition(key)).ok());
+            let leader = wait_until("a leader", || client.leader(Target::Partition(key)).ok());
             let end = read_replica(&load, leader.node, key, None);
             for node in others(leader.node) {
                 read_replica(&load, node, key, Some(end));
             }
         }
-        members::judge(&load);
+        members::verify(&load);
         let history = load.history.lock().expect("lock is not poisoned");
-        let anomalies = broken_promises(&history);
+        let anomalies = violations(&history);
         let first = &anomalies[..anomalies.len().min(20)];
         assert!(
             anomalies.is_empty(),
@@ -212,7 +216,7 @@ fn three_processes_lose_no_records_under_faults() {
     for fault in faults() {
         let began = UNIX_EPOCH.elapsed().expect("the clock is after 1970");
         fault.inject(&mut trial.nodes, &trial.load);
-        trial.load.wait_for_work();
+        trial.load.wait_for_progress();
         let over = UNIX_EPOCH.elapsed().expect("the clock is after 1970");
         eprintln!("{fault:?}: {:?}", over.saturating_sub(began));
     }
@@ -228,9 +232,9 @@ fn a_broker_with_a_full_disk_does_not_block_the_cluster() {
     let disk = trial.nodes.small_disk.as_ref().expect("just mounted");
     for _ in 0..2 {
         disk.fill();
-        trial.load.wait_for_work();
-        disk.make_room();
-        trial.load.wait_for_work();
+        trial.load.wait_for_progress();
+        disk.free_space();
+        trial.load.wait_for_progress();
     }
     trial.end();
 }

@@ -194,7 +194,7 @@ fn the_entry_point_serves_testcontainers() {
     // Testcontainers passes a shell command, which later calls the entry point without arguments.
     let mut command = workspace.command(&entry_point, "sh -c");
     command.arg("exec \"$0\"").arg(&entry_point);
-    let log = Server::of(command).stop();
+    let log = Server::from_command(command).stop();
     assert!(
         log.contains("Transitioning from RECOVERY to RUNNING"),
         "{log}"

@@ -85,10 +85,10 @@ impl Embedded {
     }
 }
 
-pub(crate) fn make_topic(client: &mut Client) {
+pub(crate) fn auto_create_topic(client: &mut Client) {
     let body = [array(&[text("t")]), vec![1]].concat();
     loop {
-        let response = client.ask(METADATA, 4, &body);
+        let response = client.call(METADATA, 4, &body);
         let name = text("t");
         let place = response
             .windows(name.len())
@@ -113,7 +113,7 @@ fn produce(client: &mut Client, value: &str) -> (i16, i64) {
         &(-1i16).to_be_bytes(),
         &10_000i32.to_be_bytes(),
     ];
-    let response = client.ask(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
+    let response = client.call(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
     // One topic, its name, one partition, its index.
     let at = 4 + 3 + 4 + 4;
     let error = i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"));
@@ -130,7 +130,7 @@ fn fetch(client: &mut Client) -> Vec<(i32, i64, String)> {
     body.push(0);
     let partition = [&[0; 4][..], &0i64.to_be_bytes(), &i32::MAX.to_be_bytes()].concat();
     body.extend(array(&[[text("t"), array(&[partition])].concat()]));
-    let response = client.ask(FETCH, 4, &body);
+    let response = client.call(FETCH, 4, &body);
     // Skip the throttle time, topic, partition index, error, two offsets and aborted list.
     let at = 4 + 4 + 3 + 4 + 4 + 2 + 8 + 8 + 4;
     let mut found = Vec::new();
@@ -159,7 +159,7 @@ fn run_broker(flush_messages: &str, count: i64, end: End) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let broker = Embedded::start(&disk, flush_messages);
     let mut client = broker.client();
-    make_topic(&mut client);
+    auto_create_topic(&mut client);
     for offset in 0..count {
         assert_eq!(
             produce(&mut client, &format!("record {offset}")),

@@ -67,7 +67,7 @@ async fn values(broker: &BrokerHandle, topic: &str) -> Vec<String> {
     }
 }
 
-pub(crate) async fn ask(
+pub(crate) async fn call(
     connection: &mut DuplexStream,
     api: i16,
     version: i16,
@@ -289,7 +289,7 @@ async fn an_in_process_connection_speaks_the_kafka_protocol() {
     let mut connection = broker.connect().expect("connect");
     assert_eq!(broker.connect().err(), Some(ConnectError::TooMany));
 
-    let response = ask(&mut connection, METADATA, 1, &ALL_TOPICS).await;
+    let response = call(&mut connection, METADATA, 1, &ALL_TOPICS).await;
     assert_eq!(
         advertised_endpoint(&response),
         ("node-1.in-process.invalid".to_owned(), 9092)
@@ -308,11 +308,11 @@ async fn an_in_process_connection_speaks_the_kafka_protocol() {
     let partition = [&[0; 4][..], &length, &records].concat();
     let head = [&[0xff, 0xff, 0xff, 0xff][..], &10_000i32.to_be_bytes()].concat();
     let topics = array(&[[text("t"), array(&[partition])].concat()]);
-    let response = ask(&mut connection, PRODUCE, 7, &[head, topics].concat()).await;
+    let response = call(&mut connection, PRODUCE, 7, &[head, topics].concat()).await;
     assert_eq!(response[15..25], [0; 10], "no error, and offset 0");
     assert_eq!(values(&broker, "t").await, ["0 over the wire"]);
 
-    let response = ask(&mut connection, FETCH, 4, &fetch_all("t")).await;
+    let response = call(&mut connection, FETCH, 4, &fetch_all("t")).await;
     assert!(
         response.ends_with(&records[21..]),
         "the batch as it was produced"
@@ -349,7 +349,7 @@ async fn large_fetch_responses_are_complete_from_files_and_from_memory() {
             assert_eq!(appended.expect("stored"), Offset(offset));
         }
         let mut connection = broker.connect().expect("connect");
-        let response = ask(&mut connection, FETCH, 4, &fetch_all("t")).await;
+        let response = call(&mut connection, FETCH, 4, &fetch_all("t")).await;
         let read = partition
             .read(Offset(0), 4 * MEBIBYTE)
             .await
@@ -368,7 +368,7 @@ async fn a_connection_that_is_dropped_makes_room_for_another() {
     loop {
         match broker.connect() {
             Ok(mut connection) => {
-                ask(&mut connection, METADATA, 1, &ALL_TOPICS).await;
+                call(&mut connection, METADATA, 1, &ALL_TOPICS).await;
                 break;
             }
             Err(error) => assert_eq!(error, ConnectError::TooMany),
@@ -389,10 +389,10 @@ async fn a_listener_added_later_is_advertised_and_closed_with_the_broker() {
     ];
     assert_eq!(broker.listening(), listening);
     for (address, host) in [(first, "127.0.0.1"), (second, "localhost")] {
-        let call = tokio::task::spawn_blocking(move || {
-            Client::connect(address).ask(METADATA, 1, &ALL_TOPICS)
+        let task = tokio::task::spawn_blocking(move || {
+            Client::connect(address).call(METADATA, 1, &ALL_TOPICS)
         });
-        let response = call.await.expect("read the response");
+        let response = task.await.expect("read the response");
         assert_eq!(
             advertised_endpoint(&response),
             (host.to_owned(), i32::from(address.port()))
@@ -503,7 +503,7 @@ fn a_broker_runs_in_the_hosts_actix_system() {
             .await
             .expect("stored");
         let mut connection = broker.connect().expect("connect");
-        ask(&mut connection, METADATA, 1, &ALL_TOPICS).await;
+        call(&mut connection, METADATA, 1, &ALL_TOPICS).await;
         broker.add_listener("127.0.0.1:0").await.expect("a port");
         broker.stop().await.expect("stop the broker");
         assert_eq!(Arc::strong_count(&disk), 1, "the disk is still referenced");

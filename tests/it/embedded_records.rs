@@ -11,7 +11,7 @@ use milena::model::{Offset, Timestamp};
 use milena::record::InvalidBatch;
 
 use crate::binary::{array, text};
-use crate::embedded_host::{ask, start};
+use crate::embedded_host::{call, start};
 
 const DELETE_RECORDS: i16 = 21;
 const WRITTEN: Timestamp = Timestamp(1_700_000_000_000);
@@ -219,7 +219,7 @@ async fn a_stream_crosses_segments_and_skips_deleted_records() {
     let topics = array(&[[text("t"), array(&[target])].concat()]);
     let body = [topics, 30_000i32.to_be_bytes().to_vec()].concat();
     let mut connection = broker.connect().expect("connect");
-    ask(&mut connection, DELETE_RECORDS, 0, &body).await;
+    call(&mut connection, DELETE_RECORDS, 0, &body).await;
     let start = partition.offsets().await.expect("get the offsets").start;
     assert_eq!(start, Offset(4));
     for offset in 4..6 {

@@ -201,7 +201,7 @@ fn a_test_broker_needs_no_runtime_and_releases_its_port() {
     assert_eq!(broker.list_topics(), ["letters"]);
     let address = broker.bootstrap_servers().parse().expect("an address");
     let mut client = Client::connect(address);
-    let coordinator = client.ask(FIND_COORDINATOR, 0, &text("readers"));
+    let coordinator = client.call(FIND_COORDINATOR, 0, &text("readers"));
     assert_eq!(
         coordinator[..2],
         [0, 0],

@@ -23,7 +23,7 @@ use milena::protocol::{decode_response, encode_request};
 use milena::storage::disk::MemoryDisk;
 
 use crate::binary::Client;
-use crate::embedded::{ALWAYS, Embedded, End, make_topic};
+use crate::embedded::{ALWAYS, Embedded, End, auto_create_topic};
 
 fn call<R: Request, A: Answer>(client: &mut Client, version: i16, request: &R) -> A {
     send(client, version, request);
@@ -156,7 +156,7 @@ fn committed(client: &mut Client) -> (i64, String) {
 fn start(disk: &MemoryDisk) -> (Embedded, Client) {
     let broker = Embedded::start(disk, ALWAYS);
     let mut client = broker.client();
-    make_topic(&mut client);
+    auto_create_topic(&mut client);
     find_coordinator(&mut client);
     (broker, client)
 }

@@ -13,11 +13,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::tempdir;
 
-use crate::binary::{Client, Server, array, text, until};
-use crate::history::{
-    Deed, Key, Offsets, Operation, Outcome, Part, Process, Value, broken_promises,
-};
-use crate::kill_client::{Answer, Connection};
+use crate::binary::{Client, Server, array, text, wait_until};
+use crate::history::{Action, Key, Offsets, Operation, Outcome, Part, Process, Value, violations};
+use crate::kill_client::{Connection, ProduceResult};
 
 pub(crate) const PARTITIONS: Key = 3;
 /// The number of kills in a plain `cargo test`.
@@ -29,35 +27,35 @@ const METADATA: i16 = 3;
 /// The state shared by all clients.
 struct Load {
     address: Mutex<SocketAddr>,
-    ends: AtomicBool,
+    is_stopping: AtomicBool,
     history: Mutex<Vec<Operation>>,
     values: AtomicU64,
     processes: AtomicU32,
 }
 
 impl Load {
-    fn goes_on(&self) -> bool {
-        !self.ends.load(Ordering::SeqCst)
+    fn is_running(&self) -> bool {
+        !self.is_stopping.load(Ordering::SeqCst)
     }
 
     fn new_process(&self) -> Process {
         self.processes.fetch_add(1, Ordering::SeqCst)
     }
 
-    fn note(&self, process: Process, outcome: Outcome, deed: Deed) {
+    fn record(&self, process: Process, outcome: Outcome, action: Action) {
         self.history
             .lock()
             .expect("lock is not poisoned")
             .push(Operation {
                 process,
                 outcome,
-                deed,
+                action,
             });
     }
 
     /// Connects to the current broker process. Returns `None` if the load stops first.
     fn connect(&self) -> Option<Connection> {
-        while self.goes_on() {
+        while self.is_running() {
             let address = *self.address.lock().expect("lock is not poisoned");
             if let Ok(connection) = Connection::open(address) {
                 return Some(connection);
@@ -69,7 +67,7 @@ impl Load {
 }
 
 /// Builds the history entry for a batch.
-pub(crate) fn sent(key: Key, values: &[Value], base: Option<i64>) -> Deed {
+pub(crate) fn sent(key: Key, values: &[Value], base: Option<i64>) -> Action {
     let offsets = (0..).map(|at| base.map(|base| base + at));
     let parts = values
         .iter()
@@ -79,7 +77,7 @@ pub(crate) fn sent(key: Key, values: &[Value], base: Option<i64>) -> Deed {
             value: *value,
             offset,
         });
-    Deed::Parts(parts.collect(), Vec::new())
+    Action::Parts(parts.collect(), Vec::new())
 }
 
 /// Produces to all partitions in turn. An idempotent producer retries each batch until it is
@@ -90,7 +88,7 @@ fn produce(load: &Load, idempotent: bool) {
     let mut sequences = [0; PARTITIONS as usize];
     let mut connection = load.connect();
     for turn in 0.. {
-        if !load.goes_on() {
+        if !load.is_running() {
             break;
         }
         let key = turn % PARTITIONS;
@@ -111,15 +109,15 @@ fn produce(load: &Load, idempotent: bool) {
             }
             let response = open.produce(key, &values, producer.map(|id| (id, *sequence)));
             match response {
-                Ok(Answer::Stored(base)) => outcome = (Outcome::Ok, Some(base)),
-                Ok(Answer::Refused(error)) if idempotent => {
+                Ok(ProduceResult::Stored(base)) => outcome = (Outcome::Ok, Some(base)),
+                Ok(ProduceResult::Refused(error)) if idempotent => {
                     // No other client uses this producer id, so only transient errors can occur.
                     assert!([3, 5, 6, 7, 19, 56].contains(&error), "error {error}");
                     outcome = (Outcome::Unknown, None);
                     thread::sleep(REQUEST_PAUSE);
                     continue;
                 }
-                Ok(Answer::Refused(_)) => outcome = (Outcome::Failed, None),
+                Ok(ProduceResult::Refused(_)) => outcome = (Outcome::Failed, None),
                 Err(_) => {
                     outcome = (Outcome::Unknown, None);
                     connection = load.connect();
@@ -130,7 +128,7 @@ fn produce(load: &Load, idempotent: bool) {
             }
             break;
         }
-        load.note(process, outcome.0, sent(key, &values, outcome.1));
+        load.record(process, outcome.0, sent(key, &values, outcome.1));
         *sequence += i32::try_from(count).expect("fits in i32");
         thread::sleep(REQUEST_PAUSE);
     }
@@ -163,7 +161,7 @@ fn consume(load: &Load, key: Key, mut connection: Option<Connection>, to_the_end
             high_watermark: fetched.high_watermark,
             log_end: None,
         };
-        load.note(process, Outcome::Ok, Deed::Offsets(key, offsets));
+        load.record(process, Outcome::Ok, Action::Offsets(key, offsets));
         if let Some((last, _)) = fetched.records.last() {
             next = last + 1;
             let reads = fetched
@@ -172,20 +170,20 @@ fn consume(load: &Load, key: Key, mut connection: Option<Connection>, to_the_end
                 .map(|(offset, value)| (key, offset, value))
                 .collect();
             let parts = vec![Part::Poll(reads)];
-            load.note(process, Outcome::Ok, Deed::Parts(parts, Vec::new()));
+            load.record(process, Outcome::Ok, Action::Parts(parts, Vec::new()));
         } else if to_the_end && next >= fetched.high_watermark {
             return;
         }
-        if !to_the_end && !load.goes_on() {
+        if !to_the_end && !load.is_running() {
             return;
         }
     }
 }
 
-fn make_topic(client: &mut Client) {
+fn auto_create_topic(client: &mut Client) {
     let body = [array(&[text("t")]), vec![1]].concat();
-    until("the topic", || {
-        let response = client.ask(METADATA, 4, &body);
+    wait_until("the topic", || {
+        let response = client.call(METADATA, 4, &body);
         let name = text("t");
         let place = response
             .windows(name.len())
@@ -221,10 +219,10 @@ fn acknowledged_records_survive_repeated_kills() {
         "log.flush.offset.checkpoint.interval.ms=100",
     ];
     let mut server = Server::start(dir.path(), &settings);
-    make_topic(&mut server.connect());
+    auto_create_topic(&mut server.connect());
     let load = Arc::new(Load {
         address: Mutex::new(server.address("PLAINTEXT")),
-        ends: AtomicBool::new(false),
+        is_stopping: AtomicBool::new(false),
         history: Mutex::default(),
         values: AtomicU64::new(1),
         processes: AtomicU32::new(0),
@@ -232,12 +230,12 @@ fn acknowledged_records_survive_repeated_kills() {
     let clients = clients(&load);
     for kill in 0..kills {
         let before = load.history.lock().expect("lock is not poisoned").len();
-        until("some work", || {
+        wait_until("some work", || {
             (load.history.lock().expect("lock is not poisoned").len() > before + 100).then_some(())
         });
         thread::sleep(Duration::from_millis(kill * 37 % 200));
         server.signal(Signal::KILL);
-        let (status, log) = server.ended();
+        let (status, log) = server.wait();
         assert!(
             status.code().is_none() && !log.contains("panicked"),
             "{status} {log}"
@@ -245,7 +243,7 @@ fn acknowledged_records_survive_repeated_kills() {
         server = Server::start(dir.path(), &settings);
         *load.address.lock().expect("lock is not poisoned") = server.address("PLAINTEXT");
     }
-    load.ends.store(true, Ordering::SeqCst);
+    load.is_stopping.store(true, Ordering::SeqCst);
     for client in clients {
         client.join().expect("no client assertion failed");
     }
@@ -255,7 +253,7 @@ fn acknowledged_records_survive_repeated_kills() {
     }
     server.stop();
     let history = load.history.lock().expect("lock is not poisoned");
-    let anomalies = broken_promises(&history);
+    let anomalies = violations(&history);
     let first = &anomalies[..anomalies.len().min(20)];
     assert!(
         anomalies.is_empty(),

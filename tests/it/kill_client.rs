@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const PADDING: usize = 400;
 
 /// The result of a Produce request.
-pub(crate) enum Answer {
+pub(crate) enum ProduceResult {
     /// The offset of the first record.
     Stored(i64),
     /// The error code.
@@ -96,7 +96,7 @@ impl Connection {
         key: Key,
         values: &[Value],
         producer: Option<(i64, i32)>,
-    ) -> io::Result<Answer> {
+    ) -> io::Result<ProduceResult> {
         let mut builder = BatchBuilder::new();
         if let Some((id, sequence)) = producer {
             builder = builder.producer(ProducerId(id), ProducerEpoch(0), sequence);
@@ -122,8 +122,8 @@ impl Connection {
         // One topic, its name, one partition, its index.
         let mut cursor = Cursor(&response[4 + 3 + 4 + 4..]);
         Ok(match cursor.i16() {
-            0 => Answer::Stored(cursor.i64()),
-            error => Answer::Refused(error),
+            0 => ProduceResult::Stored(cursor.i64()),
+            error => ProduceResult::Refused(error),
         })
     }
 

@@ -9,7 +9,7 @@ use milena::protocol::messages::{FetchRequest, MetadataRequest, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Sends a request on a new connection and waits for the response.
-pub(crate) async fn ask<R: Request>(broker: &BrokerHandle, version: i16, request: &R) {
+pub(crate) async fn call<R: Request>(broker: &BrokerHandle, version: i16, request: &R) {
     let request = encode_request(0, version, None, request).expect("a request");
     let mut connection = broker.connect().expect("a connection");
     connection
@@ -37,7 +37,7 @@ pub(crate) async fn fetch(broker: &BrokerHandle, topic: &str) {
         max_bytes: 1 << 20,
         topics: vec![topic],
     });
-    ask(broker, 12, &fetch).await;
+    call(broker, 12, &fetch).await;
 }
 
 /// Returns the value of the metric with the given name and labels.
@@ -66,7 +66,7 @@ async fn requests_records_connections_and_partitions_are_counted() {
         .send_all(["dear Milena", "yours"])
         .await
         .expect("stored");
-    ask(&broker, 12, &MetadataRequest::default()).await;
+    call(&broker, 12, &MetadataRequest::default()).await;
     fetch(&broker, "letters").await;
 
     let text = metrics.encode_text();

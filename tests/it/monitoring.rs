@@ -16,7 +16,7 @@ use milena::protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest};
 use tempfile::tempdir;
 
 use crate::binary::{Server, command, run};
-use crate::metrics::{ask, fetch};
+use crate::metrics::{call, fetch};
 
 /// Sends a GET request. Returns the status and the body.
 pub(crate) fn get(address: SocketAddr, path: &str, accept: &str) -> (u16, String) {
@@ -169,14 +169,14 @@ fn a_voter_without_a_quorum_is_alive_and_reports_why_it_is_not_ready() {
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{own}");
     let voters = format!("controller.quorum.voters=1@127.0.0.1:{own},2@127.0.0.1:{other}");
     let http = format!("milena.http.listener=127.0.0.1:{http}");
-    let server = Server::begin(command(dir.path(), &[&listeners, &voters, &http]));
+    let server = Server::spawn(command(dir.path(), &[&listeners, &voters, &http]));
     let address: SocketAddr = http
         .split_once('=')
         .expect("a value")
         .1
         .parse()
         .expect("one");
-    crate::binary::until("the HTTP listener", || TcpStream::connect(address).ok());
+    crate::binary::wait_until("the HTTP listener", || TcpStream::connect(address).ok());
     assert_eq!(get(address, "/health/live", "").0, 200);
     let (status, why) = get(address, "/health/ready", "");
     assert_eq!(status, 503);
@@ -207,7 +207,7 @@ fn an_http_port_in_use_is_logged_and_the_broker_still_serves() {
 /// Commits an offset of `letters` for a group whose id has every character that needs escaping.
 async fn commit(broker: &BrokerHandle, offset: i64) {
     let group = "a\"b\\c\nd";
-    ask(
+    call(
         broker,
         3,
         &message!(FindCoordinatorRequest { key: group.into() }),
@@ -226,7 +226,7 @@ async fn commit(broker: &BrokerHandle, offset: i64) {
         generation_id_or_member_epoch: -1,
         topics: vec![topic],
     });
-    ask(broker, 8, &request).await;
+    call(broker, 8, &request).await;
 }
 
 #[tokio::test]

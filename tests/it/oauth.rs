@@ -17,7 +17,7 @@ use tempfile::NamedTempFile;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::binary::until;
+use crate::binary::wait_until;
 use crate::embedded_host::start;
 use crate::monitoring::get;
 
@@ -211,7 +211,7 @@ async fn a_broker_is_ready_once_it_has_keys_and_then_admits_clients_with_valid_c
         ("milena.http.listener", "127.0.0.1:0"),
     ]);
     let broker = start(&settings).await;
-    let address = until("HTTP is served", || broker.http_address());
+    let address = wait_until("HTTP is served", || broker.http_address());
     let (status, reason) = get(address, "/health/ready", "");
     assert!(
         status == 503 && reason.contains("OAUTHBEARER keys"),
@@ -220,7 +220,7 @@ async fn a_broker_is_ready_once_it_has_keys_and_then_admits_clients_with_valid_c
 
     issuer.serves_keys.store(true, Ordering::SeqCst);
     let is_ready = move || (get(address, "/health/ready", "").0 == 200).then_some(());
-    tokio::task::spawn_blocking(move || until("the broker is ready", is_ready))
+    tokio::task::spawn_blocking(move || wait_until("the broker is ready", is_ready))
         .await
         .unwrap();
 

@@ -7,7 +7,7 @@ use milena::model::Timestamp;
 use milena::record::BatchBuilder;
 use tempfile::tempdir;
 
-use crate::binary::{Client, Server, array, text, until};
+use crate::binary::{Client, Server, array, text, wait_until};
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -16,10 +16,10 @@ const METADATA: i16 = 3;
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const LONG_AGO: Timestamp = Timestamp(1_000_000);
 
-fn make_topic(client: &mut Client) {
+fn auto_create_topic(client: &mut Client) {
     let body = [array(&[text("t")]), vec![1]].concat();
-    until("the topic", || {
-        let response = client.ask(METADATA, 4, &body);
+    wait_until("the topic", || {
+        let response = client.call(METADATA, 4, &body);
         let name = text("t");
         let place = response
             .windows(name.len())
@@ -45,7 +45,7 @@ fn produce_batch(client: &mut Client, batch: &[u8]) {
         &(-1i16).to_be_bytes(),
         &10_000i32.to_be_bytes(),
     ];
-    let response = client.ask(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
+    let response = client.call(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
     assert_eq!(response[15..17], [0, 0]);
 }
 
@@ -54,7 +54,7 @@ fn log_start(client: &mut Client) -> i64 {
     let partition = [&[0; 4][..], &(-2i64).to_be_bytes()].concat();
     let topic = [text("t"), array(&[partition])].concat();
     let body = [&(-1i32).to_be_bytes()[..], &array(&[topic])].concat();
-    let response = client.ask(LIST_OFFSETS, 1, &body);
+    let response = client.call(LIST_OFFSETS, 1, &body);
     // One topic, its name, one partition: its index, error, timestamp, offset.
     let at = 4 + 3 + 4 + 4;
     assert_eq!(response[at..at + 2], [0, 0]);
@@ -70,7 +70,7 @@ fn fetch_error(client: &mut Client) -> i16 {
     body.push(0);
     let partition = [&[0; 4][..], &0i64.to_be_bytes(), &i32::MAX.to_be_bytes()].concat();
     body.extend(array(&[[text("t"), array(&[partition])].concat()]));
-    let response = client.ask(FETCH, 4, &body);
+    let response = client.call(FETCH, 4, &body);
     let at = 4 + 4 + 3 + 4 + 4;
     i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"))
 }
@@ -95,13 +95,13 @@ fn an_idle_broker_deletes_expired_segments_and_then_their_files() {
     ];
     let server = Server::start(dir.path(), &settings);
     let mut client = server.connect();
-    make_topic(&mut client);
+    auto_create_topic(&mut client);
     produce(&mut client);
     // The record is from 1970, so retention rolls the active segment and deletes it.
-    until("retention", || (log_start(&mut client) == 1).then_some(()));
+    wait_until("retention", || (log_start(&mut client) == 1).then_some(()));
     assert_eq!(fetch_error(&mut client), OFFSET_OUT_OF_RANGE);
     let partition = dir.path().join("data/t-0");
-    until("the files to be deleted", || {
+    wait_until("the files to be deleted", || {
         (logs(&partition) == ["00000000000000000001.log"]).then_some(())
     });
     let log = server.stop();
@@ -148,7 +148,7 @@ fn the_cleaner_compacts_in_the_background_and_a_throttled_one_does_not_block_shu
     let slow = ["log.cleaner.io.max.bytes.per.second=1"];
     let server = Server::start(dir.path(), &[&settings[..], &slow].concat());
     let mut client = server.connect();
-    make_topic(&mut client);
+    auto_create_topic(&mut client);
     for _ in 0..5 {
         produce_keys(&mut client, 0..100);
     }
@@ -158,11 +158,11 @@ fn the_cleaner_compacts_in_the_background_and_a_throttled_one_does_not_block_shu
     server.stop();
     let server = Server::start(dir.path(), &settings);
     // One segment with the latest record of each key remains, plus the active one.
-    until("compaction", || {
+    wait_until("compaction", || {
         (segments(&partition).1 < 2_100_000).then_some(())
     });
     let checkpoint = dir.path().join("data/cleaner-offset-checkpoint");
-    until("the checkpoint", || {
+    wait_until("the checkpoint", || {
         let text = fs::read_to_string(&checkpoint).ok()?;
         text.contains("t 0 400").then_some(())
     });

@@ -4,7 +4,7 @@ use std::fs::File;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::binary::{Server, until};
+use crate::binary::{Server, wait_until};
 use crate::commands::Cluster;
 use crate::workspace::{MILENA, Outcome, Workspace};
 
@@ -40,8 +40,9 @@ fn the_stop_script_stops_only_the_selected_brokers_of_its_directory() {
     let workspace = installation();
     let other = installation();
     other.write("a.properties", BROKER);
-    let bystander =
-        Server::of(other.command(other.path("bin/kafka-server-start.sh"), "a.properties"));
+    let bystander = Server::from_command(
+        other.command(other.path("bin/kafka-server-start.sh"), "a.properties"),
+    );
     let stop = |arguments| script(&workspace, "kafka-server-stop.sh", arguments);
     stop("").expect(1, &["no broker to stop"]);
 
@@ -54,16 +55,16 @@ fn the_stop_script_stops_only_the_selected_brokers_of_its_directory() {
     let _daemon = Daemon(pid.and_then(Pid::from_raw).expect("a process id"));
     let wait_for = |text| {
         let log = || std::fs::read_to_string(workspace.path("logs/kafkaServer.out")).ok();
-        until(text, || log().filter(|log| log.contains(text)));
+        wait_until(text, || log().filter(|log| log.contains(text)));
     };
     wait_for("is ready");
     stop("--node-id=8").expect(1, &["no broker to stop"]);
     stop("--node-id=7").expect(0, &[]);
     wait_for("stopped\n");
 
-    bystander.connect().ask(18, 0, &[]);
+    bystander.connect().call(18, 0, &[]);
     script(&other, "kafka-server-stop.sh", "").expect(0, &[]);
-    assert!(bystander.ended().0.success());
+    assert!(bystander.wait().0.success());
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn create(client: &mut Client, topic: &str) {
     let body = [array(&[text(topic)]), vec![1]].concat();
     let name = text(topic);
     loop {
-        let response = client.ask(METADATA, 4, &body);
+        let response = client.call(METADATA, 4, &body);
         let place = response
             .windows(name.len())
             .position(|part| part == name)
@@ -49,7 +49,7 @@ fn the_server_prints_a_ready_line_serves_and_shuts_down_cleanly() {
     let ends = format!(", data in {}\n", data.display());
     assert!(server.ready.ends_with(&ends), "{}", server.ready);
     assert_ne!(server.address("PLAINTEXT").port(), 0);
-    let response = server.connect().ask(API_VERSIONS, 0, &[]);
+    let response = server.connect().call(API_VERSIONS, 0, &[]);
     assert_eq!(response[..2], [0, 0]);
     assert!(!data.join(".kafka_cleanshutdown").exists());
     let ready = server.ready.clone();
@@ -69,7 +69,7 @@ fn a_parked_fetch_does_not_delay_shutdown() {
     create(&mut client, "quiet");
     client.send(FETCH, 4, &long_poll("quiet"));
     // A round trip on another connection gives the broker time to read the fetch.
-    server.connect().ask(API_VERSIONS, 0, &[]);
+    server.connect().call(API_VERSIONS, 0, &[]);
     let log = server.stop();
     assert!(!log.contains("cut off"), "{log}");
     assert!(client.is_closed());
@@ -81,7 +81,7 @@ fn sigint_and_sighup_also_shut_down_cleanly() {
         let dir = tempdir().unwrap();
         let server = Server::start(dir.path(), &[]);
         server.signal(signal);
-        assert!(server.ended().0.success());
+        assert!(server.wait().0.success());
         assert!(dir.path().join("data/.kafka_cleanshutdown").exists());
     }
 }
@@ -100,14 +100,14 @@ fn each_listener_advertises_its_own_endpoint() {
     );
     let inside = server.address("INSIDE");
     let all = (-1i32).to_be_bytes();
-    let response = Client::connect(inside).ask(METADATA, 1, &all);
+    let response = Client::connect(inside).call(METADATA, 1, &all);
     // Brokers: one, with its id, host and port.
     let endpoint = |host: &str, port: u16| {
         let port = i32::from(port).to_be_bytes();
         [text(host), port.to_vec()].concat()
     };
     assert!(response[8..].starts_with(&endpoint("127.0.0.1", inside.port())));
-    let response = server.connect().ask(METADATA, 1, &all);
+    let response = server.connect().call(METADATA, 1, &all);
     assert!(response[8..].starts_with(&endpoint("broker.example", 1234)));
     server.stop();
 }
@@ -124,7 +124,7 @@ fn a_listener_that_is_not_advertised_lists_no_brokers() {
         ],
     );
     let mut client = Client::connect(server.address("INSIDE"));
-    let response = client.ask(METADATA, 1, &(-1i32).to_be_bytes());
+    let response = client.call(METADATA, 1, &(-1i32).to_be_bytes());
     assert_eq!(response[..4], [0; 4], "brokers");
     server.stop();
 }
@@ -237,7 +237,7 @@ fn kafka_variables_are_read_with_env_and_cause_a_warning_without_it() {
             .args(arguments)
             .env("KAFKA_NODE_ID", "5")
             .env("KAFKA_HEAP_OPTS", "-Xmx1g");
-        Server::of(command).stop()
+        Server::from_command(command).stop()
     };
     let log = start(&[]);
     assert!(log.contains("KAFKA_NODE_ID"), "{log}");
@@ -309,6 +309,6 @@ fn truncated_requests_do_not_affect_the_server() {
         let mut client = server.connect();
         std::io::Write::write_all(&mut client.0, &whole[..length]).unwrap();
     }
-    server.connect().ask(API_VERSIONS, 0, &[]);
+    server.connect().call(API_VERSIONS, 0, &[]);
     server.stop();
 }

@@ -28,7 +28,7 @@ fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
     command.arg(&file).env("NOTIFY_SOCKET", &socket);
     command.current_dir(dir.path()).env_remove("RUST_LOG");
-    let server = Server::of(command);
+    let server = Server::from_command(command);
     assert_eq!(next_notification(), "READY=1");
 
     write("log.retention.ms=2000000\nnum.partitions=7\n");
@@ -64,7 +64,7 @@ fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
     assert_eq!(next_notification(), "READY=1");
     server.signal(Signal::TERM);
     assert_eq!(next_notification(), "STOPPING=1");
-    let (status, log) = server.ended();
+    let (status, log) = server.wait();
     assert!(status.success());
     assert!(log.contains("require a restart: num.partitions"), "{log}");
     assert!(

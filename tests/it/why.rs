@@ -3,7 +3,7 @@
 
 use expect_test::{Expect, expect};
 
-use crate::binary::until;
+use crate::binary::wait_until;
 use crate::commands::Cluster;
 
 /// Compares the output of `milena why`, or its error, with `expected`.
@@ -100,7 +100,7 @@ async fn why_transaction_shows_the_open_and_the_completed_transactions() {
     assert!(open.contains("1 partition: letters-0"), "{open}");
     producer.commit_transaction().await.expect("committed");
     // The markers are written after the producer has received its response.
-    until("the end of the transaction", || {
+    wait_until("the end of the transaction", || {
         let (_, transcript, _) = cluster.run("why transaction writer");
         transcript
             .contains("now: no transaction is open")

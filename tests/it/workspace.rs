@@ -96,6 +96,6 @@ impl Workspace {
     }
 
     pub(crate) fn start(&self, arguments: &str) -> Server {
-        Server::of(self.command(MILENA, arguments))
+        Server::from_command(self.command(MILENA, arguments))
     }
 }

@@ -16,7 +16,7 @@ use tokio::io::ReadBuf;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::courier::Deliveries;
+use super::delivery::Deliveries;
 use super::flow::{Content, End, Flow, Progress};
 use milena_net::Stream;
 use milena_storage::disk::seeded::Random;

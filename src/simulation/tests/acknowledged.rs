@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-use super::administrators::{describe_voters, set_config};
+use super::admin_workloads::{describe_voters, set_config};
 use super::client::Client;
 use super::cluster::{config_with, start_three};
-use super::placement::{admin, connect, create};
 use super::plan::{host, is_broker};
+use super::reassignment::{admin, connect, create};
 use super::*;
 use crate::broker::BrokerHandle;
 use crate::simulation::node::CURRENT_NODE;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::brokers::{Brokers, Led};
+use super::routing::{Router, Target};
 use crate::simulation::Simulation;
 use milena_net::connector::CallError;
 use milena_wire::message;
@@ -44,7 +44,7 @@ pub(super) struct Membership {
 }
 
 /// Builds requests and routes them to the right broker.
-pub(super) struct Client(Brokers);
+pub(super) struct Client(Router);
 
 impl Client {
     /// Creates a client of `broker-1` and the other brokers of its cluster.
@@ -52,12 +52,12 @@ impl Client {
         // A fourth broker may join later.
         let hosts = ["broker-1", "broker-2", "broker-3", "broker-4"].map(|host| (host, 9092));
         let count = if brokers == 1 { 1 } else { 4 };
-        Client(Brokers::new(simulation, name, &hosts[..count]))
+        Client(Router::new(simulation, name, &hosts[..count]))
     }
 
     /// Creates a client that talks to one broker only.
     pub(super) fn of(simulation: &Simulation, name: &str, broker: &str, port: u16) -> Client {
-        Client(Brokers::new(simulation, name, &[(broker, port)]))
+        Client(Router::new(simulation, name, &[(broker, port)]))
     }
 
     /// Sends a request to any broker.
@@ -65,7 +65,7 @@ impl Client {
     where
         R: RequestResponsePair + Send + 'static,
     {
-        self.0.ask_any(request).await
+        self.0.send_any(request).await
     }
 
     /// Sends a request to the leader of a partition.
@@ -77,13 +77,17 @@ impl Client {
     where
         R: RequestResponsePair + Send + 'static,
     {
-        let target = Led::Partition(topic, partition);
-        self.0.ask(&target, request).await
+        let target = Target::Partition(topic, partition);
+        self.0.send_to(&target, request).await
     }
 
     /// Invalidates the cached leader of a partition unless `error` is NONE.
-    pub(super) fn heed_leader(&self, (topic, partition): (&'static str, i32), error: i16) {
-        self.invalidate_on_error(&Led::Partition(topic, partition), error);
+    pub(super) fn invalidate_leader_on_error(
+        &self,
+        (topic, partition): (&'static str, i32),
+        error: i16,
+    ) {
+        self.invalidate_on_error(&Target::Partition(topic, partition), error);
     }
 
     /// Requests a producer id for an idempotent producer.
@@ -93,7 +97,7 @@ impl Client {
             producer_id: -1,
             producer_epoch: -1,
         });
-        let response = self.0.ask_any(request).await?;
+        let response = self.0.send_any(request).await?;
         match response.error_code {
             0 => Ok(ProducerId(response.producer_id)),
             error => Err(CallError::NotSent(format!("error {error}"))),
@@ -119,7 +123,7 @@ impl Client {
             let key = key.as_ref().map(<[u8; 8]>::as_slice);
             builder.append(now, key, Some(&value.to_be_bytes()), &[]);
         }
-        let target = Led::Partition(topic.name, partition);
+        let target = Target::Partition(topic.name, partition);
         let partition = message!(PartitionProduceData {
             index: partition,
             records: Some(builder.build().expect("a small batch")),
@@ -134,7 +138,7 @@ impl Client {
             timeout_ms: 10_000,
             topic_data: vec![data],
         });
-        let response = self.0.ask(&target, request).await?;
+        let response = self.0.send_to(&target, request).await?;
         let partition = &response.responses[0].partition_responses[0];
         self.invalidate_on_error(&target, partition.error_code);
         Ok((partition.error_code, partition.base_offset))
@@ -159,7 +163,7 @@ impl Client {
         wait: Duration,
         isolation_level: i8,
     ) -> Result<PartitionData, CallError> {
-        let target = Led::Partition(topic.name, partition);
+        let target = Target::Partition(topic.name, partition);
         let epoch = self.0.epoch(&target).await?;
         let partition = message!(FetchPartition {
             partition: partition,
@@ -183,7 +187,7 @@ impl Client {
             session_epoch: -1,
             topics: vec![topic],
         });
-        let mut response = self.0.ask(&target, request).await?;
+        let mut response = self.0.send_to(&target, request).await?;
         let mut topic = response.responses.pop();
         let partition = topic.as_mut().and_then(|topic| topic.partitions.pop());
         let error = partition
@@ -195,7 +199,7 @@ impl Client {
 
     /// Fetches with retries until the result is records or OFFSET_OUT_OF_RANGE. Even in a healthy
     /// cluster, leadership may be moving to the preferred replica.
-    pub(super) async fn fetch_in_the_end(
+    pub(super) async fn fetch_with_retries(
         &self,
         topic: Topic,
         partition: i32,
@@ -216,7 +220,7 @@ impl Client {
         let request = message!(FindCoordinatorRequest {
             coordinator_keys: vec![group.into()],
         });
-        let response = self.0.ask_any(request).await?;
+        let response = self.0.send_any(request).await?;
         Ok(response.coordinators[0].error_code)
     }
 
@@ -248,8 +252,8 @@ impl Client {
             subscribed_topic_names: joins.then(|| vec![topic.name.into()]),
             topic_partitions: owned,
         });
-        let target = Led::Group(group.to_owned());
-        let response = self.0.ask(&target, request).await?;
+        let target = Target::Group(group.to_owned());
+        let response = self.0.send_to(&target, request).await?;
         self.invalidate_on_error(&target, response.error_code);
         Ok(response)
     }
@@ -278,8 +282,8 @@ impl Client {
             member_id: member.id.as_str().into(),
             topics: vec![topic],
         });
-        let target = Led::Group(group.to_owned());
-        let response = self.0.ask(&target, request).await?;
+        let target = Target::Group(group.to_owned());
+        let response = self.0.send_to(&target, request).await?;
         let error = response.topics[0].partitions[0].error_code;
         self.invalidate_on_error(&target, error);
         Ok(error)
@@ -297,7 +301,7 @@ impl Client {
             topic_id: wire_uuid(topic.id),
             partition_indexes: vec![partition],
         });
-        let target = Led::Group(group.to_owned());
+        let target = Target::Group(group.to_owned());
         let group = message!(OffsetFetchRequestGroup {
             group_id: group.into(),
             member_epoch: -1,
@@ -306,7 +310,7 @@ impl Client {
         let request = message!(OffsetFetchRequest {
             groups: vec![group]
         });
-        let response = self.0.ask(&target, request).await?;
+        let response = self.0.send_to(&target, request).await?;
         let group = &response.groups[0];
         self.invalidate_on_error(&target, group.error_code);
         let partition = group.topics.first().map(|topic| &topic.partitions[0]);
@@ -321,9 +325,9 @@ impl Client {
 
 impl Client {
     /// Invalidates the cached leader of `target` unless `error` is NONE.
-    fn invalidate_on_error(&self, target: &Led, error: i16) {
+    fn invalidate_on_error(&self, target: &Target, error: i16) {
         if error != 0 {
-            self.0.look_again(target);
+            self.0.invalidate(target);
         }
     }
 }

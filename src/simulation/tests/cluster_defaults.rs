@@ -2,7 +2,7 @@
 
 use super::client::{Client, Topic};
 use super::cluster::{config_with, start_three};
-use super::placement::{admin, create};
+use super::reassignment::{admin, create};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_metadata::ResourceKind;

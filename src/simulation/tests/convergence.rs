@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::administrators::{describe_voters, elect_unclean};
+use super::admin_workloads::{describe_voters, elect_unclean};
 use super::client::Client;
 use super::machines::Machines;
 use super::plan::{Workload, host, is_broker};

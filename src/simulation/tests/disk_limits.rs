@@ -1,6 +1,6 @@
 //! Brokers whose disks are throttled, full or broken.
 
-use super::administrators::{change_directory, throttle_moves};
+use super::admin_workloads::{change_directory, throttle_moves};
 use super::cluster::start_three;
 use super::*;
 use crate::broker::{AppendError, BrokerHandle};

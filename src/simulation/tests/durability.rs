@@ -21,11 +21,11 @@ pub(super) struct Durability {
 }
 
 impl Durability {
-    pub(super) fn note_start(&mut self, node: usize) {
+    pub(super) fn record_start(&mut self, node: usize) {
         self.committed_at_start.insert(node, self.committed.clone());
     }
 
-    pub(super) fn note(&mut self, node: usize, event: Event<'_>) {
+    pub(super) fn record(&mut self, node: usize, event: Event<'_>) {
         let (name, violation) = match event {
             Event::Reached(_) => return,
             Event::Committed((id, name), end) => {

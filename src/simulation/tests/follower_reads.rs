@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::cluster::config_with;
-use super::placement::{admin, create};
+use super::reassignment::{admin, create};
 use super::*;
 use milena_wire::message;
 use milena_wire::model::TopicId;

@@ -1,7 +1,7 @@
 //! Tests of admin requests that are too large for the controller to process in one step.
 
 use super::cluster::start_three;
-use super::placement::admin;
+use super::reassignment::admin;
 use super::*;
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};

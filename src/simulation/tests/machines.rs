@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::administrators::set_config;
+use super::admin_workloads::set_config;
 use super::client::Client;
 use super::convergence::MetadataHistory;
 use super::faults::LinkFault;
@@ -92,7 +92,7 @@ impl Machine {
     /// Starts the node in the background unless it is running.
     pub(super) async fn launch(&mut self, plan: &Plan, reach: &Reach) {
         if self.is_down() {
-            reach.durability.borrow_mut().note_start(self.id);
+            reach.durability.borrow_mut().record_start(self.id);
             let config = plan.config(self.id, &plan.voters());
             self.process = Process::Starting(self.node.launch(config).await);
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::administrators::reassign;
+use super::admin_workloads::reassign;
 use super::client::Client;
 use super::machines::{Machine, Machines};
 use super::plan::{EXTRA_BROKER, choose};

@@ -1,45 +1,45 @@
 mod acknowledged;
-mod administrators;
-mod brokers;
+mod admin_workloads;
 mod client;
 mod cluster;
 mod cluster_defaults;
-mod compacted;
+mod compaction;
+mod config_appends;
 mod convergence;
-mod damages;
+mod corruption;
+mod data_loss;
+mod delete_records;
 mod deleted_offsets;
 mod disk_limits;
 mod durability;
+mod failover;
 mod faults;
 mod follower_reads;
+mod group_workload;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
 mod isolation;
-mod joining;
 mod large_requests;
-mod lists;
-mod liveness;
-mod losses;
 mod machines;
 mod maintenance;
-mod members;
+mod membership;
 mod nemesis;
-mod placement;
 mod plan;
 mod producers;
 mod reach;
-mod released;
+mod reassignment;
 mod replicas;
+mod routing;
 mod scenario;
 mod seeds;
 mod stale_names;
-mod throttled;
+mod throttling;
 mod topic_churn;
 mod transactional_client;
 mod transactions;
 mod trial;
-mod trimmed;
 mod unclean_elections;
+mod upgrade;
 mod warnings;
 
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use self::plan::Plan;
-use self::seeds::{number, try_seeds};
+use self::seeds::{env_number, try_seeds};
 use super::*;
 use crate::broker::ProducerRecord;
 use crate::config::ServerConfig;
@@ -132,7 +132,7 @@ const MINUTES: u64 = 10;
 const CLUSTER_MINUTES: u64 = 2;
 
 /// If `RUST_LOG` is set, prints the log of the first run, with the simulated time and the node.
-fn log_if_asked(simulation: &Simulation) {
+fn init_logging(simulation: &Simulation) {
     if std::env::var_os("RUST_LOG").is_none() {
         return;
     }
@@ -165,10 +165,10 @@ fn a_cluster_keeps_acknowledged_records_under_faults() {
 
 #[test]
 fn a_trial_is_deterministic() {
-    let seed = number("MILENA_SEED_FROM", 3);
+    let seed = env_number("MILENA_SEED_FROM", 3);
     let single: trial::DrawPlan = Plan::for_single_broker;
     for (plan, minutes) in [(single, MINUTES), (Plan::for_cluster, CLUSTER_MINUTES)] {
-        let run = || trial::run(seed, plan, number("MILENA_MINUTES", minutes));
+        let run = || trial::run(seed, plan, env_number("MILENA_MINUTES", minutes));
         let first = run();
         let again = run();
         assert_eq!(first.operations, again.operations);

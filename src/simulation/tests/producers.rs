@@ -1,7 +1,7 @@
 //! The producer workloads of a trial.
 
 use super::client::Client;
-use super::history::{Deed, Outcome, Part};
+use super::history::{Action, Outcome, Part};
 use super::trial::{PARTITIONS, Trial};
 use milena_net::connector::CallError;
 use milena_wire::model::ProducerId;
@@ -20,8 +20,8 @@ pub(super) async fn produce(trial: &Trial, name: &str, idempotent: bool) {
     let mut process = trial.new_process();
     let mut producer = None;
     let mut sequences = [0; PARTITIONS as usize];
-    while trial.goes_on() {
-        trial.breathe(4000).await;
+    while trial.is_running() {
+        trial.sleep_random(4000).await;
         if idempotent && producer.is_none() {
             producer = client.new_producer().await.ok();
             continue;
@@ -39,7 +39,7 @@ pub(super) async fn produce(trial: &Trial, name: &str, idempotent: bool) {
                 value: *value,
                 offset,
             });
-        trial.note(process, outcome, Deed::Parts(parts.collect(), Vec::new()));
+        trial.record(process, outcome, Action::Parts(parts.collect(), Vec::new()));
         if outcome == Outcome::Unknown {
             // The batch may still arrive after later ones, so continue as a new process.
             process = trial.new_process();
@@ -77,15 +77,15 @@ async fn send(
             Err(CallError::OutcomeUnknown(_)) => return (Outcome::Unknown, None),
             Err(_) => return (Outcome::Failed, None),
         }
-        trial.breathe(1000).await;
+        trial.sleep_random(1000).await;
     }
 }
 
 /// Writes new values for this producer's own keys to `latest`, and the same records to `passing`.
 pub(super) async fn produce_keys(trial: &Trial, name: &str, number: u64) {
     let client = trial.client(name);
-    while trial.goes_on() {
-        trial.breathe(8000).await;
+    while trial.is_running() {
+        trial.sleep_random(8000).await;
         let key = trial.simulation.below(20) * 2 + number;
         let value = trial.new_values(1)[0];
         let partition = i32::try_from(key % PARTITIONS as u64).unwrap();
@@ -110,8 +110,8 @@ pub(super) async fn produce_keys(trial: &Trial, name: &str, number: u64) {
 /// Writes to `risky`, which may lose acknowledged records.
 pub(super) async fn produce_at_risk(trial: &Trial) {
     let client = trial.client("daredevil");
-    while trial.goes_on() {
-        trial.breathe(4000).await;
+    while trial.is_running() {
+        trial.sleep_random(4000).await;
         let partition = trial.simulation.below(PARTITIONS as u64) as i32;
         let written = [(None, trial.new_values(1)[0])];
         let now = trial.now();

@@ -94,14 +94,14 @@ impl Reach {
                 return;
             };
             match event {
-                Event::Reached(point) => reach.note(node, point, &mut random.borrow_mut()),
-                _ => reach.durability.borrow_mut().note(node, event),
+                Event::Reached(point) => reach.record(node, point, &mut random.borrow_mut()),
+                _ => reach.durability.borrow_mut().record(node, event),
             }
         });
         reach
     }
 
-    fn note(&self, node: usize, point: Point, random: &mut Random) {
+    fn record(&self, node: usize, point: Point, random: &mut Random) {
         let mut report = self.report.borrow_mut();
         let counts = report.points.entry(point).or_default();
         counts.trials = 1;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::administrators::reassign;
+use super::admin_workloads::reassign;
 use super::client::Client;
 use super::cluster::{config_with, start_three};
-use super::placement::{admin, create};
-use super::trimmed::delete_before;
+use super::delete_records::delete_before;
+use super::reassignment::{admin, create};
 use super::*;
 use crate::broker::{AppendError, BrokerHandle};
 use crate::simulation::Node;

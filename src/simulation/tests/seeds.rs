@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// Returns the numeric value of an environment variable, or `default` if it is not set.
-pub(super) fn number(variable: &str, default: u64) -> u64 {
+pub(super) fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable)
         .ok()
         .map_or(default, |text| text.parse().expect("a number"))
@@ -22,9 +22,9 @@ pub(super) fn number(variable: &str, default: u64) -> u64 {
 /// Runs this many trials of this many minutes, unless the environment overrides the numbers, and
 /// prints the reach report.
 pub(super) fn try_seeds(plan: DrawPlan, seeds: u64, minutes: u64) {
-    let from = number("MILENA_SEED_FROM", 0);
-    let minutes = number("MILENA_MINUTES", minutes);
-    let seeds = Mutex::new(from..from + number("MILENA_SEEDS", seeds));
+    let from = env_number("MILENA_SEED_FROM", 0);
+    let minutes = env_number("MILENA_MINUTES", minutes);
+    let seeds = Mutex::new(from..from + env_number("MILENA_SEEDS", seeds));
     let next_seed = || seeds.lock().unwrap().next();
     let failed = Mutex::new(Vec::new());
     let report = Mutex::new(ReachReport::default());

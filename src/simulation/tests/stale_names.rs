@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::task::spawn_local;
 
 use super::scenario::{BROKERS, Scenario, VOTERS, host, node_config, voter_config};
-use super::transactions::Moves;
+use super::transactions::TransactionWorkload;
 use crate::config::ServerConfig;
 use crate::simulation::Simulation;
 
@@ -175,9 +175,10 @@ fn transactions_commit_after_markers_and_verifications_reached_the_wrong_broker(
         let mut scenario = Scenario::new(&simulation, "broker");
         scenario.start(|id| with_peer_names(id, "1")).await;
         misdirect_briefly(&simulation, "peer", next_host);
-        let moves = Moves::begin(&simulation, scenario.broker(1), &[true, false], 500).await;
+        let workload =
+            TransactionWorkload::begin(&simulation, scenario.broker(1), &[true, false], 500).await;
         scenario.pass_seconds(15).await;
-        let committed = tokio::time::timeout(Duration::from_secs(60), moves.end()).await;
+        let committed = tokio::time::timeout(Duration::from_secs(60), workload.end()).await;
         assert!(committed.expect("the transactions end") > 5);
     });
 }

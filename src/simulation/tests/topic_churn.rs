@@ -24,8 +24,8 @@ pub(super) async fn churn_topic(trial: &Trial, name: &'static str) {
     let client = trial.client(name);
     let partitions = 1 + trial.simulation.below(3) as i32;
     let mut last_unknown = Timestamp(0);
-    while trial.goes_on() {
-        trial.breathe(4000).await;
+    while trial.is_running() {
+        trial.sleep_random(4000).await;
         let topic = create(trial, &client, name, partitions, &mut last_unknown).await;
         let mut written = BTreeSet::new();
         let mut tried = BTreeSet::new();
@@ -39,7 +39,7 @@ pub(super) async fn churn_topic(trial: &Trial, name: &'static str) {
                 written.insert(value);
             }
         }
-        trial.breathe(10_000).await;
+        trial.sleep_random(10_000).await;
         let mut found = BTreeSet::new();
         for partition in 0..partitions {
             found.extend(read_to_the_end(trial, &client, topic, partition).await);
@@ -73,7 +73,7 @@ async fn create(
 ) -> Topic {
     loop {
         if trial.cluster.is_converging.get() {
-            trial.breathe(2000).await;
+            trial.sleep_random(2000).await;
             continue;
         }
         let topic = message!(CreatableTopic {
@@ -107,7 +107,7 @@ async fn create(
             },
             Err(_) => *last_unknown = trial.now(),
         }
-        trial.breathe(2000).await;
+        trial.sleep_random(2000).await;
     }
 }
 
@@ -149,7 +149,7 @@ async fn delete(trial: &Trial, client: &Client, topic: Topic) {
             },
             Err(_) => may_be_gone = true,
         }
-        trial.breathe(2000).await;
+        trial.sleep_random(2000).await;
     }
 }
 
@@ -160,7 +160,7 @@ async fn read_to_the_end(trial: &Trial, client: &Client, topic: Topic, partition
     loop {
         let fetched = client.fetch(topic, partition, next, WAIT).await;
         let Some(fetched) = fetched.ok().filter(|fetched| fetched.error_code == 0) else {
-            trial.breathe(1000).await;
+            trial.sleep_random(1000).await;
             continue;
         };
         let (records, next_offset) = read(fetched.records.as_ref(), next);

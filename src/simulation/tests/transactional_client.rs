@@ -24,14 +24,14 @@ const TRANSIENT_ERRORS: [i16; 15] = [3, 5, 6, 7, 8, 13, 14, 15, 16, 19, 20, 51, 
 const TRIES_MAX: u32 = 3_000;
 
 /// Sends each request to the brokers round-robin until the response is final.
-pub(super) struct Caller {
+pub(super) struct RetryingClient {
     simulation: Simulation,
     brokers: Vec<Connector>,
     current: Cell<usize>,
 }
 
-impl Caller {
-    pub(super) fn new(simulation: &Simulation, name: &str) -> Caller {
+impl RetryingClient {
+    pub(super) fn new(simulation: &Simulation, name: &str) -> RetryingClient {
         let network = Arc::new(simulation.network().host(name));
         let connect = |id| {
             let options = ConnectorOptions {
@@ -42,7 +42,7 @@ impl Caller {
             let host = format!("broker-{id}");
             Connector::start(network.clone(), &host, 9092, options, Arc::new(|| [7; 16]))
         };
-        Caller {
+        RetryingClient {
             simulation: simulation.clone(),
             // A fourth broker may join later.
             brokers: (1..=4).map(connect).collect(),
@@ -130,7 +130,7 @@ pub(super) fn committed(response: &PartitionData, from: i64) -> (Vec<(i64, Value
 
 /// A producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct ProducerIdentity {
     pub(super) id: ProducerId,
     pub(super) epoch: ProducerEpoch,
 }

@@ -11,8 +11,8 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use super::client::{Client, Topic};
 use super::cluster::config_with;
-use super::history::{Deed, Offsets, Operation, Outcome, Part, Process, Value, broken_promises};
-use super::transactional_client::{Caller, Identity, committed};
+use super::history::{Action, Offsets, Operation, Outcome, Part, Process, Value, violations};
+use super::transactional_client::{ProducerIdentity, RetryingClient, committed};
 use crate::broker::BrokerHandle;
 use crate::simulation::{Node, Simulation};
 use milena_wire::message;
@@ -36,13 +36,13 @@ const PARTITIONS: i32 = 3;
 const OUT_OF_ORDER: i16 = 45;
 
 /// The state shared by the transactional producers and their consumers.
-pub(super) struct Moves {
+pub(super) struct TransactionWorkload {
     simulation: Simulation,
     topic: Topic,
     /// The longest pause between two transactions of a producer.
     pause_ms_max: u64,
     clients: RefCell<Vec<JoinHandle<()>>>,
-    ends: Cell<bool>,
+    is_stopping: Cell<bool>,
     values: Cell<Value>,
     processes: Cell<Process>,
     history: RefCell<Vec<Operation>>,
@@ -50,7 +50,7 @@ pub(super) struct Moves {
     last: RefCell<BTreeMap<String, Vec<i64>>>,
 }
 
-impl Moves {
+impl TransactionWorkload {
     /// Creates the topic and starts the consumers and one producer per entry of `producers`: `true`
     /// for transaction version 2. Under version 1, a long-delayed EndTxn can end the next
     /// transaction (KIP-890).
@@ -59,32 +59,33 @@ impl Moves {
         broker: &BrokerHandle,
         producers: &[bool],
         pause_ms_max: u64,
-    ) -> Rc<Moves> {
+    ) -> Rc<TransactionWorkload> {
         broker.create_topic(TOPIC, PARTITIONS, &[]).await.unwrap();
         let id = broker.image().topic(TOPIC).unwrap().id;
-        let moves = Rc::new(Moves {
+        let workload = Rc::new(TransactionWorkload {
             simulation: simulation.clone(),
             topic: Topic { name: TOPIC, id },
             pause_ms_max,
             clients: RefCell::default(),
-            ends: Cell::new(false),
+            is_stopping: Cell::new(false),
             values: Cell::new(1),
             processes: Cell::new(0),
             history: RefCell::default(),
             last: RefCell::default(),
         });
         let producers = producers.iter().enumerate().map(|(number, uses_v2)| {
-            let producer = Producer::start(Rc::clone(&moves), format!("mover-{number}"), *uses_v2);
+            let producer =
+                Producer::start(Rc::clone(&workload), format!("mover-{number}"), *uses_v2);
             spawn_local(async { producer.await.run().await })
         });
-        let readers = (0..PARTITIONS).map(|at| spawn_local(read(Rc::clone(&moves), at, false)));
-        moves.clients.replace(producers.chain(readers).collect());
-        moves
+        let readers = (0..PARTITIONS).map(|at| spawn_local(read(Rc::clone(&workload), at, false)));
+        workload.clients.replace(producers.chain(readers).collect());
+        workload
     }
 
     /// Stops the clients and checks their history. Returns the number of committed transactions.
-    pub(super) async fn end(self: Rc<Moves>) -> usize {
-        self.ends.set(true);
+    pub(super) async fn end(self: Rc<TransactionWorkload>) -> usize {
+        self.is_stopping.set(true);
         for client in self.clients.take() {
             client.await.unwrap();
         }
@@ -93,12 +94,12 @@ impl Moves {
         }
         check_offsets(&self).await;
         let history = self.history.borrow();
-        let wrong = broken_promises(&history);
+        let wrong = violations(&history);
         assert!(wrong.is_empty(), "{:?}", &wrong[..wrong.len().min(20)]);
         assert_eq!(partially_read(&history), Vec::<Vec<Value>>::new());
         let is_committed = |operation: &&Operation| {
             operation.outcome == Outcome::Ok
-                && matches!(&operation.deed, Deed::Parts(parts, _) if matches!(parts[0], Part::Send { .. }))
+                && matches!(&operation.action, Action::Parts(parts, _) if matches!(parts[0], Part::Send { .. }))
         };
         history.iter().filter(is_committed).count()
     }
@@ -107,7 +108,7 @@ impl Moves {
         self.processes.replace(self.processes.get() + 1)
     }
 
-    fn note_offset(&self, producer: &str, outcome: Outcome, offset: i64) {
+    fn record_offset(&self, producer: &str, outcome: Outcome, offset: i64) {
         let mut last = self.last.borrow_mut();
         let last = last.entry(producer.to_owned()).or_insert_with(|| vec![-1]);
         match outcome {
@@ -117,34 +118,34 @@ impl Moves {
         }
     }
 
-    fn note(&self, process: Process, outcome: Outcome, deed: Deed) {
+    fn record(&self, process: Process, outcome: Outcome, action: Action) {
         self.history.borrow_mut().push(Operation {
             process,
             outcome,
-            deed,
+            action,
         });
     }
 }
 
 /// A transactional producer.
 struct Producer {
-    moves: Rc<Moves>,
-    caller: Caller,
+    workload: Rc<TransactionWorkload>,
+    client: RetryingClient,
     name: String,
     /// Transaction version 2: each transaction bumps the epoch, and leaders add the partitions.
     uses_v2: bool,
-    identity: Identity,
+    identity: ProducerIdentity,
     sequences: [i32; PARTITIONS as usize],
 }
 
 impl Producer {
-    async fn start(moves: Rc<Moves>, name: String, uses_v2: bool) -> Producer {
+    async fn start(workload: Rc<TransactionWorkload>, name: String, uses_v2: bool) -> Producer {
         let mut producer = Producer {
-            caller: Caller::new(&moves.simulation, &name),
-            moves,
+            client: RetryingClient::new(&workload.simulation, &name),
+            workload,
             name,
             uses_v2,
-            identity: Identity {
+            identity: ProducerIdentity {
                 id: ProducerId(-1),
                 epoch: ProducerEpoch(-1),
             },
@@ -159,7 +160,7 @@ impl Producer {
             let code = |response: &milena_wire::protocol::messages::FindCoordinatorResponse| {
                 response.coordinators[0].error_code
             };
-            producer.caller.call(4, &find, code).await;
+            producer.client.call(4, &find, code).await;
         }
         producer.init_producer_id().await;
         producer
@@ -174,7 +175,7 @@ impl Producer {
             producer_epoch: -1,
         });
         let response = self
-            .caller
+            .client
             .call(4, &request, |response| response.error_code)
             .await;
         assert_eq!(response.error_code, 0, "{}", self.name);
@@ -182,7 +183,7 @@ impl Producer {
     }
 
     fn set_identity(&mut self, id: i64, epoch: i16) {
-        self.identity = Identity {
+        self.identity = ProducerIdentity {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),
         };
@@ -212,7 +213,7 @@ impl Producer {
                     .unwrap_or(0)
             })
         };
-        let response = self.caller.call(3, &request, code).await;
+        let response = self.client.call(3, &request, code).await;
         check(code(&response))?;
         let request = message!(AddOffsetsToTxnRequest {
             transactional_id: self.name.as_str().into(),
@@ -221,7 +222,7 @@ impl Producer {
             group_id: self.name.as_str().into(),
         });
         let response = self
-            .caller
+            .client
             .call(3, &request, |response| response.error_code)
             .await;
         check(response.error_code)
@@ -229,7 +230,7 @@ impl Producer {
 
     /// Sends one batch until the response is final. Returns its offset, or the error code.
     async fn write(&self, partition: i32, sequence: i32, value: Value) -> Result<i64, i16> {
-        let now = self.moves.simulation.now();
+        let now = self.workload.simulation.now();
         let id = self.identity.id;
         let epoch = self.identity.epoch;
         let mut builder = BatchBuilder::new()
@@ -253,7 +254,7 @@ impl Producer {
             response.responses[0].partition_responses[0].error_code
         };
         let version = if self.uses_v2 { 12 } else { 11 };
-        let response = self.caller.call(version, &request, code).await;
+        let response = self.client.call(version, &request, code).await;
         check(code(&response))?;
         Ok(response.responses[0].partition_responses[0].base_offset)
     }
@@ -306,7 +307,7 @@ impl Producer {
             response.topics[0].partitions[0].error_code
         };
         let version = if self.uses_v2 { 5 } else { 4 };
-        let response = self.caller.call(version, &request, code).await;
+        let response = self.client.call(version, &request, code).await;
         check(code(&response))
     }
 
@@ -319,7 +320,7 @@ impl Producer {
         });
         let version = if self.uses_v2 { 5 } else { 4 };
         let response = self
-            .caller
+            .client
             .call(version, &request, |response| response.error_code)
             .await;
         check(response.error_code)?;
@@ -335,7 +336,7 @@ impl Producer {
             self.add_partitions().await?;
         }
         for partition in 0..PARTITIONS {
-            let first = self.moves.values.replace(self.moves.values.get() + 2);
+            let first = self.workload.values.replace(self.workload.values.get() + 2);
             let values = [first, first + 1];
             let key = u32::try_from(partition).expect("a partition");
             let offsets = self.write_two(partition, values).await;
@@ -350,17 +351,18 @@ impl Producer {
     }
 
     async fn run(mut self) {
-        let process = self.moves.new_process();
+        let process = self.workload.new_process();
         for number in 0.. {
-            if self.moves.ends.get() {
+            if self.workload.is_stopping.get() {
                 // Leave no transaction open.
                 return self.init_producer_id().await;
             }
-            let pause = Duration::from_millis(self.moves.simulation.below(self.moves.pause_ms_max));
-            self.moves.simulation.pass(pause).await;
+            let pause =
+                Duration::from_millis(self.workload.simulation.below(self.workload.pause_ms_max));
+            self.workload.simulation.pass(pause).await;
             let mut parts = Vec::new();
             let filled = self.fill(number, &mut parts).await;
-            let commits = filled.is_ok() && self.moves.simulation.below(4) > 0;
+            let commits = filled.is_ok() && self.workload.simulation.below(4) > 0;
             let ended = self.end(commits).await;
             log::debug!(
                 "{}: {parts:?}: {filled:?}, commits: {commits}, {ended:?}",
@@ -372,13 +374,13 @@ impl Producer {
                 // The transaction may have timed out, or a response was lost.
                 Err(_) => Outcome::Unknown,
             };
-            self.moves.note_offset(&self.name, outcome, number);
-            self.moves
-                .note(process, outcome, Deed::Parts(parts, Vec::new()));
+            self.workload.record_offset(&self.name, outcome, number);
+            self.workload
+                .record(process, outcome, Action::Parts(parts, Vec::new()));
             if filled.is_err() || ended.is_err() {
                 self.init_producer_id().await;
             }
-            if self.moves.simulation.below(4) == 0 {
+            if self.workload.simulation.below(4) == 0 {
                 // A new transactional id gets a producer id that no partition knows.
                 self.name = format!("mover-{process}-{number}");
                 self.init_producer_id().await;
@@ -395,21 +397,21 @@ fn check(code: i16) -> Result<(), i16> {
 }
 
 /// Reads a partition with `read_committed`, until the workload stops or to the end of the log.
-async fn read(moves: Rc<Moves>, partition: i32, to_the_end: bool) {
-    let process = moves.new_process();
+async fn read(workload: Rc<TransactionWorkload>, partition: i32, to_the_end: bool) {
+    let process = workload.new_process();
     let key = u32::try_from(partition).unwrap();
-    let client = Client::new(&moves.simulation, &format!("reader-{process}"), 3);
+    let client = Client::new(&workload.simulation, &format!("reader-{process}"), 3);
     let wait = Duration::from_millis(if to_the_end { 500 } else { 15_000 });
     let mut next = 0;
     let mut waited = 0;
-    while to_the_end || !moves.ends.get() {
-        let response = client.fetch_isolated((moves.topic, partition), next, wait, 1);
+    while to_the_end || !workload.is_stopping.get() {
+        let response = client.fetch_isolated((workload.topic, partition), next, wait, 1);
         let Some(response) = response
             .await
             .ok()
             .filter(|response| response.error_code == 0)
         else {
-            moves.simulation.pass(Duration::from_millis(500)).await;
+            workload.simulation.pass(Duration::from_millis(500)).await;
             continue;
         };
         let (found, next_offset) = committed(&response, next);
@@ -419,11 +421,11 @@ async fn read(moves: Rc<Moves>, partition: i32, to_the_end: bool) {
             high_watermark: response.high_watermark,
             log_end: None,
         };
-        moves.note(process, Outcome::Ok, Deed::Offsets(key, offsets));
+        workload.record(process, Outcome::Ok, Action::Offsets(key, offsets));
         if !found.is_empty() {
             let read = found.into_iter().map(|(at, value)| (key, at, value));
             let parts = vec![Part::Poll(read.collect())];
-            moves.note(process, Outcome::Ok, Deed::Parts(parts, Vec::new()));
+            workload.record(process, Outcome::Ok, Action::Parts(parts, Vec::new()));
         } else if to_the_end && next >= response.high_watermark {
             return;
         }
@@ -438,8 +440,8 @@ async fn read(moves: Rc<Moves>, partition: i32, to_the_end: bool) {
 
 /// Returns the values of the transactions that were read only in part.
 fn partially_read(history: &[Operation]) -> Vec<Vec<Value>> {
-    let parts = |operation: &Operation| match &operation.deed {
-        Deed::Parts(parts, _) => parts.clone(),
+    let parts = |operation: &Operation| match &operation.action {
+        Action::Parts(parts, _) => parts.clone(),
         _ => Vec::new(),
     };
     let mut read = std::collections::BTreeSet::new();
@@ -463,9 +465,9 @@ fn partially_read(history: &[Operation]) -> Vec<Vec<Value>> {
 }
 
 /// Checks that each group's offset is that of its last committed transaction.
-async fn check_offsets(moves: &Moves) {
-    let caller = Caller::new(&moves.simulation, "judge");
-    let last = moves.last.borrow().clone();
+async fn check_offsets(workload: &TransactionWorkload) {
+    let client = RetryingClient::new(&workload.simulation, "judge");
+    let last = workload.last.borrow().clone();
     for (name, allowed) in &last {
         let group = message!(OffsetFetchRequestGroup {
             group_id: name.as_str().into(),
@@ -484,7 +486,7 @@ async fn check_offsets(moves: &Moves) {
             let topic = group.topics.first();
             topic.map_or(group.error_code, |topic| topic.partitions[0].error_code)
         };
-        let response = caller.call(9, &request, code).await;
+        let response = client.call(9, &request, code).await;
         let offset = response.groups[0].topics[0].partitions[0].committed_offset;
         assert!(allowed.contains(&offset), "{name}: {offset} of {allowed:?}");
     }
@@ -533,7 +535,7 @@ fn config(id: usize) -> crate::config::ServerConfig {
 
 fn trial(seed: u64, rounds: u64) -> usize {
     Simulation::run(seed, async |simulation| {
-        super::log_if_asked(&simulation);
+        super::init_logging(&simulation);
         let mut nodes = (1..=3).map(|id| simulation.node(&format!("broker-{id}")));
         let mut nodes: Vec<Node> = nodes.by_ref().collect();
         let [one, two, three] = &mut nodes[..] else {
@@ -546,18 +548,19 @@ fn trial(seed: u64, rounds: u64) -> usize {
         );
         let mut brokers = [started.0, started.1, started.2].map(Result::unwrap);
         let producers = [true, false, true, false];
-        let moves = Moves::begin(&simulation, &brokers[0], &producers, 2_000).await;
+        let workload =
+            TransactionWorkload::begin(&simulation, &brokers[0], &producers, 2_000).await;
         inject_faults(&simulation, &mut nodes, &mut brokers, rounds).await;
         simulation.pass(Duration::from_secs(20)).await;
-        moves.end().await
+        workload.end().await
     })
 }
 
 #[test]
 fn transactions_are_atomic_under_broker_failures() {
-    let from = super::number("MILENA_SEED_FROM", 0);
-    let rounds = super::number("MILENA_ROUNDS", 3);
-    for seed in from..from + super::number("MILENA_SEEDS", 1) {
+    let from = super::env_number("MILENA_SEED_FROM", 0);
+    let rounds = super::env_number("MILENA_ROUNDS", 3);
+    for seed in from..from + super::env_number("MILENA_SEEDS", 1) {
         eprintln!("seed {seed}");
         let committed = trial(seed, rounds);
         assert!(committed > 10, "only {committed} transactions");

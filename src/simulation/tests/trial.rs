@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::administrators::{change_voters, move_replicas, throttle_moves, throttle_replication};
+use super::admin_workloads::{change_voters, move_replicas, throttle_moves, throttle_replication};
 use super::client::{Client, Topic, Written, read};
-use super::history::{Deed, Offsets, Operation, Outcome, Part, Process, broken_promises};
-use super::lists::{List, append_through};
+use super::config_appends::{AppendHistory, append_through};
+use super::delete_records::{ExpectedTrimmed, trim};
+use super::group_workload::{Commits, consume_in_group};
+use super::history::{Action, Offsets, Operation, Outcome, Part, Process, violations};
 use super::machines::{ClusterState, Machines};
-use super::members::{Commits, consume_in_group};
 use super::plan::{Layout, Plan, Workload, choose, host};
 use super::producers::{produce, produce_at_risk, produce_keys};
 use super::reach::ReachReport;
 use super::topic_churn::churn_topic;
-use super::transactions::Moves;
-use super::trimmed::{Trimmed, trim};
+use super::transactions::TransactionWorkload;
 use crate::broker::BrokerHandle;
 use crate::simulation::{EPOCH, Simulation};
 use milena_wire::model::Timestamp;
@@ -58,7 +58,7 @@ pub(super) struct Trial {
     pub(super) simulation: Simulation,
     pub(super) topics: Topics,
     pub(super) plan: Plan,
-    ends: Cell<bool>,
+    is_stopping: Cell<bool>,
     history: RefCell<Vec<Operation>>,
     processes: Cell<Process>,
     values: Cell<u64>,
@@ -67,14 +67,14 @@ pub(super) struct Trial {
     /// The time and value of each acknowledged write to `passing`.
     pub(super) passed: RefCell<Vec<(Timestamp, u64)>>,
     pub(super) commits: Commits,
-    pub(super) trimmed: Trimmed,
-    pub(super) list: List,
+    pub(super) trimmed: ExpectedTrimmed,
+    pub(super) list: AppendHistory,
     pub(super) cluster: Rc<ClusterState>,
 }
 
 /// The result of a trial.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Outcomes {
+pub(super) struct TrialResult {
     /// The final contents of each machine's disk.
     pub(super) files: Vec<std::collections::BTreeMap<std::path::PathBuf, Vec<u8>>>,
     /// The fingerprint of all network traffic.
@@ -84,11 +84,11 @@ pub(super) struct Outcomes {
 }
 
 impl Trial {
-    pub(super) fn goes_on(&self) -> bool {
-        !self.ends.get()
+    pub(super) fn is_running(&self) -> bool {
+        !self.is_stopping.get()
     }
 
-    pub(super) fn is_alone(&self) -> bool {
+    pub(super) fn is_single_broker(&self) -> bool {
         self.plan.layout == Layout::Single
     }
 
@@ -119,26 +119,26 @@ impl Trial {
     }
 
     /// Sleeps for a random time below `millis` milliseconds.
-    pub(super) async fn breathe(&self, millis: u64) {
+    pub(super) async fn sleep_random(&self, millis: u64) {
         let pause = self.simulation.below(millis);
         self.simulation.pass(Duration::from_millis(pause)).await;
     }
 
     /// Sleeps for a random time below `millis` milliseconds, but wakes when the trial ends.
-    pub(super) async fn rest(&self, millis: u64) {
+    pub(super) async fn sleep_random_while_running(&self, millis: u64) {
         for _ in 0..self.simulation.below(millis) / 1000 {
-            if !self.goes_on() {
+            if !self.is_running() {
                 return;
             }
             self.simulation.pass(Duration::from_secs(1)).await;
         }
     }
 
-    pub(super) fn note(&self, process: Process, outcome: Outcome, deed: Deed) {
+    pub(super) fn record(&self, process: Process, outcome: Outcome, action: Action) {
         self.history.borrow_mut().push(Operation {
             process,
             outcome,
-            deed,
+            action,
         });
     }
 }
@@ -191,11 +191,11 @@ async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
     let process = trial.new_process();
     let key = u32::try_from(partition).unwrap();
     let mut next = 0;
-    while to_the_end || trial.goes_on() {
+    while to_the_end || trial.is_running() {
         let wait = Duration::from_secs(if to_the_end { 0 } else { 10 });
         let fetched = client.fetch(trial.topics.kept, partition, next, wait).await;
         let Some(fetched) = fetched.ok().filter(|fetched| fetched.error_code == 0) else {
-            trial.breathe(1000).await;
+            trial.sleep_random(1000).await;
             continue;
         };
         let offsets = Offsets {
@@ -204,7 +204,7 @@ async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
             high_watermark: fetched.high_watermark,
             log_end: None,
         };
-        trial.note(process, Outcome::Ok, Deed::Offsets(key, offsets));
+        trial.record(process, Outcome::Ok, Action::Offsets(key, offsets));
         let (records, next_offset) = read(fetched.records.as_ref(), next);
         next = next_offset;
         if !records.is_empty() {
@@ -212,7 +212,7 @@ async fn consume(trial: &Trial, name: &str, partition: i32, to_the_end: bool) {
                 .into_iter()
                 .map(|(offset, (_, value))| (key, offset, value));
             let parts = vec![Part::Poll(reads.collect())];
-            trial.note(process, Outcome::Ok, Deed::Parts(parts, Vec::new()));
+            trial.record(process, Outcome::Ok, Action::Parts(parts, Vec::new()));
         } else if to_the_end && next >= fetched.high_watermark {
             return;
         }
@@ -225,7 +225,7 @@ async fn all(trial: &Trial, topic: Topic, partition: i32) -> Vec<Written> {
     let mut found = Vec::new();
     let mut next = 0;
     loop {
-        let fetched = client.fetch_in_the_end(topic, partition, next).await;
+        let fetched = client.fetch_with_retries(topic, partition, next).await;
         if fetched.error_code == 1 {
             // OFFSET_OUT_OF_RANGE: the log starts later.
             next = fetched.log_start_offset.max(next + 1);
@@ -292,9 +292,9 @@ async fn check_retention(trial: &Trial) {
 }
 
 /// Runs a trial. With `RUST_LOG` set, it prints the plan, the faults and the logs of the nodes.
-pub(super) fn run(seed: u64, draw_plan: DrawPlan, minutes: u64) -> Outcomes {
+pub(super) fn run(seed: u64, draw_plan: DrawPlan, minutes: u64) -> TrialResult {
     Simulation::run(seed, async |simulation| {
-        super::log_if_asked(&simulation);
+        super::init_logging(&simulation);
         let plan = draw_plan(&simulation);
         log::info!("{plan:?}");
         let duration = Duration::from_secs(60 * minutes);
@@ -305,7 +305,7 @@ pub(super) fn run(seed: u64, draw_plan: DrawPlan, minutes: u64) -> Outcomes {
     })
 }
 
-async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Outcomes {
+async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> TrialResult {
     let mut machines = Machines::start(&simulation, &plan).await;
     let topics = create_topics(machines.first()).await;
     throttle_moves(&simulation, 1000 << simulation.below(10)).await;
@@ -314,38 +314,39 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Out
         simulation: simulation.clone(),
         topics,
         plan,
-        ends: Cell::new(false),
+        is_stopping: Cell::new(false),
         history: RefCell::default(),
         processes: Cell::new(0),
         values: Cell::new(1),
         keyed: RefCell::default(),
         passed: RefCell::default(),
         commits: Commits::default(),
-        trimmed: Trimmed::default(),
-        list: List::default(),
+        trimmed: ExpectedTrimmed::default(),
+        list: AppendHistory::default(),
         cluster: Rc::clone(&machines.state),
     });
     let mut transactions = None;
     if trial.plan.has(Workload::Transactions) {
-        transactions = Some(Moves::begin(&simulation, machines.first(), &[true; 2], 5000).await);
+        transactions =
+            Some(TransactionWorkload::begin(&simulation, machines.first(), &[true; 2], 5000).await);
     }
     let workloads = start_workloads(&trial);
     machines.run_faults(duration).await;
-    trial.ends.set(true);
+    trial.is_stopping.set(true);
     for workload in workloads {
         workload.await.unwrap();
     }
     if let Some(transactions) = transactions {
         transactions.end().await;
     }
-    if !trial.is_alone() {
+    if !trial.is_single_broker() {
         machines.converge().await;
     }
-    judge(&trial).await;
+    verify(&trial).await;
     machines.refresh().await;
     machines.stop().await;
     let operations = trial.history.borrow().len();
-    Outcomes {
+    TrialResult {
         files: machines.machines.iter().map(|it| it.node.files()).collect(),
         network: simulation.network().fingerprint(),
         operations,
@@ -354,18 +355,18 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Out
 }
 
 /// Compares the final contents of the cluster with the responses that the clients received.
-async fn judge(trial: &Trial) {
+async fn verify(trial: &Trial) {
     for partition in 0..PARTITIONS {
         consume(trial, "judge", partition, true).await;
     }
     check_compaction(trial).await;
     check_retention(trial).await;
     if trial.plan.has(Workload::ConsumerGroup) {
-        trial.commits.judge(trial).await;
+        trial.commits.verify(trial).await;
     }
-    trial.trimmed.judge(trial).await;
-    trial.list.judge(trial).await;
-    let anomalies = broken_promises(&trial.history.borrow());
+    trial.trimmed.verify(trial).await;
+    trial.list.verify(trial).await;
+    let anomalies = violations(&trial.history.borrow());
     let first = &anomalies[..anomalies.len().min(20)];
     assert!(
         anomalies.is_empty(),

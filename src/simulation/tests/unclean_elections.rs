@@ -1,7 +1,7 @@
 //! Unclean leader elections are reported, and other leader changes are not.
 
 use super::cluster::{config_with, start_three};
-use super::placement::{admin, create, move_to};
+use super::reassignment::{admin, create, move_to};
 use super::*;
 
 const SETTLE: Duration = Duration::from_secs(5);

@@ -28,7 +28,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The partition or group whose leader or coordinator receives a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Led {
+pub(super) enum Target {
     Partition(Key),
     Group(&'static str),
 }
@@ -44,8 +44,8 @@ pub(super) struct Leader {
 pub(super) struct Client {
     addresses: [SocketAddr; NODES],
     connections: [Option<TcpStream>; NODES],
-    leaders: HashMap<Led, Leader>,
-    epochs: HashMap<Led, i32>,
+    leaders: HashMap<Target, Leader>,
+    epochs: HashMap<Target, i32>,
     /// The broker for the next lookup. It is random, so that an isolated one is not always chosen.
     next: Node,
     random: u64,
@@ -75,7 +75,7 @@ impl Client {
     }
 
     /// Sends a request to one broker. After an error the request may still take effect.
-    pub(super) fn ask<R: Request, A: Answer>(
+    pub(super) fn send_to<R: Request, A: Answer>(
         &mut self,
         node: Node,
         version: i16,
@@ -119,7 +119,7 @@ impl Client {
     }
 
     /// Sends a request to any broker.
-    fn ask_any<R: Request, A: Answer>(&mut self, version: i16, request: &R) -> io::Result<A> {
+    fn send_any<R: Request, A: Answer>(&mut self, version: i16, request: &R) -> io::Result<A> {
         let node = self.next;
         self.next = below(&mut self.random, NODES);
         let frame = encode_request(7, version, Some("test"), request).expect("a request");
@@ -128,13 +128,13 @@ impl Client {
     }
 
     /// Returns the leader or coordinator of `target`, from the cache if possible.
-    pub(super) fn leader(&mut self, target: Led) -> io::Result<Leader> {
+    pub(super) fn leader(&mut self, target: Target) -> io::Result<Leader> {
         if let Some(known) = self.leaders.get(&target) {
             return Ok(*known);
         }
         let found = match target {
-            Led::Partition(key) => self.find_leader(key),
-            Led::Group(group) => self.find_coordinator(group),
+            Target::Partition(key) => self.find_leader(key),
+            Target::Group(group) => self.find_coordinator(group),
         };
         let newest = self.epochs.entry(target).or_insert(-1);
         match found {
@@ -148,7 +148,7 @@ impl Client {
     }
 
     /// Removes the cached leader of `target`, so that the next request looks it up again.
-    pub(super) fn look_again(&mut self, target: Led) {
+    pub(super) fn invalidate(&mut self, target: Target) {
         self.leaders.remove(&target);
     }
 
@@ -159,15 +159,15 @@ impl Client {
         let request = message!(MetadataRequest {
             topics: Some(vec![topic]),
         });
-        self.ask_any(12, &request)
+        self.send_any(12, &request)
     }
 
     /// Returns whether every broker reports a full ISR for every partition.
-    pub(super) fn is_whole(&mut self) -> bool {
+    pub(super) fn is_fully_replicated(&mut self) -> bool {
         let request = message!(MetadataRequest { topics: None });
         (0..NODES).all(|node| {
             self.next = node;
-            let response = self.ask_any::<_, MetadataResponse>(12, &request);
+            let response = self.send_any::<_, MetadataResponse>(12, &request);
             response.is_ok_and(|response| {
                 response
                     .topics
@@ -197,7 +197,7 @@ impl Client {
         let request = message!(FindCoordinatorRequest {
             coordinator_keys: vec![group.into()],
         });
-        let response: FindCoordinatorResponse = self.ask_any(4, &request)?;
+        let response: FindCoordinatorResponse = self.send_any(4, &request)?;
         let found = &response.coordinators[0];
         let node = Node::try_from(found.node_id - 1).map_err(|_| refused(found.error_code))?;
         Ok(Leader { node, epoch: -1 })
@@ -259,7 +259,7 @@ impl Client {
             topics: vec![topic],
             timeout_ms: 10_000,
         });
-        let response: CreateTopicsResponse = self.ask_any(7, &request)?;
+        let response: CreateTopicsResponse = self.send_any(7, &request)?;
         match response.topics[0].error_code {
             // TOPIC_ALREADY_EXISTS: an earlier attempt may have succeeded.
             0 | 36 => Ok(()),
@@ -274,7 +274,7 @@ impl Client {
             producer_id: -1,
             producer_epoch: -1,
         });
-        let response: InitProducerIdResponse = self.ask_any(4, &request)?;
+        let response: InitProducerIdResponse = self.send_any(4, &request)?;
         match response.error_code {
             0 => Ok(response.producer_id),
             error => Err(refused(error)),

@@ -16,17 +16,17 @@ use milena::protocol::messages::produce_request::{PartitionProduceData, TopicPro
 use milena::protocol::messages::{FetchRequest, FetchResponse, ProduceRequest, ProduceResponse};
 use milena::record::BatchBuilder;
 
-use super::client::{Client, Leader, Led, TOPIC};
+use super::client::{Client, Leader, TOPIC, Target};
 use super::members::{Commits, consume_in_group};
 use super::nodes::NODES;
 use super::relay::Node;
-use crate::binary::until;
-use crate::history::{Deed, Key, Offsets, Operation, Outcome, Part, Process, Value};
+use crate::binary::wait_until;
+use crate::history::{Action, Key, Offsets, Operation, Outcome, Part, Process, Value};
 use crate::kill::{PARTITIONS, sent};
 use crate::kill_client::{PADDING, values};
 
 /// The pause between two requests of a producer, which bounds the load on a fast machine.
-pub(super) const BREATH: Duration = Duration::from_millis(4);
+pub(super) const REQUEST_PAUSE: Duration = Duration::from_millis(4);
 
 /// The longest time without progress. Far longer than any recovery should take.
 const STALL_TIMEOUT: Duration = Duration::from_secs(40);
@@ -34,7 +34,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(40);
 /// The state shared by all clients.
 pub(super) struct Load {
     pub(super) addresses: [SocketAddr; NODES],
-    ends: AtomicBool,
+    is_stopping: AtomicBool,
     pub(super) history: Mutex<Vec<Operation>>,
     values: AtomicU64,
     processes: AtomicU32,
@@ -47,7 +47,7 @@ impl Load {
     pub(super) fn new(addresses: [SocketAddr; NODES]) -> Load {
         Load {
             addresses,
-            ends: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             history: Mutex::default(),
             values: AtomicU64::new(1),
             processes: AtomicU32::new(0),
@@ -56,35 +56,35 @@ impl Load {
         }
     }
 
-    pub(super) fn goes_on(&self) -> bool {
-        !self.ends.load(Ordering::SeqCst)
+    pub(super) fn is_running(&self) -> bool {
+        !self.is_stopping.load(Ordering::SeqCst)
     }
 
     pub(super) fn new_process(&self) -> Process {
         self.processes.fetch_add(1, Ordering::SeqCst)
     }
 
-    pub(super) fn note(&self, process: Process, outcome: Outcome, deed: Deed) {
+    pub(super) fn record(&self, process: Process, outcome: Outcome, action: Action) {
         self.history
             .lock()
             .expect("lock is not poisoned")
             .push(Operation {
                 process,
                 outcome,
-                deed,
+                action,
             });
     }
 
     /// Adds the records that a process read to the history.
-    pub(super) fn note_reads(&self, process: Process, key: Key, records: &[(i64, Value)]) {
+    pub(super) fn record_reads(&self, process: Process, key: Key, records: &[(i64, Value)]) {
         let reads = records.iter().map(|(offset, value)| (key, *offset, *value));
         let parts = vec![Part::Poll(reads.collect())];
-        self.note(process, Outcome::Ok, Deed::Parts(parts, Vec::new()));
+        self.record(process, Outcome::Ok, Action::Parts(parts, Vec::new()));
     }
 
     /// Waits until every partition has accepted more records and the group has committed more
     /// offsets.
-    pub(super) fn wait_for_work(&self) {
+    pub(super) fn wait_for_progress(&self) {
         let count = || {
             self.stored
                 .iter()
@@ -93,7 +93,7 @@ impl Load {
                 .collect::<Vec<_>>()
         };
         let before = count();
-        for _ in 0..STALL_TIMEOUT.as_millis() / BREATH.as_millis() {
+        for _ in 0..STALL_TIMEOUT.as_millis() / REQUEST_PAUSE.as_millis() {
             if count()
                 .iter()
                 .zip(&before)
@@ -101,7 +101,7 @@ impl Load {
             {
                 return;
             }
-            thread::sleep(BREATH);
+            thread::sleep(REQUEST_PAUSE);
         }
         panic!(
             "no progress: batches per partition and commits were {before:?}, and {:?} after {STALL_TIMEOUT:?};\n{}",
@@ -133,7 +133,7 @@ impl Load {
     }
 
     pub(super) fn end(&self, clients: Vec<JoinHandle<()>>) {
-        self.ends.store(true, Ordering::SeqCst);
+        self.is_stopping.store(true, Ordering::SeqCst);
         for client in clients {
             client.join().expect("no client assertion failed");
         }
@@ -148,10 +148,10 @@ fn produce(load: &Load, idempotent: bool) {
     let mut producer = None;
     let mut sequences = [0; PARTITIONS as usize];
     for turn in 0.. {
-        while idempotent && producer.is_none() && load.goes_on() {
+        while idempotent && producer.is_none() && load.is_running() {
             producer = client.new_producer().ok();
         }
-        if !load.goes_on() {
+        if !load.is_running() {
             return;
         }
         let key = turn % PARTITIONS;
@@ -164,9 +164,9 @@ fn produce(load: &Load, idempotent: bool) {
         if outcome == Outcome::Ok {
             load.stored[key as usize].fetch_add(1, Ordering::SeqCst);
         }
-        load.note(process, outcome, sent(key, &values, base));
+        load.record(process, outcome, sent(key, &values, base));
         *sequence += i32::try_from(count).expect("fits in i32");
-        thread::sleep(BREATH);
+        thread::sleep(REQUEST_PAUSE);
     }
 }
 
@@ -180,10 +180,10 @@ fn send(
 ) -> (Outcome, Option<i64>) {
     let request = produce_request(key, values, producer);
     let mut outcome = Outcome::Failed;
-    while load.goes_on() {
-        let leader = client.leader(Led::Partition(key));
+    while load.is_running() {
+        let leader = client.leader(Target::Partition(key));
         let response =
-            leader.map(|leader| client.ask::<_, ProduceResponse>(leader.node, 9, &request));
+            leader.map(|leader| client.send_to::<_, ProduceResponse>(leader.node, 9, &request));
         let error = match response {
             Err(_) => None,
             Ok(Err(_)) => Some(7),
@@ -204,11 +204,11 @@ fn send(
                 assert!([3, 5, 6, 19].contains(&error), "error {error}");
             }
         }
-        client.look_again(Led::Partition(key));
+        client.invalidate(Target::Partition(key));
         if producer.is_none() && error.is_some() {
             break;
         }
-        thread::sleep(BREATH);
+        thread::sleep(REQUEST_PAUSE);
     }
     (outcome, None)
 }
@@ -269,7 +269,7 @@ pub(super) fn fetch(
         session_epoch: -1,
         topics: vec![topic],
     });
-    let mut response: FetchResponse = client.ask(from.node, 12, &request)?;
+    let mut response: FetchResponse = client.send_to(from.node, 12, &request)?;
     let mut topic = response.responses.pop().expect("one topic");
     let partition = topic.partitions.pop().expect("one partition");
     assert_ne!(
@@ -285,14 +285,14 @@ pub(super) fn fetch(
     }
 }
 
-fn note_offsets(load: &Load, process: Process, key: Key, response: &PartitionData) {
+fn record_offsets(load: &Load, process: Process, key: Key, response: &PartitionData) {
     let offsets = Offsets {
         log_start: response.log_start_offset,
         last_stable: response.last_stable_offset,
         high_watermark: response.high_watermark,
         log_end: None,
     };
-    load.note(process, Outcome::Ok, Deed::Offsets(key, offsets));
+    load.record(process, Outcome::Ok, Action::Offsets(key, offsets));
 }
 
 /// Reads one partition from offset 0, following its leader.
@@ -300,20 +300,20 @@ fn consume(load: &Load, key: Key) {
     let mut client = Client::new(load.addresses);
     let process = load.new_process();
     let mut next = 0;
-    while load.goes_on() {
-        let leader = client.leader(Led::Partition(key));
+    while load.is_running() {
+        let leader = client.leader(Target::Partition(key));
         let fetched = leader.and_then(|leader| fetch(&mut client, leader, key, next));
         let Ok((response, records)) = fetched else {
-            client.look_again(Led::Partition(key));
-            thread::sleep(BREATH);
+            client.invalidate(Target::Partition(key));
+            thread::sleep(REQUEST_PAUSE);
             continue;
         };
-        note_offsets(load, process, key, &response);
+        record_offsets(load, process, key, &response);
         if let Some((last, _)) = records.last() {
             next = last + 1;
-            load.note_reads(process, key, &records);
+            load.record_reads(process, key, &records);
         } else {
-            client.look_again(Led::Partition(key));
+            client.invalidate(Target::Partition(key));
         }
     }
 }
@@ -325,12 +325,12 @@ pub(super) fn read_replica(load: &Load, node: Node, key: Key, end: Option<i64>) 
     let process = load.new_process();
     let from = Leader { node, epoch: -1 };
     let mut next = 0;
-    until("the replica to catch up", || {
+    wait_until("the replica to catch up", || {
         let (response, records) = fetch(&mut client, from, key, next).ok()?;
-        note_offsets(load, process, key, &response);
+        record_offsets(load, process, key, &response);
         if let Some((last, _)) = records.last() {
             next = last + 1;
-            load.note_reads(process, key, &records);
+            load.record_reads(process, key, &records);
         }
         let end = end.unwrap_or(response.high_watermark);
         assert!(next <= end, "replica {node} has more than the leader had");

@@ -23,14 +23,14 @@ use milena::protocol::messages::{
     OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, Uuid,
 };
 
-use super::client::{Client, Led, TOPIC};
-use super::load::{BREATH, Load, fetch};
-use crate::binary::until;
+use super::client::{Client, TOPIC, Target};
+use super::load::{Load, REQUEST_PAUSE, fetch};
+use crate::binary::wait_until;
 use crate::history::{Key, Process};
 use crate::kill::PARTITIONS;
 
 const GROUP: &str = "readers";
-const COORDINATOR: Led = Led::Group(GROUP);
+const COORDINATOR: Target = Target::Group(GROUP);
 
 /// For each partition, the last acknowledged commit and the later commits of unknown outcome.
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl Commits {
         known.get(&key).cloned().unwrap_or((-1, Vec::new()))
     }
 
-    fn note(&self, key: Key, offset: i64, is_acknowledged: bool) {
+    fn record(&self, key: Key, offset: i64, is_acknowledged: bool) {
         let mut known = self.known.lock().expect("lock is not poisoned");
         let (last, unknown) = known.entry(key).or_insert((-1, Vec::new()));
         if is_acknowledged {
@@ -76,7 +76,7 @@ struct Member<'a> {
 /// Consumes and commits the assigned partitions until the load stops.
 pub(super) fn consume_in_group(load: &Load, number: u32) {
     let mut client = Client::new(load.addresses);
-    let topic_id = until("the topic", || client.topic_id().ok());
+    let topic_id = wait_until("the topic", || client.topic_id().ok());
     let mut member = Member {
         load,
         client,
@@ -85,14 +85,14 @@ pub(super) fn consume_in_group(load: &Load, number: u32) {
         epoch: 0,
         held: BTreeMap::new(),
     };
-    while load.goes_on() {
+    while load.is_running() {
         if member.heartbeat().is_err() {
-            member.client.look_again(COORDINATOR);
+            member.client.invalidate(COORDINATOR);
         }
         for key in member.held.keys().copied().collect::<Vec<_>>() {
             member.fetch_and_commit(key);
         }
-        thread::sleep(BREATH * 10);
+        thread::sleep(REQUEST_PAUSE * 10);
     }
 }
 
@@ -121,7 +121,7 @@ impl Member<'_> {
         });
         let coordinator = self.client.leader(COORDINATOR)?;
         let response: ConsumerGroupHeartbeatResponse =
-            self.client.ask(coordinator.node, 1, &request)?;
+            self.client.send_to(coordinator.node, 1, &request)?;
         match response.error_code {
             0 => {}
             error => {
@@ -168,7 +168,7 @@ impl Member<'_> {
             groups: vec![group],
         });
         let coordinator = self.client.leader(COORDINATOR)?;
-        let response: OffsetFetchResponse = self.client.ask(coordinator.node, 9, &request)?;
+        let response: OffsetFetchResponse = self.client.send_to(coordinator.node, 9, &request)?;
         let group = &response.groups[0];
         let partition = group.topics.first().map(|topic| &topic.partitions[0]);
         match partition {
@@ -186,27 +186,27 @@ impl Member<'_> {
 
     fn fetch_and_commit(&mut self, key: Key) {
         let (next, process) = self.held[&key];
-        let target = Led::Partition(key);
+        let target = Target::Partition(key);
         let leader = self.client.leader(target);
         let fetched = leader.and_then(|leader| fetch(&mut self.client, leader, key, next));
         let Ok((_, records)) = fetched else {
-            return self.client.look_again(target);
+            return self.client.invalidate(target);
         };
         let Some((last, _)) = records.last() else {
             // Refresh as after `metadata.max.age.ms`: an isolated leader returns nothing new.
-            return self.client.look_again(target);
+            return self.client.invalidate(target);
         };
         let next_offset = last + 1;
         match self.commit(key, next_offset) {
             Ok(Some(0)) => {
-                self.load.commits.note(key, next_offset, true);
-                self.load.note_reads(process, key, &records);
+                self.load.commits.record(key, next_offset, true);
+                self.load.record_reads(process, key, &records);
                 self.held.insert(key, (next_offset, process));
             }
             // The coordinator may have changed while the commit was being written.
             Ok(Some(7 | 14..=16 | 56)) | Err(_) => {
-                self.load.commits.note(key, next_offset, false);
-                self.client.look_again(COORDINATOR);
+                self.load.commits.record(key, next_offset, false);
+                self.client.invalidate(COORDINATOR);
             }
             Ok(Some(error)) => {
                 // UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH or STALE_MEMBER_EPOCH.
@@ -236,13 +236,13 @@ impl Member<'_> {
         let Ok(coordinator) = self.client.leader(COORDINATOR) else {
             return Ok(None);
         };
-        let response: OffsetCommitResponse = self.client.ask(coordinator.node, 9, &request)?;
+        let response: OffsetCommitResponse = self.client.send_to(coordinator.node, 9, &request)?;
         Ok(Some(response.topics[0].partitions[0].error_code))
     }
 }
 
 /// Checks the committed offsets at the end of the test.
-pub(super) fn judge(load: &Load) {
+pub(super) fn verify(load: &Load) {
     let mut member = Member {
         load,
         client: Client::new(load.addresses),
@@ -252,10 +252,10 @@ pub(super) fn judge(load: &Load) {
         held: BTreeMap::new(),
     };
     for key in 0..PARTITIONS {
-        until("the committed offset", || {
+        wait_until("the committed offset", || {
             let found = member.committed(key);
             if found.is_err() {
-                member.client.look_again(COORDINATOR);
+                member.client.invalidate(COORDINATOR);
             }
             found.ok()
         });

@@ -131,7 +131,7 @@ impl Nodes {
     /// Starts the given nodes and waits until they are ready.
     pub(super) fn start(&mut self, nodes: &[Node]) {
         for node in nodes {
-            let server = Server::begin(self.command(*node));
+            let server = Server::spawn(self.command(*node));
             self.servers[*node] = Some(server);
         }
         for node in nodes {
@@ -154,7 +154,7 @@ impl Nodes {
         }
         for node in nodes {
             let server = self.servers[*node].take().expect("the node is running");
-            let (status, log) = server.ended();
+            let (status, log) = server.wait();
             let is_expected = signal == Signal::KILL || status.success();
             self.logs[*node].push_str(&log);
             self.logs[*node].push_str("== next run\n");
@@ -177,7 +177,7 @@ impl Nodes {
         for node in 0..NODES {
             if let Some(server) = self.servers[node].take() {
                 server.signal(Signal::KILL);
-                self.logs[node].push_str(&server.ended().1);
+                self.logs[node].push_str(&server.wait().1);
             }
             let file = self.directory.path().join(format!("{}.log", node + 1));
             // The test has already failed, so ignore a further error.
@@ -193,7 +193,7 @@ impl Nodes {
 
 impl Drop for Nodes {
     fn drop(&mut self) {
-        self.links.join_all();
+        self.links.heal();
         if std::thread::panicking() {
             self.keep();
         }

@@ -22,7 +22,7 @@ pub(super) struct Links {
 
 impl Links {
     /// Cuts the link between two nodes.
-    pub(super) fn part(&self, one: Node, other: Node) {
+    pub(super) fn cut(&self, one: Node, other: Node) {
         let pair = (one.min(other), one.max(other));
         self.cut_links
             .lock()
@@ -31,7 +31,7 @@ impl Links {
     }
 
     /// Heals all links.
-    pub(super) fn join_all(&self) {
+    pub(super) fn heal(&self) {
         self.cut_links.lock().expect("lock is not poisoned").clear();
         self.changed.notify_all();
     }

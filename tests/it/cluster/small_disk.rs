@@ -68,7 +68,7 @@ impl SmallDisk {
     }
 
     /// Frees the space that `fill` used.
-    pub(super) fn make_room(&self) {
+    pub(super) fn free_space(&self) {
         std::fs::remove_file(self.filler()).expect("remove the filler file");
     }
 }

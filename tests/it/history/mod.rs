@@ -48,7 +48,7 @@ pub(crate) enum Part {
 
 /// The content of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Deed {
+pub(crate) enum Action {
     /// Sends and polls, and the partitions that were assigned or revoked during them.
     Parts(Vec<Part>, Vec<Key>),
     /// The process now reads these partitions. It keeps its position in those it already had.
@@ -72,7 +72,7 @@ pub(crate) struct Offsets {
 pub(crate) struct Operation {
     pub(crate) process: Process,
     pub(crate) outcome: Outcome,
-    pub(crate) deed: Deed,
+    pub(crate) action: Action,
 }
 
 /// A violation found in a history.
@@ -146,7 +146,7 @@ pub(crate) fn anomalies(history: &[Operation]) -> Vec<Anomaly> {
 }
 
 /// Returns the anomalies that violate the guarantees for manually assigned consumers.
-pub(crate) fn broken_promises(history: &[Operation]) -> Vec<Anomaly> {
+pub(crate) fn violations(history: &[Operation]) -> Vec<Anomaly> {
     anomalies(history)
         .into_iter()
         .filter(|anomaly| anomaly.fails(false))
@@ -205,8 +205,8 @@ impl Facts {
 }
 
 fn parts(operation: &Operation) -> &[Part] {
-    match &operation.deed {
-        Deed::Parts(parts, _) => parts,
+    match &operation.action {
+        Action::Parts(parts, _) => parts,
         _ => &[],
     }
 }

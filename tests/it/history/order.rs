@@ -9,7 +9,7 @@ use super::{Anomaly, Facts, Key, Operation, Value, polls, sends};
 
 /// The first and the last position at which a value was observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Places {
+pub(super) struct Positions {
     pub(super) first: usize,
     pub(super) last: usize,
 }
@@ -17,7 +17,7 @@ pub(super) struct Places {
 #[derive(Debug, Default)]
 struct Order {
     offsets: BTreeMap<i64, BTreeSet<Value>>,
-    places: HashMap<Value, Places>,
+    positions: HashMap<Value, Positions>,
 }
 
 /// The inferred order of every partition.
@@ -53,23 +53,23 @@ impl Orders {
     }
 
     /// Returns the positions of a value.
-    pub(super) fn places(&self, key: Key, value: Value) -> Option<Places> {
-        self.0.get(&key)?.places.get(&value).copied()
+    pub(super) fn positions(&self, key: Key, value: Value) -> Option<Positions> {
+        self.0.get(&key)?.positions.get(&value).copied()
     }
 
     /// Returns the signed distance between two values, or `None` if either has no position.
     pub(super) fn distance(&self, key: Key, from: Value, to: Value) -> Option<i64> {
-        let place = |value| self.places(key, value).map(|places| places.first);
-        let from = place(from)?;
-        let to = place(to)?;
+        let position = |value| self.positions(key, value).map(|positions| positions.first);
+        let from = position(from)?;
+        let to = position(to)?;
         Some(i64::try_from(to).ok()? - i64::try_from(from).ok()?)
     }
 
     /// Returns all values that have a position.
-    pub(super) fn values(&self) -> impl Iterator<Item = (Key, Value, Places)> {
+    pub(super) fn values(&self) -> impl Iterator<Item = (Key, Value, Positions)> {
         self.0.iter().flat_map(|(key, order)| {
-            let places = order.places.iter();
-            places.map(|(value, places)| (*key, *value, *places))
+            let positions = order.positions.iter();
+            positions.map(|(value, positions)| (*key, *value, *positions))
         })
     }
 
@@ -102,13 +102,13 @@ impl Orders {
 
 impl Order {
     fn number(&mut self) {
-        for (place, values) in self.offsets.values().enumerate() {
+        for (position, values) in self.offsets.values().enumerate() {
             for value in values {
-                let known = self.places.entry(*value).or_insert(Places {
-                    first: place,
-                    last: place,
+                let known = self.positions.entry(*value).or_insert(Positions {
+                    first: position,
+                    last: position,
                 });
-                known.last = place;
+                known.last = position;
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::order::Orders;
-use super::{Anomaly, Deed, Key, Operation, Outcome, Process, Value, polls};
+use super::{Action, Anomaly, Key, Operation, Outcome, Process, Value, polls};
 
 /// Checks consecutive reads of a partition by one process in two different operations.
 pub(super) fn between_operations(history: &[Operation], orders: &Orders) -> Vec<Anomaly> {
@@ -11,7 +11,7 @@ pub(super) fn between_operations(history: &[Operation], orders: &Orders) -> Vec<
     let mut last: HashMap<Process, HashMap<Key, Value>> = HashMap::new();
     for operation in history.iter().filter(|op| op.outcome == Outcome::Ok) {
         let last = last.entry(operation.process).or_default();
-        if let Deed::Assign(keys) = &operation.deed {
+        if let Action::Assign(keys) = &operation.action {
             last.retain(|key, _| keys.contains(key));
         }
         let mut first_and_last: HashMap<Key, (Value, Value)> = HashMap::new();
@@ -51,7 +51,7 @@ fn classify(
 pub(super) fn within_operations(history: &[Operation], orders: &Orders) -> Vec<Anomaly> {
     let mut found = Vec::new();
     for operation in history {
-        let Deed::Parts(_, moved) = &operation.deed else {
+        let Action::Parts(_, moved) = &operation.action else {
             continue;
         };
         let mut last: HashMap<Key, Value> = HashMap::new();
@@ -74,7 +74,7 @@ pub(super) fn offsets(history: &[Operation]) -> Vec<Anomaly> {
     let mut starts: HashMap<Key, i64> = HashMap::new();
     let mut ends: HashMap<(Process, Key), (i64, i64)> = HashMap::new();
     for operation in history {
-        let Deed::Offsets(key, observed) = &operation.deed else {
+        let Action::Offsets(key, observed) = &operation.action else {
             continue;
         };
         let end = observed.log_end.unwrap_or(i64::MAX);

@@ -2,11 +2,11 @@ use super::Anomaly::*;
 use super::*;
 
 fn done(process: Process, outcome: Outcome, parts: &[Part]) -> Operation {
-    let deed = Deed::Parts(parts.to_vec(), Vec::new());
+    let action = Action::Parts(parts.to_vec(), Vec::new());
     Operation {
         process,
         outcome,
-        deed,
+        action,
     }
 }
 
@@ -127,7 +127,7 @@ fn reassigning_a_partition_resets_the_expected_position() {
     let assign = |keys: &[Key]| Operation {
         process: 1,
         outcome: Outcome::Ok,
-        deed: Deed::Assign(keys.to_vec()),
+        action: Action::Assign(keys.to_vec()),
     };
     let all = ok(9, poll(&[(0, 10), (1, 11), (2, 12)]));
     let history = |between: &[Operation]| {
@@ -150,7 +150,7 @@ fn skips_and_rewinds_within_a_poll_are_detected() {
     let back = [InnerNonmonotonicPoll(1, 0, 11, 10)];
     expect(&history(&[(1, 11), (0, 10)]), &back);
     let moved = Operation {
-        deed: Deed::Parts(vec![poll(&[(0, 10), (2, 12)])], vec![0]),
+        action: Action::Parts(vec![poll(&[(0, 10), (2, 12)])], vec![0]),
         ..ok(1, poll(&[]))
     };
     expect(&[all, moved], &[]);
@@ -184,7 +184,7 @@ fn sends_within_an_operation_must_be_ordered_but_may_be_interleaved() {
     expect(&back, &[InnerNonmonotonicSend(1, 0, 11, 10)]);
     let skip = both(send(0, 10, 0), send(0, 12, 2));
     expect(&skip, &[InnerSendSkip(1, 0, 10, 12)]);
-    assert_eq!(broken_promises(&skip), []);
+    assert_eq!(violations(&skip), []);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn unordered_and_decreasing_offsets_are_detected() {
     let operation = |offsets| Operation {
         process: 1,
         outcome: Outcome::Ok,
-        deed: Deed::Offsets(0, offsets),
+        action: Action::Offsets(0, offsets),
     };
     expect(
         &[

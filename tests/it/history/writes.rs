@@ -34,14 +34,14 @@ pub(super) fn precommitted_reads(history: &[Operation]) -> Vec<Anomaly> {
 pub(super) fn lost_writes(orders: &Orders, facts: &Facts) -> Vec<Anomaly> {
     let mut bounds: HashMap<Key, usize> = HashMap::new();
     for (key, value) in &facts.read {
-        if let Some(places) = orders.places(*key, *value) {
+        if let Some(positions) = orders.positions(*key, *value) {
             let bound = bounds.entry(*key).or_default();
-            *bound = places.first.max(*bound);
+            *bound = positions.first.max(*bound);
         }
     }
     let below = |key: Key, last: usize| bounds.get(&key).is_some_and(|bound| last <= *bound);
-    let lost = orders.values().filter(|(key, value, places)| {
-        below(*key, places.last)
+    let lost = orders.values().filter(|(key, value, positions)| {
+        below(*key, positions.last)
             && facts.committed(*key, *value)
             && !facts.read.contains(&(*key, *value))
     });
@@ -76,7 +76,7 @@ pub(super) fn sends_between_operations(history: &[Operation], orders: &Orders) -
     for operation in history.iter().filter(|op| op.outcome != Outcome::Failed) {
         let mut first_and_last: HashMap<Key, (Value, Value)> = HashMap::new();
         let placed =
-            sends(operation).filter(|(key, value, _)| orders.places(*key, *value).is_some());
+            sends(operation).filter(|(key, value, _)| orders.positions(*key, *value).is_some());
         for (key, value, _) in placed {
             first_and_last.entry(key).or_insert((value, value)).1 = value;
         }

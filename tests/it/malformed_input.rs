@@ -6,7 +6,7 @@ use std::io::Write;
 
 use tempfile::tempdir;
 
-use crate::binary::{Client, Server, array, request, text, until};
+use crate::binary::{Client, Server, array, request, text, wait_until};
 
 const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
@@ -14,7 +14,7 @@ const CREATE_TOPICS: i16 = 19;
 const DESCRIBE_CONFIGS: i16 = 32;
 
 fn assert_serving(server: &Server) {
-    let response = server.connect().ask(API_VERSIONS, 0, &[]);
+    let response = server.connect().call(API_VERSIONS, 0, &[]);
     assert_eq!(response[..2], [0, 0]);
 }
 
@@ -41,7 +41,7 @@ fn malformed_frames_close_only_their_own_connection() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &["socket.request.max.bytes=1000000"]);
     let mut witness = server.connect();
-    witness.ask(API_VERSIONS, 0, &[]);
+    witness.call(API_VERSIONS, 0, &[]);
     for size in [-1, i32::MIN, 0, 1, 7, 1_000_001, i32::MAX] {
         let mut client = server.connect();
         client.0.write_all(&size.to_be_bytes()).unwrap();
@@ -60,7 +60,7 @@ fn malformed_frames_close_only_their_own_connection() {
         client.send(METADATA, 4, &body);
         assert!(client.is_closed(), "{count} topics");
     }
-    witness.ask(API_VERSIONS, 0, &[]);
+    witness.call(API_VERSIONS, 0, &[]);
     server.stop();
 }
 
@@ -69,8 +69,8 @@ fn an_unknown_version_of_api_versions_gets_a_response() {
     let dir = tempdir().unwrap();
     let server = Server::start(dir.path(), &[]);
     let mut client = server.connect();
-    assert_eq!(client.ask(API_VERSIONS, 99, b"whatever")[..2], [0, 35]);
-    assert_eq!(client.ask(API_VERSIONS, 0, b"trailing")[..2], [0, 0]);
+    assert_eq!(client.call(API_VERSIONS, 99, b"whatever")[..2], [0, 35]);
+    assert_eq!(client.call(API_VERSIONS, 0, b"trailing")[..2], [0, 0]);
     server.stop();
 }
 
@@ -132,7 +132,7 @@ fn incomplete_requests_do_not_block_other_clients() {
     for _ in 0..100 {
         assert_serving(&server);
         // A large request from another client.
-        server.connect().ask(API_VERSIONS, 0, &[0; 200_000]);
+        server.connect().call(API_VERSIONS, 0, &[0; 200_000]);
     }
     drop(slow);
     server.stop();
@@ -144,14 +144,14 @@ fn a_metadata_request_for_too_many_topics_creates_none_and_logs_one_line() {
     let server = Server::start(dir.path(), &[]);
     let names: Vec<Vec<u8>> = (0..20_000).map(|n| text(&format!("topic-{n}"))).collect();
     let body = [array(&names), vec![1]].concat();
-    let response = server.connect().ask(METADATA, 4, &body);
+    let response = server.connect().call(METADATA, 4, &body);
     assert!(response.len() > 20_000 * 10);
     let none = [array(&[]), vec![0]].concat();
     let all = [(-1i32).to_be_bytes().to_vec(), vec![0]].concat();
     let mut client = server.connect();
     assert_eq!(
-        client.ask(METADATA, 4, &none),
-        client.ask(METADATA, 4, &all)
+        client.call(METADATA, 4, &none),
+        client.call(METADATA, 4, &all)
     );
     let log = server.stop();
     assert_eq!(log.matches("could not be created").count(), 1);
@@ -171,7 +171,7 @@ fn topics_with_excessive_partition_counts_are_rejected() {
         ];
         let timeout = 10_000i32.to_be_bytes().to_vec();
         let body = [array(&[topic.concat()]), timeout, vec![0]].concat();
-        let response = client.ask(CREATE_TOPICS, 2, &body);
+        let response = client.call(CREATE_TOPICS, 2, &body);
         // Throttle time, one topic, its name, then the code: POLICY_VIOLATION.
         assert_eq!(response[8 + 6..8 + 8], [0, 44]);
     }
@@ -184,7 +184,7 @@ fn one_resource_described_very_often_does_not_fill_the_memory() {
     let server = Server::start(dir.path(), &[]);
     let resource = [vec![4], text("1"), (-1i32).to_be_bytes().to_vec()].concat();
     let body = [array(&vec![resource; 50_000]), vec![1]].concat();
-    let response = server.connect().ask(DESCRIBE_CONFIGS, 1, &body);
+    let response = server.connect().call(DESCRIBE_CONFIGS, 1, &body);
     assert!(response.len() < 200 << 20, "{} bytes", response.len());
     assert_serving(&server);
     server.stop();
@@ -196,11 +196,11 @@ fn connections_beyond_the_per_ip_limit_are_closed_until_others_close() {
     let server = Server::start(dir.path(), &["max.connections.per.ip=20"]);
     let mut inside: Vec<Client> = (0..20).map(|_| server.connect()).collect();
     for client in &mut inside {
-        client.ask(API_VERSIONS, 0, &[]);
+        client.call(API_VERSIONS, 0, &[]);
     }
     assert!(server.connect().is_closed());
     drop(inside);
-    until("a free connection slot", || {
+    wait_until("a free connection slot", || {
         let mut client = server.connect();
         let written = client.0.write_all(&request(API_VERSIONS, 0, &[]));
         (written.is_ok() && !client.is_closed()).then_some(())

@@ -2,7 +2,7 @@
 //! independently, but all must have the same latest value for each key.
 
 use super::cluster::{config_with, start_three};
-use super::placement::{admin, create, move_to};
+use super::reassignment::{admin, create, move_to};
 use super::*;
 use crate::broker::{BrokerHandle, PartitionHandle};
 

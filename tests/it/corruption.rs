@@ -8,8 +8,8 @@ use std::process::Command;
 use milena::model::Timestamp;
 use milena::record::{BatchBuilder, batches};
 
-use crate::binary::{Client, Server, array, text, until};
-use crate::embedded::make_topic;
+use crate::binary::{Client, Server, array, text, wait_until};
+use crate::embedded::auto_create_topic;
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -36,7 +36,7 @@ fn produce(client: &mut Client, letter: u8) {
         &(-1i16).to_be_bytes(),
         &10_000i32.to_be_bytes(),
     ];
-    let response = client.ask(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
+    let response = client.call(PRODUCE, 7, &[head.concat(), array(&[topic])].concat());
     assert_eq!(response[4 + 3 + 4 + 4..][..2], [0, 0]);
 }
 
@@ -50,7 +50,7 @@ fn fetch(client: &mut Client, from: i64) -> (i16, Option<(i64, i64)>) {
     body.push(0);
     let partition = [&[0; 4][..], &from.to_be_bytes(), &500_000i32.to_be_bytes()].concat();
     body.extend(array(&[[text("t"), array(&[partition])].concat()]));
-    let response = client.ask(FETCH, 4, &body);
+    let response = client.call(FETCH, 4, &body);
     // Throttle time, one topic, its name, one partition, its index.
     let at = 4 + 4 + 3 + 4 + 4;
     let error = i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"));
@@ -91,7 +91,7 @@ fn corruption_in_an_old_segment_is_reported_until_the_file_is_restored() {
     let data = dir.path().join("data");
     let server = Server::start(dir.path(), &OVERRIDES);
     let mut client = server.connect();
-    make_topic(&mut client);
+    auto_create_topic(&mut client);
     // Three batches fit in a segment.
     for letter in b'a'..=b'h' {
         produce(&mut client, letter);
@@ -120,7 +120,7 @@ fn corruption_in_an_old_segment_is_reported_until_the_file_is_restored() {
     let server = Server::start(dir.path(), &OVERRIDES);
     let mut client = server.connect();
     let corrupt = (CORRUPT_MESSAGE, None);
-    until("the scrubber to find the corruption", || {
+    wait_until("the scrubber to find the corruption", || {
         (fetch(&mut client, 1) == corrupt).then_some(())
     });
     assert_eq!(fetch(&mut client, 0), (0, Some((0, 0))));
@@ -132,7 +132,7 @@ fn corruption_in_an_old_segment_is_reported_until_the_file_is_restored() {
     let mut client = server.connect();
     assert_eq!(fetch(&mut client, 1), corrupt);
     flip_bit(&segment, 400_000);
-    until("the scrubber to notice the repair", || {
+    wait_until("the scrubber to notice the repair", || {
         (fetch(&mut client, 1) == (0, Some((1, 1)))).then_some(())
     });
     let log = server.stop();

@@ -30,13 +30,13 @@ struct ExpectedPartition {
 
 /// The expected state of each partition of the topic `trimmed`.
 #[derive(Debug, Default)]
-pub(super) struct Trimmed(RefCell<[ExpectedPartition; PARTITIONS as usize]>);
+pub(super) struct ExpectedTrimmed(RefCell<[ExpectedPartition; PARTITIONS as usize]>);
 
 /// Writes to `trimmed` and deletes its oldest records.
 pub(super) async fn trim(trial: &Trial) {
     let client = trial.client("trimmer");
-    while trial.goes_on() {
-        trial.breathe(6000).await;
+    while trial.is_running() {
+        trial.sleep_random(6000).await;
         let at = trial.simulation.below(PARTITIONS as u64) as usize;
         assert_deleted_records_stay_deleted(trial, &client, at).await;
         if trial.simulation.below(4) == 0 {
@@ -114,13 +114,13 @@ pub(super) async fn delete_before(
     });
     let response = client.send_to_leader((name, partition), request).await?;
     let response = &response.topics[0].partitions[0];
-    client.heed_leader((name, partition), response.error_code);
+    client.invalidate_leader_on_error((name, partition), response.error_code);
     Ok((response.error_code, response.low_watermark))
 }
 
-impl Trimmed {
+impl ExpectedTrimmed {
     /// Checks at the end of a trial that only the requested records were deleted.
-    pub(super) async fn judge(&self, trial: &Trial) {
+    pub(super) async fn verify(&self, trial: &Trial) {
         let client = trial.client("judge");
         for at in 0..PARTITIONS as usize {
             let known = self.0.borrow()[at].clone();
@@ -128,7 +128,7 @@ impl Trimmed {
             let mut next = known.deleted;
             loop {
                 let topic = trial.topics.trimmed;
-                let fetched = client.fetch_in_the_end(topic, at as i32, next).await;
+                let fetched = client.fetch_with_retries(topic, at as i32, next).await;
                 if fetched.error_code == 1 {
                     assert!(
                         next < known.requested,

@@ -1,9 +1,9 @@
 //! Tests of a lagging replica that catches up under a replication throttle.
 
-use super::administrators::set_for_all_brokers;
+use super::admin_workloads::set_for_all_brokers;
 use super::client::{Client, Topic};
 use super::cluster::{config_with, start_three};
-use super::trimmed::delete_before;
+use super::delete_records::delete_before;
 use super::*;
 use crate::broker::BrokerHandle;
 

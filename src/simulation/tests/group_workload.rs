@@ -26,7 +26,7 @@ impl Commits {
         );
     }
 
-    fn note(&self, partition: i32, offset: i64, known: bool) {
+    fn record(&self, partition: i32, offset: i64, known: bool) {
         let mut commits = self.0.borrow_mut();
         let (last, unknown) = commits.entry(partition).or_insert((-1, Vec::new()));
         if known {
@@ -37,7 +37,7 @@ impl Commits {
     }
 
     /// Checks the committed offsets at the end of a trial.
-    pub(super) async fn judge(&self, trial: &Trial) {
+    pub(super) async fn verify(&self, trial: &Trial) {
         let client = trial.client("judge");
         for partition in 0..PARTITIONS {
             let committed = client.committed(GROUP, trial.topics.kept, partition).await;
@@ -64,13 +64,13 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
         positions: BTreeMap::new(),
     };
     while member.client.find_coordinator(GROUP).await != Ok(0) {
-        trial.breathe(1000).await;
+        trial.sleep_random(1000).await;
     }
-    while trial.goes_on() {
+    while trial.is_running() {
         match trial.simulation.below(300) {
             0 => member.leave(trial).await,
             // Stall long enough for the session to expire and the partitions to be reassigned.
-            1 => trial.breathe(120_000).await,
+            1 => trial.sleep_random(120_000).await,
             2..10 if trial.cluster.is_healthy() => member.check_commits(trial).await,
             _ => {}
         }
@@ -78,7 +78,7 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
         for partition in member.positions.keys().copied().collect::<Vec<_>>() {
             member.fetch_and_commit(trial, partition).await;
         }
-        trial.breathe(4000).await;
+        trial.sleep_random(4000).await;
     }
 }
 
@@ -154,7 +154,7 @@ impl Member {
                 if let Ok(committed) = committed {
                     // As in Kafka, an isolated coordinator rejects commits but returns stale
                     // offsets.
-                    if trial.is_alone() || trial.cluster.is_healthy() {
+                    if trial.is_single_broker() || trial.cluster.is_healthy() {
                         trial.commits.check(partition, committed);
                     }
                     self.positions.insert(partition, committed.max(0));
@@ -178,12 +178,12 @@ impl Member {
             .await;
         match committed {
             Ok(0) => {
-                trial.commits.note(partition, next_offset, true);
+                trial.commits.record(partition, next_offset, true);
                 self.positions.insert(partition, next_offset);
             }
             // The coordinator may have changed while the commit was being written.
             Ok(7 | 14..=16 | 56) | Err(CallError::OutcomeUnknown(_)) => {
-                trial.commits.note(partition, next_offset, false)
+                trial.commits.record(partition, next_offset, false)
             }
             Ok(_) | Err(_) => {}
         }

@@ -22,26 +22,26 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The partition or group whose leader or coordinator receives a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Led {
+pub(super) enum Target {
     Partition(&'static str, i32),
     Group(String),
 }
 
 /// Routes one client's requests to the brokers.
-pub(super) struct Brokers {
+pub(super) struct Router {
     connections: Vec<Connector>,
     /// The index in `connections` and the leader epoch of each known leader.
-    leaders: RefCell<BTreeMap<Led, (usize, i32)>>,
+    leaders: RefCell<BTreeMap<Target, (usize, i32)>>,
     /// The highest leader epoch seen for each partition. Metadata with a lower one is stale.
     epochs: RefCell<BTreeMap<(TopicId, i32), i32>>,
     /// The broker for the next lookup: one of the first three, which never leave the cluster.
     current: Cell<usize>,
 }
 
-impl Brokers {
+impl Router {
     /// Connects the client `name` to `hosts`. If there are several, they must be the brokers 1, 2,
     /// 3 and so on, in that order.
-    pub(super) fn new(simulation: &Simulation, name: &str, hosts: &[(&str, u16)]) -> Brokers {
+    pub(super) fn new(simulation: &Simulation, name: &str, hosts: &[(&str, u16)]) -> Router {
         let network = Arc::new(simulation.network().host(name));
         let connect = |(host, port): &(&str, u16)| {
             let options = ConnectorOptions {
@@ -55,7 +55,7 @@ impl Brokers {
             let network = network.clone();
             Connector::start(network, host, *port, options, Arc::new(random))
         };
-        Brokers {
+        Router {
             connections: hosts.iter().map(connect).collect(),
             leaders: RefCell::default(),
             epochs: RefCell::default(),
@@ -64,7 +64,7 @@ impl Brokers {
     }
 
     /// Sends a request to any broker, and switches to the next broker after a failure.
-    pub(super) async fn ask_any<R>(&self, request: R) -> Result<R::Response, CallError>
+    pub(super) async fn send_any<R>(&self, request: R) -> Result<R::Response, CallError>
     where
         R: RequestResponsePair + Send + 'static,
     {
@@ -76,20 +76,24 @@ impl Brokers {
     }
 
     /// Sends a request to the leader or coordinator of `target`.
-    pub(super) async fn ask<R>(&self, target: &Led, request: R) -> Result<R::Response, CallError>
+    pub(super) async fn send_to<R>(
+        &self,
+        target: &Target,
+        request: R,
+    ) -> Result<R::Response, CallError>
     where
         R: RequestResponsePair + Send + 'static,
     {
         let (leader, _) = self.leader(target).await?;
         let response = self.connections[leader].send(request).await;
         if response.is_err() {
-            self.look_again(target);
+            self.invalidate(target);
         }
         response
     }
 
     /// Removes the cached leader of `target`, so that the next request looks it up again.
-    pub(super) fn look_again(&self, target: &Led) {
+    pub(super) fn invalidate(&self, target: &Target) {
         self.leaders.borrow_mut().remove(target);
     }
 
@@ -99,11 +103,11 @@ impl Brokers {
     }
 
     /// Returns the epoch of the leader that would receive a request, or -1 if there is none.
-    pub(super) async fn epoch(&self, target: &Led) -> Result<i32, CallError> {
+    pub(super) async fn epoch(&self, target: &Target) -> Result<i32, CallError> {
         Ok(self.leader(target).await?.1)
     }
 
-    async fn leader(&self, target: &Led) -> Result<(usize, i32), CallError> {
+    async fn leader(&self, target: &Target) -> Result<(usize, i32), CallError> {
         if self.connections.len() == 1 {
             return Ok((0, -1));
         }
@@ -112,8 +116,8 @@ impl Brokers {
             return Ok(known);
         }
         let response = match target {
-            Led::Partition(topic, partition) => self.find_leader(topic, *partition).await,
-            Led::Group(group) => self.find_coordinator(group).await.map(|id| (id, -1)),
+            Target::Partition(topic, partition) => self.find_leader(topic, *partition).await,
+            Target::Group(group) => self.find_coordinator(group).await.map(|id| (id, -1)),
         };
         let leader = response.and_then(|(id, epoch)| {
             let at = usize::try_from(id).ok().and_then(|id| id.checked_sub(1));

@@ -14,7 +14,7 @@ use milena::model::Offset;
 use milena::storage::disk::{Disk, MemoryDisk};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::binary::{Client, request, until};
+use crate::binary::{Client, request, wait_until};
 
 const API_VERSIONS: i16 = 18;
 const RUNS: usize = 20;
@@ -23,7 +23,7 @@ const RUNS: usize = 20;
 fn stopped_brokers_leak_nothing_and_print_nothing() {
     let output = Command::new(std::env::current_exe().expect("this test"))
         .args(["--exact", "--ignored", "--test-threads=1", "--nocapture"])
-        .arg("embedded_alone::a_host")
+        .arg("embedded_leaks::a_host")
         .env_remove("RUST_LOG")
         .output()
         .expect("run the command");
@@ -33,7 +33,7 @@ fn stopped_brokers_leak_nothing_and_print_nothing() {
     assert_eq!(errors, "");
     let harness_lines = [
         "running 1 test",
-        "test embedded_alone::a_host ... ok",
+        "test embedded_leaks::a_host ... ok",
         "test result: ok. 1",
     ];
     let lines: Vec<&str> = printed.lines().filter(|line| !line.is_empty()).collect();
@@ -74,7 +74,7 @@ async fn exercise(broker: &BrokerHandle) {
         .expect("write the request");
     connection.read_u32().await.expect("read the response");
     let address = broker.add_listener("127.0.0.1:0").await.expect("a port");
-    tokio::task::spawn_blocking(move || Client::connect(address).ask(API_VERSIONS, 0, &[]))
+    tokio::task::spawn_blocking(move || Client::connect(address).call(API_VERSIONS, 0, &[]))
         .await
         .expect("read the response");
 }
@@ -121,7 +121,7 @@ fn a_host() {
     for number in 0..RUNS {
         run_broker(number);
     }
-    until("the threads to be gone", || {
+    wait_until("the threads to be gone", || {
         (process_resources() == before).then_some(())
     });
 
@@ -135,14 +135,14 @@ fn a_host() {
         "a running broker changes the counts"
     );
     drop(dropped);
-    until("a dropped broker to be gone", || {
+    wait_until("a dropped broker to be gone", || {
         (process_resources() == before).then_some(())
     });
     let mark = path.join(".kafka_cleanshutdown");
     assert!(mark.exists(), "the dropped broker shut down cleanly");
 
     in_a_system(config());
-    until("the system to be gone", || {
+    wait_until("the system to be gone", || {
         (process_resources() == before).then_some(())
     });
     drop(in_memory);

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
-use super::administrators::reassign;
+use super::admin_workloads::reassign;
 use super::client::Client;
 use super::cluster::config_with;
 use super::*;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// Polls the inner future only after its own waker was called.
-pub(super) struct WhenWoken<F> {
+pub(super) struct WakeFilter<F> {
     future: Pin<Box<F>>,
     flag: Arc<WakeFlag>,
     waker: Waker,
@@ -29,13 +29,13 @@ impl Wake for WakeFlag {
     }
 }
 
-impl<F: Future> WhenWoken<F> {
-    pub(super) fn new(future: F) -> WhenWoken<F> {
+impl<F: Future> WakeFilter<F> {
+    pub(super) fn new(future: F) -> WakeFilter<F> {
         let flag = Arc::new(WakeFlag {
             is_woken: AtomicBool::new(true),
             outer: Mutex::default(),
         });
-        WhenWoken {
+        WakeFilter {
             future: Box::pin(future),
             waker: Waker::from(Arc::clone(&flag)),
             flag,
@@ -43,7 +43,7 @@ impl<F: Future> WhenWoken<F> {
     }
 }
 
-impl<F: Future> Future for WhenWoken<F> {
+impl<F: Future> Future for WakeFilter<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {

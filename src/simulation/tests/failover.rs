@@ -126,8 +126,8 @@ fn id(number: usize) -> BrokerId {
 }
 
 fn for_each_seed(scenario: impl AsyncFn(u64, Simulation)) {
-    let from = number("MILENA_SEED_FROM", 0);
-    for seed in from..from + number("MILENA_SEEDS", 2) {
+    let from = env_number("MILENA_SEED_FROM", 0);
+    for seed in from..from + env_number("MILENA_SEEDS", 2) {
         Simulation::run(seed, async |simulation| scenario(seed, simulation).await);
     }
 }
@@ -215,19 +215,19 @@ fn a_connection_reset_fences_no_broker() {
     });
 }
 
-/// Produces numbers with `acks=all` to the current leaders until `ends` is set, and returns the
+/// Produces numbers with `acks=all` to the current leaders until `is_stopping` is set, and returns the
 /// acknowledged ones with their partitions. Panics if a write takes a second or more.
 async fn produce(
     simulation: Simulation,
     brokers: Brokers,
     topic: Topic,
-    ends: Rc<Cell<bool>>,
+    is_stopping: Rc<Cell<bool>>,
 ) -> Vec<(i32, u64)> {
     let client = |id| Client::of(&simulation, "producer", &format!("broker-{id}"), 9092);
     let clients = [1, 2, 3].map(client);
     let mut acknowledged = Vec::new();
     for value in 0.. {
-        if ends.get() {
+        if is_stopping.get() {
             break;
         }
         let partition = i32::try_from(value % PARTITIONS as u64).unwrap();
@@ -270,12 +270,12 @@ fn a_rolling_restart_loses_no_records_and_causes_only_retriable_errors() {
             name: "letters",
             id: cluster.broker(1).image().topic("letters").unwrap().id,
         };
-        let ends = Rc::new(Cell::new(false));
+        let is_stopping = Rc::new(Cell::new(false));
         let producer = produce(
             simulation.clone(),
             Rc::clone(&cluster.brokers),
             topic,
-            Rc::clone(&ends),
+            Rc::clone(&is_stopping),
         );
         let producer = tokio::task::spawn_local(producer);
         for id in [2, 3, 1] {
@@ -297,7 +297,7 @@ fn a_rolling_restart_loses_no_records_and_causes_only_retriable_errors() {
                 .wait_until("all replicas are in sync", are_in_sync)
                 .await;
         }
-        ends.set(true);
+        is_stopping.set(true);
         let acknowledged = producer.await.unwrap();
         assert!(acknowledged.len() > 100, "{}", acknowledged.len());
         let mut found = Vec::new();

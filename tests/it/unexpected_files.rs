@@ -27,7 +27,7 @@ fn create(client: &mut Client, topics: &[&str]) {
         let body = [array(&[text(topic)]), vec![1]].concat();
         let name = text(topic);
         loop {
-            let response = client.ask(METADATA, 4, &body);
+            let response = client.call(METADATA, 4, &body);
             let place = response
                 .windows(name.len())
                 .rposition(|part| part == name)
@@ -53,7 +53,7 @@ fn produce(client: &mut Client, topic: &str, value: &str) -> (i16, i64) {
         &(-1i16).to_be_bytes(),
         &10_000i32.to_be_bytes(),
     ];
-    let response = client.ask(PRODUCE, 7, &[head.concat(), topics].concat());
+    let response = client.call(PRODUCE, 7, &[head.concat(), topics].concat());
     let at = 4 + 2 + topic.len() + 4 + 4;
     let error = i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"));
     let offset = i64::from_be_bytes(response[at + 2..at + 10].try_into().expect("eight bytes"));
@@ -72,7 +72,7 @@ fn fetch(client: &mut Client, topic: &str, from: i64) -> Result<Vec<String>, i16
     let partition = [&[0; 4][..], &offsets, &i32::MAX.to_be_bytes()].concat();
     body.extend(array(&[[text(topic), array(&[partition])].concat()]));
     // The first version whose clients know KAFKA_STORAGE_ERROR.
-    let response = client.ask(FETCH, 6, &body);
+    let response = client.call(FETCH, 6, &body);
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
     let error = i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes"));
     if error != 0 {
@@ -99,7 +99,7 @@ fn end(client: &mut Client, topic: &str) -> Result<i64, i16> {
     let partition = [&[0; 4][..], &(-1i64).to_be_bytes()].concat();
     let topics = array(&[[text(topic), array(&[partition])].concat()]);
     let body = [&(-1i32).to_be_bytes()[..], &topics].concat();
-    let response = client.ask(LIST_OFFSETS, 1, &body);
+    let response = client.call(LIST_OFFSETS, 1, &body);
     let at = 4 + 2 + topic.len() + 4 + 4;
     match i16::from_be_bytes(response[at..at + 2].try_into().expect("two bytes")) {
         0 => Ok(i64::from_be_bytes(
@@ -120,7 +120,7 @@ fn run_broker(dir: &Path, topics: &[&str], how: Signal) {
         }
     }
     server.signal(how);
-    server.ended();
+    server.wait();
 }
 
 /// Returns every file below a directory with its contents, or its target if it is a symlink.
@@ -298,7 +298,7 @@ fn an_unsafe_partition_goes_offline_alone_and_is_not_modified() {
         assert_eq!(found[..3], values(3));
         assert_eq!(produce(&mut client, "sound", "and on").0, 0);
         server.signal(stop);
-        let (_, log) = server.ended();
+        let (_, log) = server.wait();
         for topic in &topics {
             let is_logged = |line: &str| line.contains(&format!("{topic}-0 is offline"));
             assert!(log.lines().any(is_logged), "{topic}\n{log}");
@@ -415,7 +415,7 @@ fn recovery_after_a_kill_is_logged_and_loses_no_acknowledged_record() {
             count += 1;
         }
         server.signal(Signal::KILL);
-        let (_, log) = server.ended();
+        let (_, log) = server.wait();
         let is_logged = log.contains("1 of them recovered");
         assert_eq!(is_logged, run > 0, "{log}");
     }

@@ -86,8 +86,8 @@ fn draw_replicas(trial: &Trial) -> Vec<i32> {
 /// between log directories, and holds preferred leader elections.
 pub(super) async fn move_replicas(trial: &Trial) {
     let client = trial.client("mover");
-    while trial.goes_on() {
-        trial.breathe(10_000).await;
+    while trial.is_running() {
+        trial.sleep_random(10_000).await;
         if trial.cluster.is_converging.get() {
             continue;
         }
@@ -203,8 +203,8 @@ async fn elect(client: &Client, (topic, partition): (&str, i32)) {
 /// Repeatedly removes a random voter from the quorum and adds it back.
 pub(super) async fn change_voters(trial: &Trial) {
     let simulation = &trial.simulation;
-    while trial.goes_on() {
-        trial.rest(60_000).await;
+    while trial.is_running() {
+        trial.sleep_random_while_running(60_000).await;
         if trial.cluster.is_converging.get() {
             continue;
         }
@@ -223,10 +223,10 @@ pub(super) async fn change_voters(trial: &Trial) {
             .await
             .map(|response| response.error_code);
         log::info!("removing voter {voter}: {removed:?}");
-        trial.breathe(20_000).await;
+        trial.sleep_random(20_000).await;
         // The removal may have succeeded despite an error. 126 is DUPLICATE_VOTER.
         while !matches!(add_voter(&client, voter).await, Ok(0 | 126)) {
-            trial.breathe(5000).await;
+            trial.sleep_random(5000).await;
         }
         trial.cluster.all_vote.set(true);
     }

@@ -1,9 +1,9 @@
 //! Tests of a leader that has lost records which other replicas still have.
 
-use super::administrators::{change_directory, reassign, throttle_moves};
+use super::admin_workloads::{change_directory, reassign, throttle_moves};
 use super::client::Client;
 use super::cluster::config_with;
-use super::placement::{admin, create, move_to};
+use super::reassignment::{admin, create, move_to};
 use super::replicas::logs;
 use super::*;
 use crate::broker::BrokerHandle;

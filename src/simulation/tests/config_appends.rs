@@ -35,7 +35,7 @@ struct Append {
 
 /// The appends by number, and the longest list read so far.
 #[derive(Debug, Default)]
-pub(super) struct List {
+pub(super) struct AppendHistory {
     appends: RefCell<BTreeMap<u64, Append>>,
     longest: RefCell<Vec<u64>>,
 }
@@ -43,8 +43,8 @@ pub(super) struct List {
 /// Appends and reads through one broker until the trial ends, more often during faults.
 pub(super) async fn append_through(trial: &Trial, broker: &str) {
     let client = Client::of(&trial.simulation, "lister", broker, 9092);
-    while trial.goes_on() {
-        trial.breathe(10_000).await;
+    while trial.is_running() {
+        trial.sleep_random(10_000).await;
         if !trial.cluster.has_faults.get() && trial.simulation.below(20) > 0 {
             continue;
         }
@@ -99,7 +99,7 @@ async fn read(client: &Client) -> Option<Vec<u64>> {
     Some(numbers.map(|number| number.parse().unwrap()).collect())
 }
 
-impl List {
+impl AppendHistory {
     fn record_read(&self, read: Vec<u64>) {
         let mut longest = self.longest.borrow_mut();
         if !longest.starts_with(&read) {
@@ -109,10 +109,10 @@ impl List {
     }
 
     /// Checks the final list. A broker that acknowledged an append has applied all earlier ones.
-    pub(super) async fn judge(&self, trial: &Trial) {
+    pub(super) async fn verify(&self, trial: &Trial) {
         let client = trial.client("judge");
         while append(&client, 0).await != Outcome::Ok {
-            trial.breathe(1000).await;
+            trial.sleep_random(1000).await;
         }
         let mut list = read(&client).await.expect("read the final list");
         assert_eq!(list.pop(), Some(0));
