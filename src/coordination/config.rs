@@ -1,11 +1,11 @@
-//! The settings of groups.
+//! Group coordinator configuration.
 
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// `group.*` and `offsets.*` keys, and what group resources (`kafka-configs --entity-type groups`)
-/// override for one group. Handed to a group by its shell; changed by `Group::set_config`.
+/// The `group.*` and `offsets.*` settings of one group, including its overrides
+/// (`kafka-configs --entity-type groups`). The group actor updates them with `Group::set_config`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`.
@@ -22,11 +22,13 @@ pub struct GroupConfig {
     pub consumer_heartbeat_interval: Duration,
     /// `group.consumer.max.size`.
     pub consumer_members_max: usize,
-    /// `group.consumer.assignors`, the first is the default; names among `uniform` and `range`.
+    /// `group.consumer.assignors`: `uniform`, `range` or both. The first is the default.
     pub consumer_assignors: Arc<[Arc<str>]>,
-    /// `group.consumer.assignment.interval.ms`, or the group's: the least time between two target assignments.
+    /// `group.consumer.assignment.interval.ms`, or the group's override: the minimum time between
+    /// two target assignment computations.
     pub consumer_assignment_interval: Duration,
-    /// `group.consumer.regex.refresh.interval.ms`: how often expressions are resolved anew at least.
+    /// `group.consumer.regex.refresh.interval.ms`: the maximum age of a resolved subscription
+    /// regex.
     pub consumer_regex_refresh_interval: Duration,
     /// `group.consumer.migration.policy`.
     pub consumer_migration_policy: MigrationPolicy,
@@ -34,20 +36,20 @@ pub struct GroupConfig {
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`.
     pub offsets_retention: Duration,
-    /// The largest batch `__consumer_offsets` takes (its `max.message.bytes`): what one step may write.
+    /// `max.message.bytes` of `__consumer_offsets`, which limits the records of one step.
     pub batch_bytes_max: usize,
 }
 
-/// `group.consumer.migration.policy`: which online changes of protocol are allowed.
+/// `group.consumer.migration.policy`: the online protocol migrations that are allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// Both ways.
+    /// Both directions.
     Bidirectional,
     /// Classic to consumer only.
     Upgrade,
     /// Consumer to classic only.
     Downgrade,
-    /// None.
+    /// No online migration.
     Disabled,
 }
 

@@ -1,30 +1,30 @@
-//! How a group keeps up with a partition, judged as Burrow does: by the last offsets it committed.
+//! Evaluates consumer lag from a group's recent offset commits, following the rules of Burrow's
+//! evaluator.
 //!
-//! `broker::monitoring` notes what it finds committed now and then, and asks for a [`Verdict`]. Source: the rules of
-//! Burrow's evaluator. Invariant: a group that was seen at the end of the partition a short time ago is not
-//! told to have stopped.
+//! `broker::monitoring` periodically samples the committed offsets and requests a [`Verdict`].
+//! Invariant: a group that was recently at the end of the partition is not reported as stopped.
 
 use std::collections::VecDeque;
 
 use milena_wire::model::{Offset, Timestamp};
 
-/// So many commits are looked at together.
+/// The number of commits in the evaluation window.
 const COMMITS: usize = 10;
-/// How long a group may commit nothing that has committed for a shorter time than this.
+/// A group counts as stopped only after it has not committed for at least this long.
 const SILENCE_MS_MIN: i64 = 100_000;
 
-/// What is thought of a group and a partition. The numbers are Burrow's.
+/// The lag status of a group on one partition. The numeric values are Burrow's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// It keeps up.
+    /// The group keeps up.
     Ok = 1,
-    /// It commits and falls behind.
+    /// The group commits, but its lag does not shrink.
     Warning = 2,
-    /// It has not committed for longer than it had committed before.
+    /// The time since the last commit exceeds the time that the window spans.
     Stop = 4,
-    /// It commits the same offset again and again.
+    /// The group keeps committing the same offset although it lags.
     Stall = 5,
-    /// It went back, and has not come again to where it was.
+    /// The committed offset moved backwards and has not reached its earlier value again.
     Rewind = 6,
 }
 
@@ -32,21 +32,21 @@ pub enum Verdict {
 struct Commit {
     offset: Offset,
     at: Timestamp,
-    /// How many records lay behind it then.
+    /// The lag in records when the commit was sampled.
     lag: i64,
 }
 
-/// The last commits of a group for one partition.
+/// The most recent commits of a group for one partition.
 #[derive(Debug, Clone, Default)]
 pub struct LagWindow {
     commits: VecDeque<Commit>,
-    /// When nothing lay behind the last of them.
+    /// The last time the lag was zero.
     kept_up: Option<Timestamp>,
 }
 
 impl LagWindow {
-    /// Notes that `offset` was committed `at` some time, as it is seen `now`, when the partition ends at
-    /// `end`. One that was noted before is not noted again.
+    /// Records a sample taken at `now`: `offset` was committed at time `at`, and the partition ends
+    /// at `end`. A commit that is sampled repeatedly enters the window once.
     pub fn note(&mut self, offset: Offset, at: Timestamp, end: Offset, now: Timestamp) {
         let lag = (end - offset).max(0);
         if lag == 0 {
@@ -65,7 +65,7 @@ impl LagWindow {
         self.commits.push_back(Commit { offset, at, lag });
     }
 
-    /// What is thought of it `now`, when the partition ends at `end`.
+    /// Evaluates the window at `now`, given the partition's end offset.
     pub fn verdict(&self, end: Offset, now: Timestamp) -> Verdict {
         let (Some(first), Some(last)) = (self.commits.front(), self.commits.back()) else {
             return Verdict::Ok;
@@ -92,9 +92,10 @@ impl LagWindow {
         {
             return Verdict::Stall;
         }
-        match self.pairs().any(|(before, after)| after.lag < before.lag) {
-            true => Verdict::Ok,
-            false => Verdict::Warning,
+        if self.pairs().any(|(before, after)| after.lag < before.lag) {
+            Verdict::Ok
+        } else {
+            Verdict::Warning
         }
     }
 
@@ -102,7 +103,7 @@ impl LagWindow {
         self.commits.iter().zip(self.commits.iter().skip(1))
     }
 
-    /// Whether an offset lies before the one above it, and none since has reached that.
+    /// Whether the committed offset decreased, and no later commit has reached the earlier offset.
     fn is_rewound(&self) -> bool {
         let back = self
             .pairs()
@@ -110,9 +111,10 @@ impl LagWindow {
         let Some(reached) = back.and_then(|at| self.commits.get(at)) else {
             return false;
         };
-        let since = self.commits.iter().skip(back.map_or(0, |at| at + 1));
-        !since
-            .into_iter()
+        !self
+            .commits
+            .iter()
+            .skip(back.map_or(0, |at| at + 1))
             .any(|commit| commit.offset >= reached.offset)
     }
 }
@@ -121,14 +123,14 @@ impl LagWindow {
 mod tests {
     use super::*;
 
-    /// The verdict after commits that come every ten seconds, each with where the partition ends then; asked
-    /// for so many seconds after the last.
+    /// Evaluates `(offset, end offset)` commits that are ten seconds apart, `later` seconds after
+    /// the last one.
     fn verdict(commits: &[(i64, i64)], later: i64) -> Verdict {
         let mut window = LagWindow::default();
         let mut now = Timestamp(0);
         for (offset, end) in commits {
             now.0 += 10_000;
-            // Looked at twice before the next one comes.
+            // Each commit is sampled twice.
             for _ in 0..2 {
                 window.note(Offset(*offset), now, Offset(*end), now);
             }
@@ -137,11 +139,11 @@ mod tests {
         window.verdict(Offset(end), Timestamp(now.0 + later * 1_000))
     }
 
-    /// Commits with the ends they met, how much later it is, and what is thought then.
+    /// Commits with their end offsets, seconds until the evaluation, and the expected status.
     type Case<'a> = (&'a [(i64, i64)], i64, Verdict);
 
     #[test]
-    fn groups_are_judged_by_what_they_commit() {
+    fn status_follows_the_commit_history() {
         let falls_behind = [(10, 20), (20, 40), (30, 60)];
         let table: [Case<'_>; 10] = [
             (&[], 0, Verdict::Ok),
@@ -165,12 +167,12 @@ mod tests {
     }
 
     #[test]
-    fn who_kept_up_once_in_the_window_is_well() {
+    fn zero_lag_anywhere_in_the_window_is_ok() {
         assert_eq!(verdict(&[(10, 10), (11, 30), (12, 60)], 5), Verdict::Ok);
     }
 
     #[test]
-    fn a_group_that_waits_at_the_end_has_not_stopped_when_a_record_comes() {
+    fn idle_group_at_the_log_end_is_not_stopped_when_a_record_arrives() {
         let mut window = LagWindow::default();
         let hour = Timestamp(3_600_000);
         window.note(Offset(7), Timestamp(0), Offset(7), hour);

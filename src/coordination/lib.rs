@@ -1,9 +1,12 @@
-//! Coordination, deciding only: consumer groups and their committed offsets, and transactions.
+//! State machines of the group coordinator and the transaction coordinator.
 //!
-//! `actors::groups::group` is the shell of one group, `actors::groups::shard` of one partition of
-//! `__consumer_offsets`; [`transaction`] has a shell of its own. Architecture invariant: the hard state of a machine changes in `replay`
-//! alone, so that it always equals what a replay of the log would make; joins in progress, sessions
-//! and deadlines are soft and die with the leader. No actor, no clock, no file, no randomness.
+//! `actors::groups::group` drives one group, `actors::groups::shard` one partition of
+//! `__consumer_offsets`, and `actors::transactions::shard` the [`transaction`] state machines. This
+//! crate uses no actors, clocks, files or randomness.
+//!
+//! Invariant: *hard state* (state that is persisted) changes only in `replay`, so it always equals
+//! the result of replaying the log. Pending joins, sessions and deadlines are *soft state* and are
+//! lost when the coordinator moves.
 
 pub mod config;
 pub mod group;
@@ -17,43 +20,46 @@ pub mod transaction;
 use milena_wire::model::{Moment, Timestamp};
 use milena_wire::protocol::consumer_offsets::Record;
 
-/// A caller waiting for a reply. The shell knows who it is; the machine only remembers the number.
+/// Identifies a request that is waiting for its reply. The actor maps it to the caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// What time it is, handed to every step.
+/// The current time, passed to every step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// For deadlines.
+    /// Monotonic time, for deadlines.
     pub moment: Moment,
-    /// For records.
+    /// Wall-clock time, for records.
     pub wall: Timestamp,
 }
 
-/// What a machine asks of its shell after one input.
+/// The output of a group for one input: records to append and replies to send.
 ///
-/// The shell appends `records` as one batch, replays them into the machine once the leader's log has
-/// them, and holds every reply back until all records appended so far are committed: also a reply
-/// without records, for it may tell what an earlier, uncommitted step did. When the log refuses
-/// the records nothing of the step has happened: its replies are answered with
-/// [`messages::GroupError::CoordinatorNotAvailable`], and [`group::Group::handle_append_failed`] is called.
+/// The actor appends `records` as one batch and replays them into the group once they are in the
+/// leader's log. It delays every reply until all records appended so far are committed. That
+/// includes replies of steps without records, because they may expose the effect of an earlier,
+/// uncommitted step.
+///
+/// If the append fails, the step has no effect: its replies are replaced with
+/// [`messages::GroupError::CoordinatorNotAvailable`], and the actor calls
+/// [`group::Group::handle_append_failed`].
 #[derive(Debug, Default, PartialEq)]
 pub struct Step {
-    /// To be appended, all or none.
+    /// Appended atomically.
     pub records: Vec<Record>,
-    /// The producer in whose transaction they are appended; offsets alone can be.
+    /// The producer whose transaction the records belong to. Only offsets can be transactional.
     pub transaction: Option<messages::TransactionalProducer>,
-    /// To be given, once they may.
+    /// Sent once the records are committed.
     pub replies: Vec<(Ticket, messages::Reply)>,
 }
 
 impl Step {
-    /// Nothing to do.
+    /// Returns a step without records or replies.
     pub fn none() -> Step {
         Step::default()
     }
 
-    /// A reply, and nothing else.
+    /// Returns a step with a single reply and no records.
     pub fn reply(ticket: Ticket, reply: messages::Reply) -> Step {
         Step {
             replies: vec![(ticket, reply)],
@@ -61,7 +67,7 @@ impl Step {
         }
     }
 
-    /// Adds what another step asks for, after this one.
+    /// Appends the records and replies of `other` to this step.
     pub fn then(mut self, other: Step) -> Step {
         self.records.extend(other.records);
         self.replies.extend(other.replies);

@@ -1,5 +1,5 @@
-//! What a group can be asked, what it answers, and what can be wrong. Not yet Kafka's error codes:
-//! `api/errors` maps [`GroupError`] for the handlers.
+//! Requests, replies and errors of a group. `api/errors` maps [`GroupError`] to Kafka's error
+//! codes.
 
 use std::sync::Arc;
 
@@ -12,16 +12,16 @@ use milena_wire::model::{
 };
 use milena_wire::protocol::consumer_offsets::Assignment;
 
-/// Who asks, as DescribeGroups will show it.
+/// The client that sent a request, as DescribeGroups reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
     /// `client.id`; empty if it has none.
     pub id: Arc<str>,
-    /// Its address with a slash in front, as Kafka shows it.
+    /// The client's address with a leading slash, as Kafka formats it.
     pub host: Arc<str>,
 }
 
-/// What a group is asked.
+/// A request to one group.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Request {
     /// JoinGroup.
@@ -48,14 +48,13 @@ pub enum Request {
     Summarize,
     /// DeleteGroups.
     Delete,
-    /// Why it is as it is.
+    /// `milena why group`.
     Explain,
 }
 
 /// JoinGroup (versions 0–9).
 #[derive(Debug, Clone, PartialEq)]
 pub struct Join {
-    /// Who asks.
     pub client: Client,
     /// Empty for a new member.
     pub member_id: Arc<str>,
@@ -63,39 +62,37 @@ pub struct Join {
     pub instance_id: Option<Arc<str>>,
     /// `consumer`, `connect`, …
     pub protocol_type: Arc<str>,
-    /// The assignors it supports with their metadata, in its order of preference.
+    /// The supported protocols (assignors) and their metadata, in order of preference.
     pub protocols: Vec<(Arc<str>, Bytes)>,
-    /// Milliseconds.
     pub session_timeout_ms: i32,
-    /// Milliseconds; the session timeout where the request has none (version 0).
+    /// Equals the session timeout in version 0, which has no such field.
     pub rebalance_timeout_ms: i32,
-    /// Why it joins, for the log (KIP-800).
+    /// The client's reason for joining (KIP-800).
     pub reason: Option<Arc<str>>,
-    /// Whether a new dynamic member must ask again with the id it is given (KIP-394, version 4).
+    /// Whether a new dynamic member must rejoin with the member id it is assigned (KIP-394, version
+    /// 4).
     pub requires_known_member_id: bool,
-    /// Whether its client can skip the assignment (KIP-814, version 9).
+    /// Whether the client supports `SkipAssignment` (KIP-814, version 9).
     pub supports_skipping_assignment: bool,
-    /// Randomness for the id of a new member, which is `client.id-UUID` or `instance.id-UUID`.
+    /// The random part of a new member id, which is `client.id-UUID` or `instance.id-UUID`.
     pub fresh: Uuid,
 }
 
 /// SyncGroup (versions 0–5).
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sync {
-    /// Who, and of which generation.
     pub identity: Identity,
-    /// Checked when given (version 5).
+    /// Validated if present (version 5).
     pub protocol_type: Option<Arc<str>>,
-    /// Checked when given (version 5).
+    /// Validated if present (version 5).
     pub protocol_name: Option<Arc<str>>,
-    /// The assignment of each member, from the leader; empty from others.
+    /// The assignment of each member. Empty unless the leader sends the request.
     pub assignments: Vec<(Arc<str>, Bytes)>,
 }
 
-/// A member of a generation, or of an epoch.
+/// Identifies a member and its generation or member epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// Its id.
     pub member_id: Arc<str>,
     /// `group.instance.id`, of a static member.
     pub instance_id: Option<Arc<str>>,
@@ -103,255 +100,223 @@ pub struct Identity {
     pub generation: i32,
 }
 
-/// A member that is to leave, by its own request or an admin's.
+/// A member that leaves the group or is removed by an admin client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leaving {
-    /// Its id; empty when an admin names the instance alone.
+    /// Empty if an admin client specifies only the instance id.
     pub member_id: Arc<str>,
     /// `group.instance.id`, of a static member.
     pub instance_id: Option<Arc<str>>,
-    /// Why, for the log.
+    /// The client's reason for leaving (KIP-800).
     pub reason: Option<Arc<str>>,
 }
 
-/// ConsumerGroupHeartbeat (versions 0–1). `None` means "as before".
+/// ConsumerGroupHeartbeat (versions 0–1). `None` means unchanged since the last heartbeat.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConsumerHeartbeat {
-    /// Who asks.
     pub client: Client,
-    /// Chosen by the client; in version 0 it may be empty on joining, then `fresh` becomes it.
+    /// Chosen by the client. In version 0 it may be empty on joining, and `fresh` is used instead.
     pub member_id: Arc<str>,
-    /// 0 to join, -1 to leave, -2 for a static member that will be back, else the member's epoch.
+    /// 0 to join, -1 to leave, -2 for a static member that leaves temporarily, otherwise the member
+    /// epoch.
     pub member_epoch: i32,
     /// `group.instance.id`, of a static member.
     pub instance_id: Option<Arc<str>>,
     /// `client.rack`.
     pub rack_id: Option<Arc<str>>,
-    /// Milliseconds.
     pub rebalance_timeout_ms: Option<i32>,
-    /// Topics by name.
     pub subscribed_topics: Option<Vec<Arc<str>>>,
-    /// An expression (RE2 syntax, matching whole names); empty to end such a subscription.
+    /// A regex in RE2 syntax that must match whole topic names. Empty removes the regex
+    /// subscription.
     pub subscribed_regex: Option<Arc<str>>,
-    /// The assignor it wants; `Some("")` to take that back.
+    /// The preferred server-side assignor. `Some("")` clears the preference.
     pub server_assignor: Option<Arc<str>>,
-    /// The partitions it has now.
+    /// The partitions that the member currently owns.
     pub owned: Option<Assignment>,
-    /// Which topics its expression may match; `None` if the broker has no authorizer.
+    /// Restricts the topics that the regex may match. `None` if the broker has no authorizer.
     pub access: Option<TopicAccess>,
-    /// Randomness for a member id.
+    /// A random value for a generated member id.
     pub fresh: Uuid,
 }
 
-/// OffsetCommit of one group (versions 2–10). Topics and partitions that do not exist were sorted out
-/// by the handler.
+/// OffsetCommit for one group (versions 2–10). The handler has already removed unknown topics and
+/// partitions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CommitOffsets {
-    /// Who; generation -1 and an empty member id of a committer outside any membership.
+    /// A committer that is not a group member sends generation -1 and an empty member id.
     pub identity: Identity,
-    /// A retention time of its own (versions 2–4), milliseconds.
+    /// Overrides the offset retention time (versions 2–4).
     pub retention_ms: Option<i64>,
-    /// The request's version: what a classic or consumer member is told differs with it.
+    /// The request version, which determines some error codes.
     pub version: i16,
-    /// Of a TxnOffsetCommit (versions 0–6): whose transaction decides about the offsets.
+    /// For TxnOffsetCommit (versions 0–6): the producer whose transaction commits the offsets.
     pub transaction: Option<TransactionalProducer>,
-    /// By which the coordinator of that transaction is asked about it; none when it need not be.
+    /// Used to verify the transaction with its coordinator. `None` if no verification is needed.
     pub transactional_id: Option<Arc<str>>,
-    /// What to commit.
     pub offsets: Vec<CommitOffset>,
 }
 
-/// A producer in a transaction.
+/// The id and epoch of a transactional producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransactionalProducer {
-    /// Its id.
     pub id: ProducerId,
-    /// Its epoch.
     pub epoch: ProducerEpoch,
 }
 
 /// One partition of a [`CommitOffsets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitOffset {
-    /// The topic's name.
     pub topic: Arc<str>,
-    /// Its id, [`TopicId::ZERO`] if unknown.
+    /// [`TopicId::ZERO`] if unknown.
     pub topic_id: TopicId,
-    /// The partition.
     pub partition: i32,
-    /// The next record to be read.
+    /// The offset of the next record to consume.
     pub offset: Offset,
     /// The leader epoch of the last record read, [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
-    /// What the committer notes.
+    /// An opaque string from the client.
     pub metadata: Arc<str>,
 }
 
-/// OffsetFetch of one group (versions 1–10).
+/// OffsetFetch for one group (versions 1–10).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchOffsets {
-    /// The member that asks (version 9): its id and epoch are checked when it has an id.
+    /// The member id and epoch (version 9), which are validated if the id is set.
     pub member: Option<(Arc<str>, i32)>,
-    /// Whether offsets of open transactions are to be waited for.
+    /// Whether partitions with pending transactional offsets fail with UNSTABLE_OFFSET_COMMIT.
     pub require_stable: bool,
-    /// Which; `None` for all the group has.
+    /// `None` requests all offsets of the group.
     pub wanted: Option<Vec<WantedOffsets>>,
 }
 
 /// One topic of a [`FetchOffsets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WantedOffsets {
-    /// The topic's name.
     pub topic: Arc<str>,
-    /// Its id when the request named it (version 10), else [`TopicId::ZERO`]: an offset that was
-    /// committed for another topic of that name is not given out.
+    /// Set from version 10 on, otherwise [`TopicId::ZERO`]. Offsets that were committed for another
+    /// topic with the same name are not returned.
     pub topic_id: TopicId,
-    /// Its partitions.
     pub partitions: Vec<i32>,
 }
 
-/// What a group answers, variant by variant of [`Request`].
+/// The reply to the [`Request`] variant of the same name.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// To `Join`.
     Join(Result<Joined, JoinRefused>),
-    /// To `Sync`.
     Sync(Result<Synced, GroupError>),
-    /// To `Heartbeat`.
     Heartbeat(Result<(), GroupError>),
-    /// To `Leave`: one result per member asked, in order.
+    /// One result per member, in request order.
     Leave(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// To `ConsumerHeartbeat`.
     ConsumerHeartbeat(Result<ConsumerHeartbeatReply, GroupError>),
-    /// To `CommitOffsets`: one result per partition, in order.
+    /// One result per partition, in request order.
     CommitOffsets(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// To `FetchOffsets`.
     FetchOffsets(Result<Vec<FetchedOffset>, GroupError>),
-    /// To `DeleteOffsets`: one result per partition, in order.
+    /// One result per partition, in request order.
     DeleteOffsets(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// To `DescribeClassic`.
     DescribeClassic(Result<ClassicDescription, GroupError>),
-    /// To `DescribeConsumer`.
     DescribeConsumer(Result<ConsumerDescription, GroupError>),
-    /// To `Summarize`; `None` when there is nothing to list.
+    /// `None` if the group does not exist.
     Summarize(Option<Summary>),
-    /// To `Delete`.
     Delete(Result<(), GroupError>),
-    /// To `Explain`.
     Explain(Result<Explanation, GroupError>),
-    /// To anything, when it cannot be served at all.
+    /// The reply to any request that could not be processed.
     Failed(GroupError),
 }
 
-/// A member was let in.
+/// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Joined {
-    /// The generation.
     pub generation: i32,
-    /// The protocol type.
     pub protocol_type: Arc<str>,
-    /// The protocol that was chosen.
+    /// The selected protocol.
     pub protocol: Arc<str>,
-    /// The leader's id.
+    /// The member id of the group leader.
     pub leader: Arc<str>,
-    /// The member's own id.
     pub member_id: Arc<str>,
-    /// Whether the leader must not assign anew (KIP-814).
+    /// Whether the leader must skip computing the assignment (KIP-814).
     pub skip_assignment: bool,
-    /// For the leader: everybody, with the metadata for the chosen protocol.
+    /// All members with their metadata for the selected protocol. Sent only to the leader.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member as the leader sees it.
+/// A member in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JoinedMember {
-    /// Its id.
     pub member_id: Arc<str>,
     /// `group.instance.id`, if it is static.
     pub instance_id: Option<Arc<str>>,
-    /// What it sent for the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// A join that was refused, with the member id to answer (new in MEMBER_ID_REQUIRED, else as asked).
+/// A failed JoinGroup response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JoinRefused {
-    /// Why.
     pub error: GroupError,
-    /// The member's id.
+    /// The newly assigned id for MEMBER_ID_REQUIRED, otherwise the id from the request.
     pub member_id: Arc<str>,
 }
 
-/// A member's assignment.
+/// A successful SyncGroup response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Synced {
-    /// The protocol type.
     pub protocol_type: Option<Arc<str>>,
-    /// The protocol that was chosen.
+    /// The selected protocol.
     pub protocol: Option<Arc<str>>,
-    /// What the leader assigned to it.
+    /// The assignment that the leader computed for this member.
     pub assignment: Bytes,
 }
 
-/// What a member of a consumer group is told.
+/// A successful ConsumerGroupHeartbeat response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConsumerHeartbeatReply {
-    /// Its id.
     pub member_id: Arc<str>,
-    /// Its epoch.
     pub member_epoch: i32,
-    /// When to come again.
     pub heartbeat_interval_ms: i32,
-    /// Its partitions, when they are news to it.
+    /// `None` if the member already has its current assignment.
     pub assignment: Option<Assignment>,
 }
 
 /// A committed offset; offset -1 when there is none.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FetchedOffset {
-    /// The topic's name.
     pub topic: Arc<str>,
-    /// The partition.
     pub partition: i32,
     /// The offset, or `Offset::NONE`.
     pub offset: Offset,
     /// The leader epoch, or `LeaderEpoch::NONE`.
     pub leader_epoch: LeaderEpoch,
-    /// What the committer noted.
     pub metadata: Arc<str>,
-    /// An open transaction may change it, and stability was asked for.
+    /// The request required stable offsets, and an open transaction has a pending offset for this
+    /// partition.
     pub unstable: bool,
 }
 
-/// DescribeGroups' view of a group.
+/// A group in a DescribeGroups response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClassicDescription {
     /// `Stable`, `PreparingRebalance`, `CompletingRebalance`, `Empty`, `Dead`.
     pub state: &'static str,
-    /// The protocol type.
     pub protocol_type: Arc<str>,
-    /// The protocol; shown when stable.
+    /// The selected protocol; empty unless the group is stable.
     pub protocol: Arc<str>,
-    /// The members.
     pub members: Vec<ClassicMemberDescription>,
 }
 
 /// A member in a [`ClassicDescription`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClassicMemberDescription {
-    /// Its id.
     pub member_id: Arc<str>,
     /// `group.instance.id`, if it is static.
     pub instance_id: Option<Arc<str>>,
-    /// Who it is.
     pub client: Client,
-    /// The metadata for the chosen protocol; empty unless stable.
+    /// The metadata for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its assignment; during a rebalance the one it had before, or none.
+    /// During a rebalance this is the previous assignment, or empty.
     pub assignment: Bytes,
 }
 
-/// ConsumerGroupDescribe's view of a group.
+/// A group in a ConsumerGroupDescribe response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConsumerDescription {
     /// `Empty`, `Assigning`, `Reconciling`, `Stable`, `Dead`.
@@ -362,82 +327,75 @@ pub struct ConsumerDescription {
     pub assignment_epoch: i32,
     /// The assignor in use.
     pub assignor: Arc<str>,
-    /// The members.
     pub members: Vec<ConsumerMemberDescription>,
 }
 
 /// A member in a [`ConsumerDescription`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct ConsumerMemberDescription {
-    /// Its id.
     pub member_id: Arc<str>,
     /// `group.instance.id`, if it is static.
     pub instance_id: Option<Arc<str>>,
     /// `client.rack`.
     pub rack_id: Option<Arc<str>>,
-    /// Its epoch.
     pub member_epoch: i32,
-    /// Who it is.
     pub client: Client,
-    /// The topics it subscribed to by name.
     pub subscribed_topics: Vec<Arc<str>>,
-    /// The expression it subscribed by.
     pub subscribed_regex: Option<Arc<str>>,
-    /// What it has.
+    /// The current assignment.
     pub assigned: Assignment,
-    /// What it is to have.
+    /// The target assignment.
     pub target: Assignment,
-    /// Whether it speaks the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
 }
 
-/// A group in a list.
+/// A group in a ListGroups response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
-    /// Its id.
     pub group_id: Arc<str>,
     /// `consumer`, `connect`, …; empty for a group that only has offsets.
     pub protocol_type: Arc<str>,
-    /// In the words of the descriptions.
+    /// See [`ClassicDescription::state`] and [`ConsumerDescription::state`].
     pub state: &'static str,
     /// `classic` or `consumer`, as Kafka writes it on the wire.
     pub group_type: &'static str,
 }
 
-/// What can be wrong, in our words; each is one error code of Kafka's on the wire.
+/// The errors of group requests. Each variant maps to a Kafka error code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// UNKNOWN_MEMBER_ID.
-    #[error("the group has no such member")]
+    #[error("the member id is not known to the group")]
     UnknownMemberId,
     /// ILLEGAL_GENERATION.
-    #[error("the generation is not the group's")]
+    #[error("the generation id does not match the group's current generation")]
     IllegalGeneration,
     /// INCONSISTENT_GROUP_PROTOCOL.
-    #[error("the member's protocols do not fit the group's")]
+    #[error("the member's protocols are incompatible with those of the group")]
     InconsistentGroupProtocol,
     /// INVALID_SESSION_TIMEOUT.
     #[error(
-        "the session timeout lies outside group.min.session.timeout.ms to group.max.session.timeout.ms"
+        "the session timeout is not between group.min.session.timeout.ms and group.max.session.timeout.ms"
     )]
     InvalidSessionTimeout,
     /// REBALANCE_IN_PROGRESS.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
     /// MEMBER_ID_REQUIRED.
-    #[error("join again with the member id given here")]
+    #[error("rejoin the group with the member id from this response")]
     MemberIdRequired,
     /// FENCED_INSTANCE_ID.
-    #[error("another member has this group.instance.id")]
+    #[error("fenced by another member with the same group.instance.id")]
     FencedInstanceId,
     /// UNRELEASED_INSTANCE_ID.
     #[error("the group.instance.id is in use by another member")]
     UnreleasedInstanceId,
     /// GROUP_MAX_SIZE_REACHED.
-    #[error("the group has as many members as it may have")]
+    #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
-    /// POLICY_VIOLATION: the broker has as many groups as `milena.groups.max` allows.
-    #[error("the broker holds as many groups as milena.groups.max allows")]
+    /// POLICY_VIOLATION.
+    #[error("the broker has reached its limit of groups (milena.groups.max)")]
     TooManyGroups,
     /// GROUP_ID_NOT_FOUND.
     #[error("{0}")]
@@ -446,7 +404,7 @@ pub enum GroupError {
     #[error("The group is not empty.")]
     NonEmptyGroup,
     /// INVALID_GROUP_ID.
-    #[error("the group id is not allowed")]
+    #[error("the group id is invalid")]
     InvalidGroupId,
     /// INVALID_REQUEST.
     #[error("{0}")]
@@ -461,32 +419,33 @@ pub enum GroupError {
     #[error("{0}")]
     FencedMemberEpoch(String),
     /// STALE_MEMBER_EPOCH.
-    #[error("the member epoch is not the member's")]
+    #[error("the member epoch is stale; retry after the next heartbeat")]
     StaleMemberEpoch,
     /// OFFSET_METADATA_TOO_LARGE.
-    #[error("the metadata of the offset is larger than offset.metadata.max.bytes")]
+    #[error("the offset metadata is larger than offset.metadata.max.bytes")]
     OffsetMetadataTooLarge,
-    /// UNKNOWN_SERVER_ERROR, or INVALID_COMMIT_OFFSET_SIZE of a commit: the records of one request do
-    /// not fit in a batch.
+    /// INVALID_COMMIT_OFFSET_SIZE for an offset commit, otherwise UNKNOWN_SERVER_ERROR: the records
+    /// of one request do not fit in a batch.
     #[error("the records of this request are larger than max.message.bytes of __consumer_offsets")]
     TooLarge,
     /// GROUP_SUBSCRIBED_TO_TOPIC.
     #[error("the group is subscribed to the topic")]
     GroupSubscribedToTopic,
     /// UNSTABLE_OFFSET_COMMIT.
-    #[error("a transaction that is open may change the offset")]
+    #[error("an open transaction has a pending offset for the partition")]
     UnstableOffsetCommit,
-    /// The transaction does not have the group.
-    #[error("the transaction does not have the group: {0}")]
+    /// The transaction coordinator did not confirm that the group's partition is part of the
+    /// transaction.
+    #[error("the group is not part of the transaction: {0}")]
     NotInTransaction(TransactionError),
     /// INVALID_PRODUCER_EPOCH.
     #[error("the producer was fenced by a newer one")]
     InvalidProducerEpoch,
-    /// UNSUPPORTED_VERSION: asked in words this kind of group does not know.
+    /// UNSUPPORTED_VERSION: this group type does not support the request version.
     #[error("{0}")]
     UnsupportedVersion(String),
     /// UNKNOWN_TOPIC_OR_PARTITION.
-    #[error("there is no such topic or partition")]
+    #[error("the topic or partition does not exist")]
     UnknownTopicOrPartition,
     /// NOT_COORDINATOR.
     #[error("this broker does not coordinate the group")]
@@ -495,6 +454,6 @@ pub enum GroupError {
     #[error("the coordinator is loading the group")]
     LoadInProgress,
     /// COORDINATOR_NOT_AVAILABLE.
-    #[error("the coordinator cannot store what was asked")]
+    #[error("the group coordinator cannot write to __consumer_offsets")]
     CoordinatorNotAvailable,
 }

@@ -1,10 +1,10 @@
-//! The deadlines of one machine. The machine names them; the shell keeps a single real timer.
+//! Keyed deadlines of one state machine. Its actor keeps a single real timer for the earliest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_wire::model::Moment;
 
-/// Deadlines by name.
+/// A set of deadlines, at most one per key.
 #[derive(Debug)]
 pub struct Timers<Key> {
     deadlines: BTreeMap<Key, Moment>,
@@ -29,25 +29,24 @@ impl<Key: Ord + Clone> Timers<Key> {
         self.deadlines.insert(key, at);
     }
 
-    /// Takes a deadline away.
+    /// Cancels a deadline.
     pub fn stop(&mut self, key: &Key) {
         if let Some((key, at)) = self.deadlines.remove_entry(key) {
             self.order.remove(&(at, key));
         }
     }
 
-    /// The deadline of that name.
     pub fn get(&self, key: &Key) -> Option<Moment> {
         self.deadlines.get(key).copied()
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub fn next(&self) -> Option<Moment> {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// Takes away the earliest deadline that is due at `now`. A caller takes one, acts on it, and
-    /// asks again, for what it does may move the others.
+    /// Removes the earliest deadline if it is due, and returns its key. Only one is returned per
+    /// call, because handling it may move the others.
     pub fn expire(&mut self, now: Moment) -> Option<Key> {
         let (at, _) = self.order.first()?;
         if *at > now {
@@ -58,7 +57,6 @@ impl<Key: Ord + Clone> Timers<Key> {
         Some(key)
     }
 
-    /// Takes all deadlines away.
     pub fn clear(&mut self) {
         self.deadlines.clear();
         self.order.clear();

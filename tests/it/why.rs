@@ -96,7 +96,10 @@ async fn why_transaction_shows_the_open_and_the_completed_transactions() {
         .await
         .expect("stored");
     let (_, open, _) = cluster.run("why transaction writer");
-    assert!(open.contains("now: a transaction is open for"), "{open}");
+    assert!(
+        open.contains("now: a transaction has been open for"),
+        "{open}"
+    );
     assert!(open.contains("1 partition: letters-0"), "{open}");
     producer.commit_transaction().await.expect("committed");
     // The markers are written after the producer has received its response.
@@ -110,7 +113,7 @@ async fn why_transaction_shows_the_open_and_the_completed_transactions() {
         &cluster,
         "transaction writer",
         &expect![[r#"
-        TIME  a producer began: producer id 0, epoch 0
+        TIME  a producer initialized with producer id 0, epoch 0
         TIME  a transaction was committed
         now: no transaction is open; the last one was committed
     "#]],

@@ -1,9 +1,11 @@
-//! What the coordinators of groups and of transactions have in common: shards of an internal topic.
+//! The runtime that the group coordinator and the transaction coordinator share.
 //!
-//! A shard is the actor of one partition that this broker leads, in one leader epoch. [`shards`] starts
-//! and ends them as the metadata says, [`router`] is the way to them, [`reading`] reads the log when a
-//! shard loads, [`places`] bounds what all of them hold. Invariant: nothing is decided, and nothing
-//! appended, in another epoch than the one in which the log was read.
+//! A coordinator's state is sharded by the partitions of an internal topic. A *shard* is the actor
+//! for one partition that this broker leads, for one leader epoch. [`shards`] starts and stops
+//! shards as the metadata changes, [`router`] routes requests to them, [`reading`] loads their
+//! logs, and [`places`] limits the number of entries across all shards.
+//!
+//! Invariant: a shard decides and appends only in the leader epoch in which it read the log.
 
 pub mod places;
 pub(crate) mod reading;

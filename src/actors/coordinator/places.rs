@@ -1,11 +1,11 @@
-//! How many groups, or transactional ids, a broker may hold.
+//! Limits the number of groups, or of transactional ids, on a broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_wire::model::RecentCount;
 
-/// See the module. Clones count together.
+/// A broker-wide count of entries with an upper limit. Clones share the count.
 #[derive(Debug, Clone)]
 pub struct Places {
     held: Arc<AtomicUsize>,
@@ -14,7 +14,6 @@ pub struct Places {
 }
 
 impl Places {
-    /// At most this many.
     pub fn new(max: usize) -> Places {
         Places {
             held: Arc::default(),
@@ -23,33 +22,33 @@ impl Places {
         }
     }
 
-    /// A place for one more; `None` when all are taken.
+    /// Reserves one entry, or returns `None` if the limit is reached.
     pub(crate) fn place(&self) -> Option<Place> {
         let add = |held| (held < self.max).then_some(held + 1);
-        let taken = self
-            .held
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
-        taken.ok().map(|_| Place(Arc::clone(&self.held)))
+        self.held
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .ok()
+            .map(|_| Place(Arc::clone(&self.held)))
     }
 
-    /// A place for one that is there already, whatever the limit.
+    /// Reserves one entry regardless of the limit, for an entry loaded from the log.
     pub(crate) fn place_loaded(&self) -> Place {
         self.held.fetch_add(1, Ordering::Relaxed);
         Place(Arc::clone(&self.held))
     }
 
-    /// How many decisions are remembered about all of them.
+    /// Returns the budget that the `milena why` histories of all entries share.
     pub(crate) fn decisions(&self) -> &RecentCount {
         &self.decisions
     }
 
-    /// How many there are.
+    /// Returns the number of reserved entries.
     pub fn held(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
 }
 
-/// A place, given back when dropped.
+/// The reservation for one entry, released on drop.
 #[derive(Debug)]
 pub(crate) struct Place(Arc<AtomicUsize>);
 

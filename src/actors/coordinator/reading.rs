@@ -1,14 +1,15 @@
-//! Reading the log of a shard to its end, when it loads.
+//! Reads and replays the log of a shard.
 //!
-//! Runs on the disk threads, a chunk a job, so that neither the arbiter stands still nor other jobs
-//! of the directory wait long. Invariant: memory is one chunk and what the records are made into. A batch
-//! that is damaged ends the load, for it may have held the newest record of any key, and an older one
-//! must not be told in its place.
+//! Runs on the disk threads with one chunk per job, so that it blocks neither the arbiter nor other
+//! jobs of the log directory for long. Memory use is one chunk plus the replayed state.
+//!
+//! A corrupt batch fails the load: it may have held the latest record of any key, and an older
+//! value must not be served instead.
 
 use bytes::BytesMut;
 
 use crate::partition::host::PartitionRouter;
-use crate::partition::messages::{HighWatermarkMoved, Listen, Look, View};
+use crate::partition::messages::{GetView, HighWatermarkMoved, Listen, View};
 use crate::runtime::disk_threads::DiskThreadsEnded;
 use crate::runtime::gather::gather;
 use milena_storage::{LogReader, ReadError, StorageError};
@@ -17,41 +18,36 @@ use milena_wire::record::{BatchHeader, batches, verify_crc};
 
 use super::shards::Led;
 
-/// Why a shard could not be loaded.
+/// The reason why a shard could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
-    /// The partition is offline, or is not led here.
     #[error("the partition is offline or not led by this broker")]
     Absent,
-    /// Its files cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// Records are lost to it.
     #[error(
-        "a batch at or behind offset {from} is damaged ({why}); what it coordinates is served again once the partition's files are restored"
+        "a batch at or after offset {from} is corrupt ({why}); restore the partition's files to make this coordinator available again"
     )]
     Damaged {
-        /// Where the chunk begins in which it lies.
+        /// The first offset of the chunk that contains the batch.
         from: Offset,
-        /// What is wrong with it.
         why: String,
     },
-    /// The directory's threads are gone.
     #[error(transparent)]
     Threads(#[from] DiskThreadsEnded),
 }
 
-/// What a log is read into.
+/// Builds a shard's state from the batches of its log.
 pub(crate) trait Replay: Send + 'static {
-    /// Takes a batch whose checksum is right, from a chunk that begins at `from`.
+    /// Replays a batch whose CRC is valid. `from` is the first offset of its chunk.
     ///
     /// # Errors
-    /// Why it is damaged all the same.
+    /// Returns the reason if the batch is corrupt nevertheless.
     fn batch(&mut self, header: &BatchHeader, bytes: &[u8], from: Offset) -> Result<(), String>;
 }
 
-/// Has the shard told of what is committed from now on, and gives a view of its partition as soon as that
-/// is open.
+/// Waits for the partition to open, subscribes `listener` to its high watermark, and returns a view
+/// of it.
 pub(crate) async fn view(
     partitions: PartitionRouter,
     led: Led,
@@ -59,7 +55,7 @@ pub(crate) async fn view(
 ) -> Result<View, LoadError> {
     let (mut slots, views) = gather(1);
     let look = slots.pop().map(|slot| {
-        let look = Look {
+        let look = GetView {
             current_epoch: Some(led.epoch),
             any_replica: false,
             slot,
@@ -75,8 +71,8 @@ pub(crate) async fn view(
     }
 }
 
-/// Reads the log up to its end as it is now, which is told too; so many bytes at a time. A log that holds
-/// nothing costs nothing.
+/// Replays the log up to its current end in chunks of `bytes_max`, and returns the state and that
+/// end offset. An empty log needs no disk job.
 pub(crate) async fn read<R: Replay>(
     view: View,
     bytes_max: usize,
@@ -115,7 +111,7 @@ struct Reading<R> {
 impl<R: Replay> Reading<R> {
     fn read_chunk(&mut self, log: &LogReader) -> Result<(), LoadError> {
         let plan = match log.plan(self.next, self.bytes_max, self.end, true) {
-            // What lay before the log's start was deleted meanwhile.
+            // The log start offset advanced during the load.
             Err(ReadError::OffsetOutOfRange {
                 log_start_offset, ..
             }) if log_start_offset > self.next => {
@@ -134,10 +130,11 @@ impl<R: Replay> Reading<R> {
         for batch in batches(&buffer) {
             let (header, bytes) = batch.map_err(|error| self.damaged(&error))?;
             if !verify_crc(bytes) {
-                return Err(self.damaged(&"its checksum is wrong"));
+                return Err(self.damaged(&"CRC mismatch"));
             }
-            let replayed = self.replay.batch(&header, bytes, self.next);
-            replayed.map_err(|why| self.damaged(&why))?;
+            self.replay
+                .batch(&header, bytes, self.next)
+                .map_err(|why| self.damaged(&why))?;
         }
         self.buffer = buffer;
         self.next = match plan.next_offset() {

@@ -1,7 +1,7 @@
-//! The way from a group's id, or a transactional id, to its shard.
+//! Routes requests for a group id or a transactional id to the shard that owns it.
 //!
-//! The hosts keep the table; every arbiter reads it. Invariant: a shard that is not in the table is
-//! not here, and the slot of a question to it is dropped, which tells the asker so.
+//! The hosts update the table and every arbiter reads it. A request for a shard that is not in the
+//! table is dropped. The caller sees the dropped reply slot and returns NOT_COORDINATOR.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 
-/// The partition of an internal topic that holds an id, of so many (`Utils.abs` of Java's
-/// `String.hashCode`, modulo). None when there are no partitions.
+/// Returns the partition of an internal topic that owns `id`: Kafka's `Utils.abs` of Java's
+/// `String.hashCode`, modulo `partitions`. `None` if there are no partitions.
 pub fn partition_of(id: &str, partitions: i32) -> Option<i32> {
     let hash = id.encode_utf16().fold(0i32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))
     });
-    // Kafka's `abs` makes 0 of the one number that has no positive twin.
+    // Kafka's `abs` maps `i32::MIN` to 0.
     hash.checked_abs().unwrap_or(0).checked_rem(partitions)
 }
 
 type Shards<S> = BTreeMap<i32, Addr<S>>;
 
-/// See the module. Clones share the table.
+/// The shards on this broker, by partition. Clones share the table.
 pub struct ShardRouter<S: Actor> {
     shards: Arc<ArcSwap<Shards<S>>>,
 }
@@ -44,26 +44,26 @@ impl<S: Actor> Default for ShardRouter<S> {
 }
 
 impl<S: Actor> ShardRouter<S> {
-    /// Asks the shard of a partition.
-    pub fn ask<M>(&self, partition: i32, question: M)
+    /// Sends a message to the shard of a partition, or drops it if there is no such shard.
+    pub fn ask<M>(&self, partition: i32, message: M)
     where
         M: Message<Result = ()> + Send + 'static,
         S: Handler<M>,
         S::Context: ToEnvelope<S, M>,
     {
         if let Some(shard) = self.shards.load().get(&partition) {
-            shard.do_send(question);
+            shard.do_send(message);
         }
     }
 
-    /// Every shard of this broker.
+    /// Returns all shards on this broker.
     pub fn shards(&self) -> Vec<Addr<S>> {
         self.shards.load().values().cloned().collect()
     }
 
-    /// Puts these shards in the places of others; none where the partition has no shard any more.
+    /// Replaces the shards of the given partitions. `None` removes a shard.
     pub(super) fn change(&self, changes: &BTreeMap<i32, Option<Addr<S>>>) {
-        // Hosts on other arbiters change other entries meanwhile.
+        // Hosts on other arbiters update other entries concurrently.
         self.shards.rcu(|shards| {
             let mut shards = Shards::clone(shards);
             for (partition, shard) in changes {
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_lives_where_kafka_puts_it() {
+    fn partition_matches_kafka() {
         // As `hashCode()` in Java: 0, 103, 98629247, -648006740, and 1772802 for two UTF-16 units.
         assert_eq!(partition_of("", 50), Some(0));
         assert_eq!(partition_of("g", 50), Some(3));

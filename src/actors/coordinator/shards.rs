@@ -1,11 +1,14 @@
-//! The shards of one arbiter: started and ended as the metadata says who leads which partition of an
-//! internal topic.
+//! Starts and stops the shards of one arbiter as partition leadership changes.
 //!
-//! Kept by a host that is told after the partition hosts and before the routing table that `api` reads.
-//! Invariants: a shard lives on the arbiter of its partition, and in one leader epoch: when that ends,
-//! also by this broker's own return, another coordinator may have written, and a new shard loads from
-//! the log. What the metadata says of an earlier run of this broker counts for nothing: this one leads
-//! once it has registered.
+//! The owning host receives metadata changes after the partition hosts, and before the image is
+//! published to `api`.
+//!
+//! Invariants:
+//! - A shard runs on the arbiter of its partition, for one leader epoch. Every new epoch reloads
+//!   from the log, even if this broker leads again, because another coordinator may have written in
+//!   between.
+//! - Leadership assigned to an earlier incarnation of this broker is ignored until this incarnation
+//!   has registered.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,37 +24,36 @@ use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
 use milena_metadata::Image;
 use milena_wire::model::{BrokerId, LeaderEpoch, Uuid};
 
-/// How often a host looks whether all of its shards run.
+/// How often a host checks for shards that have panicked.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a change of the metadata waits for shards to load once their partitions are open.
-const LOADS_WAITED_FOR: Duration = Duration::from_millis(200);
+/// How long a metadata change waits for shards to load once their partitions are open.
+const LOAD_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// The leader epoch of the shard is over.
+/// Stops a shard because its leader epoch has ended.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Resign;
 
-/// A partition that this broker leads, and since which epoch.
+/// A partition that this broker leads, and the leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Led {
     pub(crate) key: PartitionKey,
     pub(crate) epoch: LeaderEpoch,
 }
 
-/// What a shard begins with.
+/// The arguments for starting a shard.
 pub(crate) struct Beginning {
-    /// Its partition, and the epoch in which this broker leads it.
     pub(crate) led: Led,
-    /// The end of the shard of an earlier epoch, before which nothing is loaded.
+    /// Completes when the previous epoch's shard has stopped. Loading must wait for it.
     pub(crate) before: Option<Finished>,
-    /// Dropped when the first load has ended.
+    /// Dropped when the first load attempt has finished.
     pub(crate) first_load: Unfinished,
-    /// Dropped when the shard has ended, and all before it.
+    /// Dropped when this shard and all its predecessors have stopped.
     pub(crate) alive: Unfinished,
 }
 
-/// Waits for the end of the shards before, if there was one. It goes on when this shard has ended: the
-/// next one waits for all of them.
+/// Waits for the shard's predecessors to stop. The wait outlives this shard, because its successor
+/// must wait for all of them.
 pub(crate) fn after(
     before: Option<Finished>,
     alive: &Unfinished,
@@ -65,29 +67,30 @@ pub(crate) fn after(
     });
     async {
         if let Some(waiting) = waiting {
-            // It cannot panic, and nobody stops it.
+            // The task cannot panic and is never aborted.
             let _ = waiting.await;
         }
     }
 }
 
-/// A shard that runs.
+/// A running shard.
 struct Hosted<S: Actor> {
     led: Led,
     actor: Addr<S>,
-    /// When it is gone.
+    /// Completes when the shard has stopped.
     ended: Finished,
 }
 
-/// See the module.
+/// The shards of one internal topic on one arbiter.
 pub(crate) struct Shards<S: Actor> {
     share: Share,
     topic: &'static str,
-    /// This broker, and this run of it.
+    /// This broker's id and incarnation id.
     broker: (BrokerId, Uuid),
     router: ShardRouter<S>,
     running: BTreeMap<i32, Hosted<S>>,
-    /// The ends of shards that had to go, by partition: the next one of it waits for that.
+    /// Completion signals of resigned shards, by partition. The partition's next shard waits for
+    /// it.
     ending: BTreeMap<i32, Finished>,
 }
 
@@ -95,7 +98,7 @@ impl<S> Shards<S>
 where
     S: Actor<Context = Context<S>> + Handler<Resign>,
 {
-    /// None yet, of this topic; `router` will find them.
+    /// Creates an empty set. Shards are registered in `router` when they start.
     pub(crate) fn new(
         share: Share,
         topic: &'static str,
@@ -112,26 +115,31 @@ where
         }
     }
 
-    /// The partitions of the topic that are this host's.
+    /// Returns the topic's partitions that this broker leads and that belong to this arbiter.
     fn led(&self, image: &Image) -> BTreeMap<i32, Led> {
         let (broker, incarnation) = self.broker;
         let me = image.brokers.get(&broker);
         if me.is_none_or(|me| me.incarnation != incarnation) {
             return BTreeMap::new();
         }
-        let partitions = image.topic(self.topic).into_iter().flat_map(|topic| {
-            let led = (0..).zip(&topic.partitions);
-            let led = led.filter(|(_, partition)| partition.leader == broker);
-            led.map(|(index, partition)| {
-                let (key, epoch) = ((topic.id, index), partition.leader_epoch);
-                (index, Led { key, epoch })
+        let Some(topic) = image.topic(self.topic) else {
+            return BTreeMap::new();
+        };
+        (0..)
+            .zip(&topic.partitions)
+            .filter(|(_, partition)| partition.leader == broker)
+            .map(|(index, partition)| {
+                let led = Led {
+                    key: (topic.id, index),
+                    epoch: partition.leader_epoch,
+                };
+                (index, led)
             })
-        });
-        let here = partitions.filter(|(_, led)| self.share.has(&led.key));
-        here.collect()
+            .filter(|(_, led)| self.share.has(&led.key))
+            .collect()
     }
 
-    /// Ends the shards whose leader epoch is over, and starts those of new ones.
+    /// Stops the shards whose leader epoch has ended, and starts shards for new epochs.
     pub(crate) fn settle(
         &mut self,
         image: &Image,
@@ -172,12 +180,12 @@ where
         Started { keys, loaded }
     }
 
-    /// Whether a shard has ended that should run: it panicked. It is begun anew when all are settled.
+    /// Whether a shard has stopped unexpectedly (by a panic). [`Shards::settle`] restarts it.
     pub(crate) fn is_one_lost(&self) -> bool {
         self.running.values().any(|shard| !shard.actor.connected())
     }
 
-    /// Tells every shard.
+    /// Sends a message to every shard.
     pub(crate) fn tell<M>(&self, message: impl Fn() -> M)
     where
         M: Message<Result = ()> + Send + 'static,
@@ -190,15 +198,16 @@ where
     }
 }
 
-/// Shards that were started, and load.
+/// Newly started shards that are still loading.
 pub(crate) struct Started {
     keys: Vec<PartitionKey>,
     loaded: Finished,
 }
 
 impl Started {
-    /// Holds back the end of a change of metadata until they serve, so that who is told of a
-    /// coordinator finds one; but for large ones, which are still loading then and say so.
+    /// Delays the completion of a metadata change until the shards have loaded, so that clients
+    /// find a working coordinator. Large shards are not waited for; they return
+    /// COORDINATOR_LOAD_IN_PROGRESS.
     pub(crate) fn hold_back(self, partitions: &PartitionRouter, change: Unfinished) {
         if self.keys.is_empty() {
             return;
@@ -208,7 +217,7 @@ impl Started {
             for key in self.keys {
                 partitions.opened(key).await;
             }
-            let _ = tokio::time::timeout(LOADS_WAITED_FOR, self.loaded.wait()).await;
+            let _ = tokio::time::timeout(LOAD_WAIT_MAX, self.loaded.wait()).await;
             drop(change);
         });
     }

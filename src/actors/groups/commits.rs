@@ -1,7 +1,7 @@
-//! What all groups have committed, for those who watch them.
+//! Reads the committed offsets of all groups for monitoring.
 //!
-//! Nothing is written or decided here, and nothing waits for a commit: who asks looks again soon. Invariant: an
-//! answer holds no more offsets than there was room for.
+//! The read does not wait for the high watermark, because the caller polls again soon. Invariant:
+//! the replies together contain no more offsets than the caller's budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,34 +16,30 @@ use milena_wire::model::{Offset, Timestamp};
 /// An offset that a group has committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The topic.
     pub topic: Arc<str>,
-    /// The partition.
     pub partition: i32,
-    /// The next record to be read.
+    /// The offset of the next record to consume.
     pub offset: Offset,
-    /// When it was committed.
+    /// The commit time.
     pub at: Timestamp,
 }
 
-/// What one group has committed.
+/// The committed offsets of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupCommits {
-    /// The group's id.
     pub group: Arc<str>,
-    /// By topic and partition, as many as there was room for.
+    /// Sorted by topic and partition, and truncated to the budget.
     pub offsets: Vec<CommittedOffset>,
-    /// How many there are besides.
+    /// The number of offsets that exceeded the budget.
     pub left_out: usize,
 }
 
-/// Ask for what the groups of a shard have committed. One that is loading has none.
+/// Reads the committed offsets of a shard's groups. A shard that is loading returns none.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ReadCommits {
-    /// How many offsets may still be told, by all who are asked together.
+    /// The remaining budget of offsets, shared by all shards and groups.
     pub room: Arc<AtomicUsize>,
-    /// Where the answer goes.
     pub slot: Slot<Vec<GroupCommits>>,
 }
 
@@ -57,12 +53,12 @@ impl Handler<ReadCommits> for GroupShardActor {
             let room = Arc::clone(&room);
             group.do_send(ReadGroupCommits { room, slot });
         }
-        let told = async move { slot.answer(commits.all().await.into_iter().flatten().collect()) };
-        ctx.spawn(told.into_actor(self));
+        let reply = async move { slot.answer(commits.all().await.into_iter().flatten().collect()) };
+        ctx.spawn(reply.into_actor(self));
     }
 }
 
-/// The same of one group.
+/// Reads the committed offsets of one group.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ReadGroupCommits {
@@ -74,24 +70,27 @@ impl Handler<ReadGroupCommits> for GroupActor {
     type Result = ();
 
     fn handle(&mut self, read: ReadGroupCommits, _: &mut Context<Self>) {
-        let (id, committed) = (self.id(), self.committed_offsets());
+        let id = self.id();
+        let committed = self.committed_offsets();
         let count = committed.len();
         let take = |room: usize| Some(room.saturating_sub(count));
         let room = read
             .room
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        let told = room.unwrap_or(0).min(count);
-        let offsets = committed.commits().take(told);
-        let offsets = offsets.map(|(topic, partition, offset, at)| CommittedOffset {
-            topic: Arc::clone(topic),
-            partition,
-            offset,
-            at,
-        });
+        let included = room.unwrap_or(0).min(count);
+        let offsets = committed
+            .commits()
+            .take(included)
+            .map(|(topic, partition, offset, at)| CommittedOffset {
+                topic: Arc::clone(topic),
+                partition,
+                offset,
+                at,
+            });
         read.slot.answer(GroupCommits {
             group: Arc::clone(id),
             offsets: offsets.collect(),
-            left_out: count - told,
+            left_out: count - included,
         });
     }
 }

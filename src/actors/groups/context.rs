@@ -1,5 +1,5 @@
-//! What all shards and groups of an arbiter share: the time, the cluster's metadata, settings, and
-//! the limit on how many groups a broker holds.
+//! The state that all group shards and groups of an arbiter share: clock, metadata image, settings
+//! and the group limit.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ pub(super) use crate::coordinator::places::Place as GroupPlace;
 pub use crate::coordinator::places::Places as GroupQuota;
 use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
-use crate::partition::verifying::Verify;
+use crate::partition::txn_verification::Verify;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
 use milena_coordination::Now;
@@ -23,26 +23,24 @@ use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, Uuid};
 use milena_wire::record::Codec;
 
-/// In which so many warnings about groups are written, and no more.
+/// The rate-limit window for warnings about groups.
 const WARNINGS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Answers the configuration of a group under an image. `broker.rs` makes one.
+/// Resolves the configuration of a group for a metadata image.
 pub type GroupSettingsSource = Arc<dyn Fn(&Image, &str) -> Arc<GroupConfig> + Send + Sync>;
 
-/// How the coordinator writes and reads `__consumer_offsets`, and what it may take.
+/// The configuration of the group coordinator.
 #[derive(Clone)]
 pub struct CoordinatorSettings {
-    /// This broker.
     pub broker: BrokerId,
-    /// This run of it, as it registers.
+    /// The incarnation id with which this broker registers.
     pub incarnation: Uuid,
-    /// The configuration of a group.
     pub groups: GroupSettingsSource,
-    /// The settings of a topic.
+    /// Resolves the configuration of a topic.
     pub topics: SettingsSource,
     /// `offsets.topic.compression.codec`.
     pub codec: Codec,
-    /// `offsets.commit.timeout.ms`: how long what is stored may wait for its commit.
+    /// `offsets.commit.timeout.ms`: how long a reply waits for its records to be committed.
     pub commit_timeout: Duration,
     /// `offsets.load.buffer.size`: bytes read at once when a shard loads.
     pub load_bytes: usize,
@@ -52,20 +50,19 @@ pub struct CoordinatorSettings {
     pub decompressed_bytes_max: usize,
     /// `milena.groups.max`, counted over all arbiters.
     pub quota: GroupQuota,
-    /// Asks the coordinators of transactions, if they are to be asked.
+    /// Verifies transactional offset commits. `None` disables verification.
     pub verifier: Option<Recipient<Verify>>,
-    /// What to do when an actor panics.
     pub on_panic: OnPanic,
-    /// Where records that cannot be read are counted.
+    /// Counts the records that could not be decoded.
     pub metrics: Metrics,
 }
 
-/// See the module. Lives on one arbiter.
+/// Shared by the shards and groups of one arbiter.
 pub(super) struct GroupContext {
     pub(super) clock: Clock,
     pub(super) partitions: PartitionRouter,
     pub(super) settings: CoordinatorSettings,
-    /// Of what members can bring about as often as they like.
+    /// Rate-limits the warnings that clients can trigger at will.
     pub(super) warnings: RateLimitedWarnings,
     image: RefCell<Arc<Image>>,
 }
@@ -85,7 +82,6 @@ impl GroupContext {
         }
     }
 
-    /// The metadata changed.
     pub(super) fn set_image(&self, image: Arc<Image>) {
         self.image.replace(image);
     }
@@ -105,7 +101,7 @@ impl GroupContext {
         }
     }
 
-    /// The configuration of a group as it is now.
+    /// Returns the current configuration of a group.
     pub(super) fn group_config(&self, group: &str) -> Arc<GroupConfig> {
         (self.settings.groups)(&self.image.borrow(), group)
     }

@@ -1,8 +1,11 @@
-//! The actor of one group: `coordination::group` with a mailbox, a log and one timer.
+//! The actor that drives one [`Group`] state machine.
 //!
-//! Its shard hands it questions and takes the records of its steps. Invariant: the machine is given
-//! nothing while the leader's log takes the records of a step, so that it never plans on a state the
-//! log might refuse; and a reply leaves only when everything appended before it is committed.
+//! Its shard forwards requests to it and appends the records of its steps.
+//!
+//! Invariants:
+//! - The state machine gets no input while an append is in flight, so it never plans on a state
+//!   that the log may reject.
+//! - A reply is sent only after all records appended before it are committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -28,45 +31,45 @@ use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset};
 
 /// Replies that wait for a commit.
 struct Held {
-    /// They may be given when records are committed up to here.
+    /// The offset that the high watermark must reach.
     until: Offset,
-    /// When who waits is told that it did not work.
+    /// When the replies fail with COORDINATOR_NOT_AVAILABLE instead.
     deadline: Moment,
     replies: Vec<(Slot<Reply>, Reply)>,
 }
 
-/// What a group's actor is made of.
+/// The arguments for starting a group actor.
 pub(super) struct GroupParts {
     pub(super) id: Arc<str>,
-    /// The machine: new, or with its log replayed.
+    /// A new state machine, or one replayed from the log.
     pub(super) group: Group,
     pub(super) context: Rc<GroupContext>,
     pub(super) shard: Recipient<FromGroup>,
-    /// Which load of the shard made it.
+    /// The shard's load generation when it started this actor.
     pub(super) load: u32,
-    /// Up to where the log was read.
+    /// The log end offset at the time of loading.
     pub(super) appended: Offset,
     pub(super) committed: Offset,
     pub(super) place: GroupPlace,
 }
 
-/// See the module.
+/// Runs one group and holds its pending replies.
 pub(super) struct GroupActor {
     id: Arc<str>,
     group: Group,
     context: Rc<GroupContext>,
     shard: Recipient<FromGroup>,
     load: u32,
-    /// In order, because they are sent away together when the group ends.
+    /// Ordered, so that the slots are dropped in a deterministic order when the actor stops.
     callers: BTreeMap<Ticket, Slot<Reply>>,
-    /// How many questions it was asked; the next one's ticket.
+    /// The number of requests handled, which is also the next ticket.
     handled: u64,
-    /// The end of what it appended, or loaded.
+    /// The offset after the last appended or loaded record.
     appended: Offset,
     committed: Offset,
     /// Oldest first.
     held: VecDeque<Held>,
-    /// The one real timer of this actor and the moment it fires.
+    /// The actor's single timer, and when it fires.
     timer: Option<(Moment, SpawnHandle)>,
     _place: GroupPlace,
     _watch: PanicWatch,
@@ -100,21 +103,22 @@ impl GroupActor {
         self.group.committed_offsets()
     }
 
-    /// Carries out one step: append, replay, and hold the replies for the commit.
+    /// Executes a step: appends and replays its records, and holds its replies until they are
+    /// committed.
     ///
-    /// The mailbox rests while the leader's log takes the records. It does not rest for the commit.
-    fn carry_out(&mut self, step: Step, ctx: &mut Context<Self>) {
+    /// The mailbox is suspended during the append, but not while waiting for the commit.
+    fn apply_step(&mut self, step: Step, ctx: &mut Context<Self>) {
         let Step {
             records,
             transaction,
             replies,
         } = step;
         if records.is_empty() {
-            self.give(replies);
-            return self.settle(ctx);
+            self.send_replies(replies);
+            return self.after_step(ctx);
         }
         let (done, stored) = oneshot::channel();
-        self.say(Word::Append(AppendRecords {
+        self.notify_shard(Word::Append(AppendRecords {
             records,
             transaction,
             group: ctx.address().recipient(),
@@ -122,32 +126,34 @@ impl GroupActor {
         }));
         let stored = stored.into_actor(self);
         ctx.wait(stored.map(move |outcome, actor, ctx| match outcome {
-            Ok(Ok(stored)) => actor.store(&stored, transaction, replies, ctx),
-            // Dropping the callers answers them all: this broker no longer coordinates the group.
+            Ok(Ok(stored)) => actor.handle_appended(&stored, transaction, replies, ctx),
+            // This broker is no longer the coordinator. Stopping drops all reply slots.
             Ok(Err(NotStored::NotLeader)) | Err(_) => ctx.stop(),
-            Ok(Err(why)) => actor.refuse(why, replies, ctx),
+            Ok(Err(why)) => actor.handle_append_failure(why, replies, ctx),
         }));
     }
 
     fn explain(&self) -> Result<Explanation, GroupError> {
         let mut explanation = self.group.explain(self.context.now())?;
         if self.committed < self.appended {
-            let image = self.context.image();
-            let partitions = image.topic(CONSUMER_OFFSETS);
-            let count = partitions.map_or(0, |topic| topic.partitions.len());
-            let partition = partition_of(&self.id, i32::try_from(count).unwrap_or(i32::MAX));
-            let partition = partition.unwrap_or_default();
+            let count = self
+                .context
+                .image()
+                .topic(CONSUMER_OFFSETS)
+                .map_or(0, |topic| topic.partitions.len());
+            let partition = partition_of(&self.id, i32::try_from(count).unwrap_or(i32::MAX))
+                .unwrap_or_default();
             explanation.wait_for_replicas_of(&format!("{CONSUMER_OFFSETS}-{partition}"));
         }
         Ok(explanation)
     }
 
-    fn say(&self, word: Word) {
+    fn notify_shard(&self, word: Word) {
         let load = self.load;
         self.shard.do_send(FromGroup { load, word });
     }
 
-    fn store(
+    fn handle_appended(
         &mut self,
         stored: &Stored,
         transaction: Option<TransactionalProducer>,
@@ -163,12 +169,17 @@ impl GroupActor {
         }
         self.appended = stored.end;
         self.commit(stored.high_watermark);
-        self.give(replies);
-        self.settle(ctx);
+        self.send_replies(replies);
+        self.after_step(ctx);
     }
 
-    /// The log did not take a step: nothing of it has happened.
-    fn refuse(&mut self, why: NotStored, replies: Vec<(Ticket, Reply)>, ctx: &mut Context<Self>) {
+    /// Handles a failed append: fails the step's replies and rolls back its soft state.
+    fn handle_append_failure(
+        &mut self,
+        why: NotStored,
+        replies: Vec<(Ticket, Reply)>,
+        ctx: &mut Context<Self>,
+    ) {
         let error = match why {
             NotStored::TooLarge(bytes) => {
                 self.context.warnings.warn(format_args!(
@@ -188,18 +199,18 @@ impl GroupActor {
             NotStored::Failed | NotStored::NotLeader => GroupError::CoordinatorNotAvailable,
         };
         let failed = |(ticket, _)| (ticket, Reply::Failed(error.clone()));
-        self.give(replies.into_iter().map(failed).collect());
-        // Records of this step would meet the same log again, and again.
+        self.send_replies(replies.into_iter().map(failed).collect());
+        // Records of the rollback step are dropped, because their append would fail in a loop.
         let step = self.group.handle_append_failed(self.context.now());
-        self.give(step.replies);
-        self.settle(ctx);
+        self.send_replies(step.replies);
+        self.after_step(ctx);
     }
 
-    /// Gives replies, now or when what was appended before them is committed.
-    fn give(&mut self, replies: Vec<(Ticket, Reply)>) {
-        let slots = replies.into_iter();
-        let slots =
-            slots.filter_map(|(ticket, reply)| Some((self.callers.remove(&ticket)?, reply)));
+    /// Sends replies, or holds them until all records appended so far are committed.
+    fn send_replies(&mut self, replies: Vec<(Ticket, Reply)>) {
+        let slots = replies
+            .into_iter()
+            .filter_map(|(ticket, reply)| Some((self.callers.remove(&ticket)?, reply)));
         if self.committed >= self.appended {
             return slots.for_each(|(slot, reply)| slot.answer(reply));
         }
@@ -215,7 +226,7 @@ impl GroupActor {
         }
     }
 
-    /// Records are committed up to here: who waited for that is answered.
+    /// Advances the high watermark and sends the replies that waited for it.
     fn commit(&mut self, high_watermark: Offset) {
         self.committed = self.committed.max(high_watermark);
         for (slot, reply) in self.release(|held| held.until <= high_watermark) {
@@ -223,38 +234,42 @@ impl GroupActor {
         }
     }
 
-    /// Nobody waits longer than `offsets.commit.timeout.ms`. What was asked for may still happen.
-    fn give_up_waiting(&mut self, now: Moment) {
+    /// Fails the replies that have waited for `offsets.commit.timeout.ms`. Their records may still
+    /// be committed later.
+    fn expire_held_replies(&mut self, now: Moment) {
         for (slot, _) in self.release(|held| held.deadline <= now) {
             slot.answer(Reply::Failed(GroupError::CoordinatorNotAvailable));
         }
     }
 
-    /// Takes what was held first, as long as it is to be released.
+    /// Removes and returns the oldest held replies for as long as `is_due` is true.
     fn release(&mut self, is_due: impl Fn(&Held) -> bool) -> Vec<(Slot<Reply>, Reply)> {
         let due = self.held.iter().take_while(|held| is_due(held)).count();
-        let due = self.held.drain(..due);
-        due.flat_map(|held| held.replies).collect()
+        self.held
+            .drain(..due)
+            .flat_map(|held| held.replies)
+            .collect()
     }
 
-    /// After a step: the timer, and word to the shard if nothing is left.
-    fn settle(&mut self, ctx: &mut Context<Self>) {
-        self.rearm(ctx);
-        // Its tombstones may yet be cut off, and the shard would tell at once that there is no such group.
+    /// Runs after every step: reschedules the timer, and notifies the shard if the group is gone.
+    fn after_step(&mut self, ctx: &mut Context<Self>) {
+        self.reschedule_timer(ctx);
+        // Uncommitted tombstones may be truncated, so the shard must not report the group as
+        // missing yet.
         let is_committed = self.committed >= self.appended;
         if self.callers.is_empty() && self.held.is_empty() && is_committed && self.group.is_gone() {
-            self.say(Word::Gone {
+            self.notify_shard(Word::Gone {
                 group: Arc::clone(&self.id),
                 handled: self.handled,
             });
         }
     }
 
-    /// Sees to it that the timer fires no later than the next deadline.
+    /// Ensures that the timer fires no later than the next deadline.
     ///
-    /// A deadline that moved back leaves the timer as it is: it fires, finds nothing due, and is
-    /// armed anew. So a heartbeat, which only ever postpones, costs no timer.
-    fn rearm(&mut self, ctx: &mut Context<Self>) {
+    /// A postponed deadline leaves the timer unchanged: it fires early, finds nothing due and is
+    /// rescheduled. A heartbeat only postpones deadlines, so it never touches the timer.
+    fn reschedule_timer(&mut self, ctx: &mut Context<Self>) {
         let held = self.held.front().map(|held| held.deadline);
         let Some(at) = self.group.next_timeout().into_iter().chain(held).min() else {
             return;
@@ -273,13 +288,13 @@ impl GroupActor {
     fn on_timer(&mut self, ctx: &mut Context<Self>) {
         self.timer = None;
         let now = self.context.now();
-        self.give_up_waiting(now.moment);
+        self.expire_held_replies(now.moment);
         let due = self.group.next_timeout();
         if due.is_none_or(|due| due > now.moment) {
-            return self.settle(ctx);
+            return self.after_step(ctx);
         }
         let step = self.group.handle_timeout(now, &self.context.topics());
-        self.carry_out(step, ctx);
+        self.apply_step(step, ctx);
     }
 }
 
@@ -292,7 +307,7 @@ impl Actor for GroupActor {
         let now = self.context.now();
         self.group.find_deleted_topics(now, &self.context.topics());
         let step = self.group.handle_loaded(now);
-        self.carry_out(step, ctx);
+        self.apply_step(step, ctx);
     }
 }
 
@@ -301,26 +316,27 @@ impl Handler<Handle> for GroupActor {
 
     fn handle(&mut self, Handle { request, slot }: Handle, ctx: &mut Context<Self>) {
         if request == Request::Explain {
-            // Also while nothing can be committed, for that may be what is asked about.
+            // Reply without waiting for a commit, because a stuck commit may be the thing to
+            // explain.
             slot.answer(Reply::Explain(self.explain()));
-            return self.settle(ctx);
+            return self.after_step(ctx);
         }
         let ticket = Ticket(self.handled);
         self.handled += 1;
         let topics = self.context.topics();
         let now = self.context.now();
         let mut step = self.group.handle(now, request, ticket, &topics);
-        // The usual case, a heartbeat answered at once, never enters the map.
+        // Fast path: a request that is answered immediately, such as a heartbeat, skips the map.
         if step.records.is_empty()
             && step.replies.len() == 1
             && self.committed >= self.appended
             && let Some((_, reply)) = step.replies.pop_if(|(answered, _)| *answered == ticket)
         {
             slot.answer(reply);
-            return self.settle(ctx);
+            return self.after_step(ctx);
         }
         self.callers.insert(ticket, slot);
-        self.carry_out(step, ctx);
+        self.apply_step(step, ctx);
     }
 }
 
@@ -329,20 +345,20 @@ impl Handler<Committed> for GroupActor {
 
     fn handle(&mut self, Committed(high_watermark): Committed, ctx: &mut Context<Self>) {
         self.commit(high_watermark);
-        self.settle(ctx);
+        self.after_step(ctx);
     }
 }
 
 impl Handler<TransactionEnded> for GroupActor {
     type Result = ();
 
-    /// The shard tells of a later commit of the marker, as of that of records.
+    /// If the marker is not committed yet, the shard sends [`Committed`] later.
     fn handle(&mut self, ended: TransactionEnded, ctx: &mut Context<Self>) {
         self.group
             .end_transaction(ended.producer, ended.at, ended.committed);
         self.appended = self.appended.max(ended.at + 1);
         self.commit(ended.high_watermark);
-        self.settle(ctx);
+        self.after_step(ctx);
     }
 }
 
@@ -350,9 +366,10 @@ impl Handler<TopicsChanged> for GroupActor {
     type Result = ();
 
     fn handle(&mut self, TopicsChanged(deleted): TopicsChanged, ctx: &mut Context<Self>) {
-        let (now, topics) = (self.context.now(), self.context.topics());
+        let now = self.context.now();
+        let topics = self.context.topics();
         let step = self.group.handle_topics_changed(now, &topics, &deleted);
-        self.carry_out(step, ctx);
+        self.apply_step(step, ctx);
     }
 }
 
@@ -361,7 +378,7 @@ impl Handler<Expire> for GroupActor {
 
     fn handle(&mut self, _: Expire, ctx: &mut Context<Self>) {
         let step = self.group.handle_expiry(self.context.now());
-        self.carry_out(step, ctx);
+        self.apply_step(step, ctx);
     }
 }
 
@@ -370,7 +387,7 @@ impl Handler<Configure> for GroupActor {
 
     fn handle(&mut self, Configure(config): Configure, ctx: &mut Context<Self>) {
         self.group.set_config(config);
-        self.settle(ctx);
+        self.after_step(ctx);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The shards of one arbiter, and what they are told of the metadata.
+//! The host actor that manages the group shards of one arbiter.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::runtime::clock::Clock;
 use milena_metadata::{Delta, Image, ResourceKind};
 use milena_wire::model::CONSUMER_OFFSETS;
 
-/// See the module.
+/// Applies metadata changes to the group shards of one arbiter, and restarts shards that panic.
 pub struct GroupHost {
     context: Rc<GroupContext>,
     shards: Shards<GroupShardActor>,
 }
 
 impl GroupHost {
-    /// A host with no shard yet, whose shards `router` will find.
+    /// Creates a host without shards. Its shards are registered in `router`.
     pub fn new(
         share: Share,
         clock: Clock,
@@ -39,7 +39,7 @@ impl GroupHost {
     }
 }
 
-/// The names of deleted topics, when groups must hear of a change of topics at all.
+/// Returns the notification for groups if topics were created, expanded or deleted.
 fn topics_changed(delta: &Delta) -> Option<TopicsChanged> {
     let grew = delta.partitions_changed.iter().any(|p| p.before.is_none());
     let changed = grew || !delta.topics_created.is_empty() || !delta.topics_deleted.is_empty();
@@ -47,16 +47,16 @@ fn topics_changed(delta: &Delta) -> Option<TopicsChanged> {
     changed.then(|| TopicsChanged(deleted.map(|topic| Arc::clone(&topic.name)).collect()))
 }
 
-/// The groups whose configurations changed, when a shard must hear of a change at all.
+/// Returns the groups whose own configuration changed, or `None` if no change affects the shards.
 fn configs_changed(delta: &Delta) -> Option<Arc<[Arc<str>]>> {
     let concerns = |kind: ResourceKind, name: &str| match kind {
         ResourceKind::Group | ResourceKind::Broker => true,
         ResourceKind::Topic => name == CONSUMER_OFFSETS,
         ResourceKind::ClientMetrics => false,
     };
-    let changed = delta.configs_changed.iter();
-    let mut changed = changed
-        .clone()
+    let mut changed = delta
+        .configs_changed
+        .iter()
         .filter(|r| concerns(r.kind, &r.name))
         .peekable();
     changed.peek()?;
@@ -101,8 +101,11 @@ impl Handler<MetadataChanged> for GroupHost {
             self.shards.tell(|| changed.clone());
         }
         if let Some(groups) = configs_changed(&changed.delta) {
-            let mut resources = changed.delta.configs_changed.iter();
-            let broker = resources.any(|resource| resource.kind == ResourceKind::Broker);
+            let broker = changed
+                .delta
+                .configs_changed
+                .iter()
+                .any(|resource| resource.kind == ResourceKind::Broker);
             self.shards.tell(|| ConfigsChanged {
                 groups: Arc::clone(&groups),
                 broker,

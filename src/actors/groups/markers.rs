@@ -1,7 +1,8 @@
-//! The ends of transactions that committed offsets to groups of a shard.
+//! Writes the transaction markers that commit or abort transactional offset commits.
 //!
-//! The partition hands its markers to the shard, which writes them in order with what its groups write,
-//! and tells the groups. Invariant: a marker is answered when it is committed, in its leader epoch.
+//! The partition forwards its markers to the shard, which appends them in order with the groups'
+//! records and notifies the affected groups. Invariant: a marker is acknowledged only once it is
+//! committed in the shard's leader epoch.
 
 use std::collections::VecDeque;
 
@@ -9,24 +10,24 @@ use actix::prelude::*;
 
 use super::messages::{AppendRecords, TransactionEnded};
 use super::shard::GroupShardActor;
-use crate::partition::host::questions::Question;
+use crate::partition::host::requests::PartitionRequest;
 use crate::partition::messages::{
-    AppendAnswer, AppendReply, WriteError, WriteHandedMarker, WriteMarker,
+    AppendInfo, AppendReply, WriteError, WriteForwardedMarker, WriteMarker,
 };
 use crate::runtime::gather::{Slot, gather};
 use milena_replication::WriteOutcome;
 use milena_wire::model::{Moment, Offset};
 
-/// A marker that is in the log.
+/// An appended marker that waits for the high watermark.
 struct Uncommitted {
-    /// The offset behind it.
+    /// The offset after the marker.
     end: Offset,
     deadline: Moment,
     slot: Slot<AppendReply>,
-    answer: AppendAnswer,
+    answer: AppendInfo,
 }
 
-/// Markers that are in the log and not committed, oldest first.
+/// Appended markers that are not committed yet, oldest first.
 #[derive(Default)]
 pub(super) struct UncommittedMarkers {
     waiting: VecDeque<Uncommitted>,
@@ -34,14 +35,14 @@ pub(super) struct UncommittedMarkers {
 }
 
 impl UncommittedMarkers {
-    /// Records are committed up to here.
+    /// Acknowledges the markers below the high watermark.
     pub(super) fn commit(&mut self, high_watermark: Offset) {
         for marker in self.take_while(|marker| marker.end <= high_watermark) {
             marker.slot.answer(Ok(marker.answer));
         }
     }
 
-    /// The leader epoch is over: nobody knows what becomes of them.
+    /// Fails all markers because the leader epoch has ended and their outcome is unknown.
     pub(super) fn leave(&mut self) {
         for marker in self.waiting.drain(..) {
             let outcome = WriteError::Ended(WriteOutcome::LeaderChanged);
@@ -53,8 +54,11 @@ impl UncommittedMarkers {
         &mut self,
         is_due: impl Fn(&Uncommitted) -> bool,
     ) -> impl Iterator<Item = Uncommitted> {
-        let due = self.waiting.iter().take_while(|marker| is_due(marker));
-        let due = due.count();
+        let due = self
+            .waiting
+            .iter()
+            .take_while(|marker| is_due(marker))
+            .count();
         self.waiting.drain(..due)
     }
 
@@ -80,7 +84,7 @@ impl Handler<WriteMarker> for GroupShardActor {
 }
 
 impl GroupShardActor {
-    /// Remembers whom to tell of the end of a transaction.
+    /// Records which group must be notified when the step's transaction ends.
     pub(super) fn note_transaction(&mut self, step: &AppendRecords) {
         if let (Some(producer), Some(record)) = (step.transaction, step.records.first()) {
             let groups = self.transactions.entry(producer.id).or_default();
@@ -91,7 +95,7 @@ impl GroupShardActor {
     pub(super) fn append_marker(&mut self, write: WriteMarker, ctx: &mut Context<Self>) {
         let (slots, written) = gather(1);
         let handed = slots.into_iter().map(|slot| {
-            let handed = WriteHandedMarker {
+            let handed = WriteForwardedMarker {
                 marker: write.marker,
                 current_epoch: self.epoch,
                 deadline: write.deadline,
@@ -106,20 +110,15 @@ impl GroupShardActor {
             match replies.pop().flatten() {
                 Some(Ok(stored)) => shard.end_transaction(write, stored, ctx),
                 Some(Err(error)) => write.slot.answer(Err(error)),
-                // Dropped as well: the partition is offline.
+                // The partition is offline. Drop the caller's slot too.
                 None => {}
             }
             shard.go_on(ctx);
         }));
     }
 
-    /// A marker is in the log: tells the groups, and its coordinator when it is committed.
-    fn end_transaction(
-        &mut self,
-        write: WriteMarker,
-        answer: AppendAnswer,
-        ctx: &mut Context<Self>,
-    ) {
+    /// Applies an appended marker to the groups, and acknowledges it once it is committed.
+    fn end_transaction(&mut self, write: WriteMarker, answer: AppendInfo, ctx: &mut Context<Self>) {
         let ended = TransactionEnded {
             producer: write.marker.producer_id,
             at: answer.base_offset,

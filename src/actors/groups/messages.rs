@@ -1,4 +1,4 @@
-//! What is said between the handlers, the shards and the groups.
+//! The messages between request handlers, group shards and group actors.
 
 use std::sync::Arc;
 
@@ -11,28 +11,23 @@ use milena_coordination::messages::{GroupError, Reply, Request, Summary, Transac
 use milena_wire::model::{Offset, ProducerId};
 use milena_wire::protocol::consumer_offsets::Record;
 
-/// Ask a group something. A slot that is dropped tells the asker that this broker does not
-/// coordinate the group.
+/// A request for one group. A dropped reply slot means that this broker is not its coordinator.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AskGroup {
-    /// The group's id.
     pub group: Arc<str>,
-    /// The question.
     pub request: Request,
-    /// Where the answer goes.
     pub slot: Slot<Reply>,
 }
 
-/// List the groups of a shard.
+/// Lists the groups of a shard.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ListGroups {
-    /// Where the answer goes.
     pub slot: Slot<Result<Vec<Summary>, GroupError>>,
 }
 
-/// A question that has come to its group.
+/// A request that the shard forwards to the group's actor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Handle {
@@ -40,17 +35,17 @@ pub(super) struct Handle {
     pub(super) slot: Slot<Reply>,
 }
 
-/// Records are committed up to here: the first offset that is not.
+/// The high watermark has advanced to this offset.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Committed(pub(super) Offset);
 
-/// Topics were created, grew, or were deleted: the names of the latter.
+/// Topics were created, expanded or deleted. Carries the names of the deleted ones.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub(super) struct TopicsChanged(pub(super) Arc<[Arc<str>]>);
 
-/// Look through the committed offsets for expired ones.
+/// Triggers the check for expired offsets.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Expire;
@@ -60,79 +55,77 @@ pub(super) struct Expire;
 #[rtype(result = "()")]
 pub(super) struct Configure(pub(super) Arc<GroupConfig>);
 
-/// This broker does not coordinate the group any more, or the group is gone.
+/// Stops a group actor, because the group is gone or this broker no longer coordinates it.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Retire;
 
-/// What a group says to its shard.
+/// A message from a group actor to its shard.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct FromGroup {
-    /// Which load of the shard made the group: one of an earlier load is not listened to.
+    /// The shard's load generation when the group was started. Messages from earlier loads are
+    /// ignored.
     pub(super) load: u32,
     pub(super) word: Word,
 }
 
-/// See [`FromGroup`].
+/// The payload of [`FromGroup`].
 pub(super) enum Word {
-    /// The records of one step are to be appended, all or none.
+    /// Append the records of one step atomically.
     Append(AppendRecords),
-    /// Nothing is left of the group after as many questions as this.
+    /// The group has no state left.
     Gone {
-        /// The group's id.
         group: Arc<str>,
-        /// How many questions it has handled.
+        /// The number of requests it has handled, so that the shard can detect one in transit.
         handled: u64,
     },
 }
 
-/// See [`Word::Append`].
+/// The records of one step.
 pub(super) struct AppendRecords {
     pub(super) records: Vec<Record>,
-    /// The producer in whose transaction they are.
+    /// The producer whose transaction the records belong to.
     pub(super) transaction: Option<TransactionalProducer>,
-    /// Who is told when they are committed.
+    /// Notified when the records are committed.
     pub(super) group: Recipient<Committed>,
     pub(super) done: oneshot::Sender<Result<Stored, NotStored>>,
 }
 
-/// The leader's log has the records of a step.
+/// The records of a step were appended to the leader's log.
 #[derive(Debug)]
 pub(super) struct Stored {
     /// The records, for replay.
     pub(super) records: Vec<Record>,
     /// The offset after the last of them.
     pub(super) end: Offset,
-    /// Up to where records are committed already.
     pub(super) high_watermark: Offset,
 }
 
-/// Why the records of a step are not in the log. None of them is.
+/// The reason why none of a step's records were appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NotStored {
-    /// They do not fit in one batch: the bytes they take.
+    /// They need a batch of this many bytes, which exceeds the limit.
     TooLarge(usize),
-    /// A name is longer than the format can say.
+    /// A string is too long for the record format.
     NameTooLong,
-    /// The log did not take them.
+    /// The append failed.
     Failed,
-    /// This broker does not lead the partition any more.
+    /// This broker no longer leads the partition.
     NotLeader,
     /// The producer was fenced by a newer one.
     Fenced,
-    /// Its transaction has ended.
+    /// The producer's transaction has already ended.
     TransactionEnded,
 }
 
-/// A producer's transaction ended with a marker in the log of the group.
+/// A marker for a producer with pending offsets in this group was appended.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct TransactionEnded {
     pub(super) producer: ProducerId,
-    /// Where the marker is.
+    /// The offset of the marker.
     pub(super) at: Offset,
     pub(super) committed: bool,
-    /// Up to where records are committed already.
     pub(super) high_watermark: Offset,
 }

@@ -1,10 +1,11 @@
-//! The actors of consumer groups: a host per arbiter, a shard per led partition of
-//! `__consumer_offsets`, an actor per group.
+//! The group coordinator: one host per arbiter, one shard per partition of `__consumer_offsets`
+//! that this broker leads, and one actor per group.
 //!
-//! [`router`] is how `api` reaches them: group id → partition → [`shard`] → [`group`]. The shard and
-//! its groups live on the arbiter of their partition. Invariant: a group answers only what its log
-//! holds committed, and whoever can no longer be answered is dropped, which tells him that this
-//! broker does not coordinate his group.
+//! `api` maps a group id to a partition and uses the [`router`] to reach its [`shard`], which
+//! forwards to the [`group`]. A shard and its groups run on the arbiter of their partition.
+//!
+//! Invariant: replies reflect only committed records. A request that can no longer be served is
+//! dropped, which the handler reports as NOT_COORDINATOR.
 
 mod appends;
 pub mod commits;

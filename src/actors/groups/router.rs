@@ -1,9 +1,9 @@
-//! The way from a group's id to its shard, for `api`.
+//! Routes requests from `api` to group shards.
 
 use super::shard::GroupShardActor;
 use crate::coordinator::router::ShardRouter;
 
 pub use crate::coordinator::router::partition_of;
 
-/// Finds the shards of groups.
+/// The group shards on this broker, by partition.
 pub type GroupRouter = ShardRouter<GroupShardActor>;

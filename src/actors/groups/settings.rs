@@ -1,4 +1,4 @@
-//! What groups obey: the keys of the broker's file, and above them what is set on a group.
+//! Resolves the configuration of a group from the broker configuration and the group's overrides.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use milena_coordination::config::GroupConfig;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind};
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS};
 
-/// Resolves a group's configuration: what is set on it above the broker's file. Groups on which
-/// nothing is set share one.
+/// Returns a resolver for group configurations. Groups without overrides share one instance.
 pub fn group_settings(
     tables: ConfigTables,
     broker: BrokerId,
     topics: SettingsSource,
 ) -> GroupSettingsSource {
-    // With the image version and the file values it was resolved under: asked for with every group.
+    // The shared instance is needed for every group, so cache it by image version and static
+    // configuration.
     let shared = ArcSwap::from_pointee((
         u64::MAX,
-        Arc::new(of_all_groups(&tables)),
+        Arc::new(default_group_config(&tables)),
         tables.static_broker.load(),
     ));
     Arc::new(move |image: &Image, group: &str| {
@@ -55,8 +55,8 @@ pub fn group_settings(
     })
 }
 
-/// What all groups obey that have nothing set on them.
-fn of_all_groups(tables: &ConfigTables) -> GroupConfig {
+/// Returns the configuration of groups without overrides.
+fn default_group_config(tables: &ConfigTables) -> GroupConfig {
     let file = EffectiveConfig::of_file(tables);
     let assignors = file.list("group.consumer.assignors");
     let retention_minutes: u64 = file.read("offsets.retention.minutes");
@@ -73,7 +73,7 @@ fn of_all_groups(tables: &ConfigTables) -> GroupConfig {
         consumer_migration_policy: file.read("group.consumer.migration.policy"),
         offset_metadata_bytes_max: file.read("offset.metadata.max.bytes"),
         offsets_retention: Duration::from_secs(retention_minutes.saturating_mul(60)),
-        // No key sets the others.
+        // The remaining fields have no key here.
         ..GroupConfig::default()
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_line_in_the_file_groups_obey_the_defaults_of_the_tables() {
+    fn empty_static_configuration_yields_the_defaults() {
         let tables = ConfigTables {
             broker: Arc::new(milena_wire::keys::broker_table()),
             ..ConfigTables::default()
@@ -133,6 +133,6 @@ mod tests {
             consumer_members_max: members_max,
             ..GroupConfig::default()
         };
-        assert_eq!(of_all_groups(&tables), expected);
+        assert_eq!(default_group_config(&tables), expected);
     }
 }

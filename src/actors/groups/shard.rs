@@ -1,10 +1,13 @@
-//! The actor of one led partition of `__consumer_offsets`: loads its groups, hands them questions,
-//! and puts their records into the log.
+//! The actor for one partition of `__consumer_offsets`. It loads the partition's groups, forwards
+//! requests to them, and appends their records.
 //!
-//! A [`host`](super::host) starts it when this broker leads the partition and ends it with the leader
-//! epoch. Invariants: a group is either in the map, or nothing of it is in the log; a question
-//! that comes before everything is loaded is told so; nothing is decided, and nothing appended, in
-//! another epoch than the one in which the log was read.
+//! The [`host`](super::host) starts it when this broker becomes the leader and stops it when the
+//! leader epoch ends.
+//!
+//! Invariants:
+//! - Every group with state in the log is in the map.
+//! - Requests fail with COORDINATOR_LOAD_IN_PROGRESS until the log is loaded.
+//! - Decisions and appends happen only in the leader epoch in which the log was read.
 
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
@@ -24,7 +27,8 @@ use super::messages::{
 };
 use crate::coordinator::shards::{Led, Resign};
 use crate::partition::messages::{
-    Append, AppendReply, HandMarkersTo, HighWatermarkMoved, Listen, Look, PartitionKey, WriteError,
+    Append, AppendReply, ForwardMarkersTo, GetView, HighWatermarkMoved, Listen, PartitionKey,
+    WriteError,
 };
 use crate::runtime::gather::{Slot, gather};
 use crate::runtime::panic_watch::PanicWatch;
@@ -33,7 +37,7 @@ use milena_coordination::Ticket;
 use milena_coordination::group::Group;
 use milena_coordination::messages::{GroupError, Reply, Request, Summary};
 use milena_replication::Acks;
-use milena_replication::gate::TransactionGate;
+use milena_replication::txn_verification::TxnVerification;
 use milena_storage::AppendError;
 use milena_storage::producer_state::SequenceError;
 use milena_wire::model::{CONSUMER_OFFSETS, LeaderEpoch, Offset, shown};
@@ -43,9 +47,9 @@ use milena_wire::record::ValidBatch;
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// The same of one whose log is damaged, which it reads up to there each time.
 const LOOK_AGAIN_AT_DAMAGE: Duration = Duration::from_secs(60);
-/// The longest id a group may have: what the keys of its records can say.
+/// The longest group id that a record key can encode.
 const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
-/// How long a list waits for a group whose log is slow.
+/// How long ListGroups waits for a group that is blocked on an append.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum State {
@@ -71,13 +75,13 @@ pub(super) struct ShardParts {
     pub(super) alive: Unfinished,
 }
 
-/// A group, and how many questions it was handed.
+/// A group's actor, and the number of requests forwarded to it.
 struct HostedGroup {
     actor: Addr<GroupActor>,
     forwarded: u64,
 }
 
-/// See the module.
+/// The coordinator for the groups of one partition.
 pub struct GroupShardActor {
     pub(super) key: PartitionKey,
     pub(super) epoch: LeaderEpoch,
@@ -86,29 +90,27 @@ pub struct GroupShardActor {
     state: State,
     groups: HashMap<Arc<str>, HostedGroup>,
     pub(super) appends: Appends,
-    /// The groups in which transactions that are open may hold offsets.
+    /// The groups that may have pending offsets, by producer.
     pub(super) transactions: OpenTransactions,
-    /// Commits whose transactions are not known to have this partition.
-    pub(super) gate: TransactionGate<AskGroup>,
-    /// Coordinators of transactions that wait for the commit of their markers.
+    /// Transactional offset commits that wait for verification.
+    pub(super) gate: TxnVerification<AskGroup>,
     pub(super) markers: UncommittedMarkers,
     pub(super) high_watermark: Offset,
-    /// Up to where the log was read when it was loaded.
+    /// The log end offset at the time of loading.
     loaded_end: Offset,
-    /// To be loaded anew as soon as nothing is on its way into the log.
+    /// Reload as soon as the append in flight has finished.
     reload_wanted: bool,
-    /// How often it was loaded.
+    /// The load generation, incremented by every reload.
     loads: u32,
     /// Dropped when the first load has ended.
     first_load: Option<Unfinished>,
-    /// Groups that wait for a commit, by offset.
+    /// Groups to notify when the high watermark reaches an offset, ordered by offset.
     pub(super) waiting: VecDeque<(Offset, Recipient<Committed>)>,
     alive: Unfinished,
     _watch: PanicWatch,
 }
 
 impl GroupShardActor {
-    /// The shard of a partition that this broker leads.
     pub(super) fn new(parts: ShardParts) -> GroupShardActor {
         let (context, Led { key, epoch }) = (parts.context, parts.led);
         let settings = &context.settings;
@@ -121,7 +123,7 @@ impl GroupShardActor {
             groups: HashMap::new(),
             appends: Appends::new(settings.codec, bytes_max(&context)),
             transactions: OpenTransactions::new(),
-            gate: TransactionGate::default(),
+            gate: TxnVerification::default(),
             markers: UncommittedMarkers::default(),
             high_watermark: Offset::ZERO,
             loaded_end: Offset::ZERO,
@@ -138,7 +140,7 @@ impl GroupShardActor {
     fn load(&mut self, ctx: &mut Context<Self>) {
         let (mut slots, views) = gather(1);
         let looks = slots.pop().map(|slot| {
-            let look = Look {
+            let look = GetView {
                 current_epoch: Some(self.epoch),
                 any_replica: false,
                 slot,
@@ -147,7 +149,7 @@ impl GroupShardActor {
         });
         let listener = ctx.address().recipient();
         let listen = vec![(self.key, Listen { listener })];
-        let markers = vec![(self.key, HandMarkersTo(ctx.address().recipient()))];
+        let markers = vec![(self.key, ForwardMarkersTo(ctx.address().recipient()))];
         let (partitions, key) = (self.context.partitions.clone(), self.key);
         let (settings, image) = (self.context.settings.clone(), self.context.image());
         let before = self.before.take().map(|before| {
@@ -189,7 +191,7 @@ impl GroupShardActor {
     fn serve(&mut self, loaded: Loaded, high_watermark: Offset, ctx: &mut Context<Self>) {
         if loaded.records > 0 {
             log::info!(
-                "{CONSUMER_OFFSETS}-{}: {} groups loaded from {} records",
+                "{CONSUMER_OFFSETS}-{}: loaded {} groups from {} records",
                 self.key.1,
                 loaded.groups.len(),
                 loaded.records
@@ -202,7 +204,7 @@ impl GroupShardActor {
         self.transactions = loaded.transactions;
         for (id, group) in in_order(loaded.groups.into_iter()) {
             let place = self.context.settings.quota.place_loaded();
-            self.move_in(id, group, place, ctx);
+            self.start_group(id, group, place, ctx);
         }
     }
 
@@ -228,7 +230,7 @@ impl GroupShardActor {
         ctx.run_later(wait, GroupShardActor::load);
     }
 
-    fn move_in(&mut self, id: Arc<str>, group: Group, place: GroupPlace, ctx: &Context<Self>) {
+    fn start_group(&mut self, id: Arc<str>, group: Group, place: GroupPlace, ctx: &Context<Self>) {
         let actor = GroupActor::new(GroupParts {
             id: Arc::clone(&id),
             group,
@@ -248,7 +250,7 @@ impl GroupShardActor {
         self.groups.insert(id, HostedGroup { actor, forwarded });
     }
 
-    /// Hands a question to its group, which is made if the question may make one.
+    /// Forwards a request to its group, creating the group if the request type allows that.
     pub(super) fn ask(&mut self, question: AskGroup, ctx: &mut Context<Self>) {
         let AskGroup {
             group: id,
@@ -264,13 +266,13 @@ impl GroupShardActor {
                 return slot.answer(Reply::Failed(GroupError::InvalidGroupId));
             }
             if !may_create(&request) {
-                return slot.answer(self.answer_of_nobody(id, request));
+                return slot.answer(self.reply_for_missing_group(id, request));
             }
             let Some(place) = self.context.settings.quota.place() else {
                 return slot.answer(Reply::Failed(GroupError::TooManyGroups));
             };
             let group = Group::new(Arc::clone(&id), self.context.group_config(&id));
-            self.move_in(Arc::clone(&id), group, place, ctx);
+            self.start_group(Arc::clone(&id), group, place, ctx);
         }
         if let Some(hosted) = self.groups.get_mut(&id) {
             hosted.forwarded += 1;
@@ -278,17 +280,17 @@ impl GroupShardActor {
         }
     }
 
-    /// A group's actor panicked, and what it held with it. The log has all that counts: everybody
-    /// is sent away, and comes back to groups that are right again.
+    /// Reloads all groups from the log after a group actor panicked. Pending requests are dropped,
+    /// and their clients retry.
     fn reload(&mut self, id: &str, ctx: &mut Context<Self>) {
         log::error!(
-            "{CONSUMER_OFFSETS}-{}: the groups are loaded anew, because the actor of {} is gone",
+            "{CONSUMER_OFFSETS}-{}: reloading all groups because the actor of group {} stopped unexpectedly",
             self.key.1,
             shown(id)
         );
         self.state = State::Loading;
         self.loads = self.loads.wrapping_add(1);
-        self.tell_all(&Retire);
+        self.broadcast(&Retire);
         self.groups.clear();
         self.waiting.clear();
         self.appends.forget_waiting();
@@ -298,15 +300,16 @@ impl GroupShardActor {
         }
     }
 
-    /// What a group that is not there answers.
-    fn answer_of_nobody(&self, id: Arc<str>, request: Request) -> Reply {
+    /// Returns the reply for a group that does not exist.
+    fn reply_for_missing_group(&self, id: Arc<str>, request: Request) -> Reply {
         let config = self.context.group_config(&id);
         let mut group = Group::new(id, config);
-        let (now, topics) = (self.context.now(), self.context.topics());
+        let now = self.context.now();
+        let topics = self.context.topics();
         let mut step = group.handle(now, request, Ticket(0), &topics);
         match step.replies.pop() {
             Some((_, reply)) if step.records.is_empty() => reply,
-            // Only questions that make groups are answered otherwise.
+            // Only requests that create a group can get here.
             _ => Reply::Failed(GroupError::CoordinatorNotAvailable),
         }
     }
@@ -342,7 +345,7 @@ impl GroupShardActor {
         }));
     }
 
-    /// What was under way is in the log, or is not.
+    /// Continues after the append in flight has finished, successfully or not.
     pub(super) fn go_on(&mut self, ctx: &mut Context<Self>) {
         if matches!(self.state, State::Resigned) {
             return ctx.stop();
@@ -378,22 +381,23 @@ impl GroupShardActor {
         }
     }
 
-    /// The actor of a group, if it is here.
     pub(super) fn group(&self, id: &str) -> Option<&Addr<GroupActor>> {
         self.groups.get(id).map(|hosted| &hosted.actor)
     }
 
-    /// The actors of all groups.
+    /// Returns the actors of all groups, ordered by group id.
     pub(super) fn group_actors(&self) -> Vec<Addr<GroupActor>> {
-        let groups = in_order(self.groups.iter());
-        groups.map(|(_, hosted)| hosted.actor.clone()).collect()
+        in_order(self.groups.iter())
+            .map(|(_, hosted)| hosted.actor.clone())
+            .collect()
     }
 
     pub(super) fn is_serving(&self) -> bool {
         matches!(self.state, State::Serving)
     }
 
-    /// Forgets a group of which nothing is left, unless it was asked again meanwhile.
+    /// Removes a group that has no state left, unless another request was forwarded to it
+    /// meanwhile.
     fn forget(&mut self, id: &Arc<str>, handled: u64) {
         let idle = |hosted: &HostedGroup| hosted.forwarded == handled;
         if self.groups.get(id).is_some_and(idle)
@@ -403,7 +407,7 @@ impl GroupShardActor {
         }
     }
 
-    fn tell_all<M>(&self, message: &M)
+    fn broadcast<M>(&self, message: &M)
     where
         M: Message<Result = ()> + Clone + Send + 'static,
         GroupActor: Handler<M>,
@@ -425,28 +429,30 @@ impl GroupShardActor {
         let work = async move {
             let replies = tokio::time::timeout(LIST_TIMEOUT, replies.all()).await;
             let Ok(replies) = replies else {
-                // A list that leaves out groups which are there would be believed.
+                // Fail, because the client could not recognize an incomplete list.
                 return slot.answer(Err(GroupError::CoordinatorNotAvailable));
             };
-            let replies = replies.into_iter().flatten();
-            let summaries = replies.filter_map(|reply| match reply {
-                Reply::Summarize(summary) => summary,
-                _ => None,
-            });
+            let summaries = replies
+                .into_iter()
+                .flatten()
+                .filter_map(|reply| match reply {
+                    Reply::Summarize(summary) => summary,
+                    _ => None,
+                });
             slot.answer(Ok(summaries.collect()));
         };
         ctx.spawn(work.into_actor(self));
     }
 }
 
-/// Groups by id, so that whoever is told or asked is so in the same order in every run.
+/// Sorts groups by id, so that messages are sent in a deterministic order.
 fn in_order<K: Ord, V>(groups: impl Iterator<Item = (K, V)>) -> impl Iterator<Item = (K, V)> {
     let mut groups: Vec<_> = groups.collect();
     groups.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     groups.into_iter()
 }
 
-/// Whether a question to a group that is not there may make it.
+/// Whether the request creates its group if that does not exist.
 fn may_create(request: &Request) -> bool {
     match request {
         Request::Join(_) | Request::ConsumerHeartbeat(_) | Request::CommitOffsets(_) => true,
@@ -475,7 +481,7 @@ impl Actor for GroupShardActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.load(ctx);
         ctx.run_interval(self.context.settings.expiry_interval, |shard, _| {
-            shard.tell_all(&Expire);
+            shard.broadcast(&Expire);
         });
     }
 }
@@ -486,7 +492,7 @@ impl Handler<AskGroup> for GroupShardActor {
     fn handle(&mut self, question: AskGroup, ctx: &mut Context<Self>) {
         let refusal = match self.state {
             State::Serving => return self.verify(question, ctx),
-            // Dropped: this broker may not coordinate the group any more.
+            // Drop the reply slot: this broker may no longer be the coordinator.
             State::Resigned => return,
             State::Loading => GroupError::LoadInProgress,
             State::Unavailable => GroupError::CoordinatorNotAvailable,
@@ -534,8 +540,11 @@ impl Handler<HighWatermarkMoved> for GroupShardActor {
     fn handle(&mut self, moved: HighWatermarkMoved, _: &mut Context<Self>) {
         self.high_watermark = self.high_watermark.max(moved.0);
         let committed = self.high_watermark;
-        let due = self.waiting.iter().take_while(|(end, _)| *end <= committed);
-        let due = due.count();
+        let due = self
+            .waiting
+            .iter()
+            .take_while(|(end, _)| *end <= committed)
+            .count();
         for (_, group) in self.waiting.drain(..due) {
             group.do_send(Committed(committed));
         }
@@ -547,11 +556,11 @@ impl Handler<TopicsChanged> for GroupShardActor {
     type Result = ();
 
     fn handle(&mut self, changed: TopicsChanged, _: &mut Context<Self>) {
-        self.tell_all(&changed);
+        self.broadcast(&changed);
     }
 }
 
-/// Configurations changed: of these groups, and perhaps of the offsets topic.
+/// The configuration of these groups changed, and possibly that of the offsets topic.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ConfigsChanged {
@@ -581,11 +590,11 @@ impl Handler<Resign> for GroupShardActor {
     fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
         self.state = State::Resigned;
         self.first_load = None;
-        self.tell_all(&Retire);
+        self.broadcast(&Retire);
         self.groups.clear();
         self.waiting.clear();
         self.markers.leave();
-        // Dropped: this broker may not coordinate their groups any more.
+        // Drop the reply slots: this broker may no longer be the coordinator.
         self.gate.clear();
         self.appends.forget_waiting();
         if !self.appends.is_under_way() {
@@ -594,7 +603,7 @@ impl Handler<Resign> for GroupShardActor {
     }
 }
 
-/// A group's actor is lost, as by a panic.
+/// Stops a group's actor behind the shard's back, as a panic would.
 #[cfg(test)]
 #[derive(Message)]
 #[rtype(result = "()")]

@@ -1,4 +1,4 @@
-//! Shards and groups behind a host, in stopped time, on a disk in memory.
+//! Tests of group shards and group actors, with paused time and an in-memory disk.
 
 mod compacting;
 mod epochs;

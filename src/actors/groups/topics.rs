@@ -1,4 +1,4 @@
-//! The cluster's topics as groups see them: the published image behind the trait of `coordination`.
+//! Implements [`Topics`] for the metadata image.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use milena_coordination::topics::{TopicFacts, Topics};
 use milena_metadata::{Image, PartitionImage, TopicImage};
 use milena_wire::model::TopicId;
 
-/// See the module.
+/// The topics of one metadata image.
 #[derive(Debug, Clone)]
 pub struct ImageTopics(pub Arc<Image>);
 
@@ -26,11 +26,14 @@ impl ImageTopics {
         }
     }
 
-    /// The racks of a partition's replicas, each once, sorted.
+    /// Returns the distinct racks of a partition's replicas, sorted.
     fn racks(&self, partition: &PartitionImage) -> Vec<Arc<str>> {
-        let brokers = partition.replicas.iter();
-        let racks = brokers.filter_map(|id| self.0.brokers.get(id)?.rack.as_deref());
-        let mut racks: Vec<Arc<str>> = racks.map(Arc::from).collect();
+        let mut racks: Vec<Arc<str>> = partition
+            .replicas
+            .iter()
+            .filter_map(|id| self.0.brokers.get(id)?.rack.as_deref())
+            .map(Arc::from)
+            .collect();
         racks.sort_unstable();
         racks.dedup();
         racks

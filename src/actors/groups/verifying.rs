@@ -1,7 +1,8 @@
-//! Commits of offsets in transactions wait here until their coordinator knows that the partition of the
-//! group is part of them, as batches wait in their partitions.
+//! Holds transactional offset commits until the transaction coordinator confirms that the group's
+//! partition is part of the transaction (KIP-890).
 //!
-//! The partition's only writer is this shard, so it keeps the gate itself.
+//! Ordinary partitions do the same for batches. The shard is the only writer of its partition, so
+//! it runs the verification itself.
 
 use std::sync::Arc;
 
@@ -10,11 +11,11 @@ use actix::prelude::*;
 use super::messages::{AppendRecords, AskGroup, NotStored};
 use super::shard::GroupShardActor;
 use crate::partition::messages::Marker;
-use crate::partition::verifying::{Transaction, Verify};
+use crate::partition::txn_verification::{Transaction, Verify};
 use crate::runtime::gather::Slot;
 use milena_coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
 use milena_coordination::transaction::messages::TransactionError;
-use milena_replication::gate::Entry;
+use milena_replication::txn_verification::Admission;
 use milena_wire::model::{CONSUMER_OFFSETS, ProducerEpoch, ProducerId, TopicPartition};
 
 /// The first version of TxnOffsetCommit that adds the group to the transaction (KIP-890).
@@ -29,7 +30,7 @@ pub(super) struct Verified {
     answer: Result<(), TransactionError>,
 }
 
-/// The transaction that a question commits in, if its coordinator is to be asked.
+/// Returns the transaction of a request that needs verification.
 fn transaction_of(request: &Request) -> Option<(TransactionalProducer, Transaction)> {
     let Request::CommitOffsets(commit) = request else {
         return None;
@@ -40,7 +41,7 @@ fn transaction_of(request: &Request) -> Option<(TransactionalProducer, Transacti
 }
 
 impl GroupShardActor {
-    /// Hands a question on, now or when the transaction it commits in has this partition.
+    /// Forwards a request to its group, after verifying its transaction if it has one.
     pub(super) fn verify(&mut self, question: AskGroup, ctx: &mut Context<Self>) {
         let asked = transaction_of(&question.request);
         let Some((verifier, (producer, transaction))) =
@@ -50,9 +51,9 @@ impl GroupShardActor {
         };
         let key = (producer.id, producer.epoch);
         match self.gate.enter(key, question) {
-            Entry::Open(question) => self.ask(question, ctx),
-            Entry::Waits => {}
-            Entry::Ask(question) => {
+            Admission::Admitted(question) => self.ask(question, ctx),
+            Admission::Queued => {}
+            Admission::Verify(question) => {
                 let shard = ctx.address();
                 verifier.do_send(Verify {
                     transaction: Arc::new(transaction),
@@ -75,7 +76,8 @@ impl GroupShardActor {
         }
     }
 
-    /// A marker goes into the log before every later commit. Waiting commits are verified again.
+    /// Called when a marker is queued, which precedes all later commits in the log. Waiting commits
+    /// are verified again.
     pub(super) fn close_gate(&mut self, marker: &Marker, ctx: &mut Context<Self>) {
         let (producer, epoch) = (marker.producer_id, marker.producer_epoch);
         for late in self.gate.handle_marker(producer, epoch, marker.is_raised()) {
@@ -83,7 +85,8 @@ impl GroupShardActor {
         }
     }
 
-    /// Refuses the records of a transaction whose marker is in front of them; nothing is left then.
+    /// Rejects a step whose transaction's marker is already queued ahead of it. Returns the step
+    /// otherwise.
     pub(super) fn admit(&self, step: AppendRecords) -> Option<AppendRecords> {
         let is_open = step.transaction.is_none_or(|producer| {
             self.context.settings.verifier.is_none()
@@ -92,7 +95,7 @@ impl GroupShardActor {
         if is_open {
             return Some(step);
         }
-        // A group whose actor is gone has dropped its callers.
+        // If the group's actor has stopped, it has already dropped its callers.
         let _ = step.done.send(Err(NotStored::TransactionEnded));
         None
     }
@@ -107,10 +110,12 @@ impl Handler<Verified> for GroupShardActor {
             question,
             answer,
         } = verified;
-        let waited = self.gate.handle_answer(producer, question, answer.is_ok());
+        let waited = self
+            .gate
+            .handle_response(producer, question, answer.is_ok());
         for waited in waited {
             match answer {
-                // Once more from the beginning: the shard may have been loaded anew.
+                // Start over, because the shard may have been reloaded.
                 Ok(()) => ctx.notify(waited),
                 Err(error) => refuse(waited, error),
             }

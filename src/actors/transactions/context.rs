@@ -1,5 +1,5 @@
-//! What all shards of an arbiter share: the time, the cluster's metadata, settings, and who writes
-//! markers.
+//! The state that all transaction shards of an arbiter share: clock, metadata image, settings and
+//! marker writer.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -14,14 +14,13 @@ use crate::runtime::panic_watch::OnPanic;
 use milena_metadata::Image;
 use milena_wire::model::{BrokerId, TRANSACTION_STATE, Uuid};
 
-/// How the coordinator writes and reads `__transaction_state`, and what it may take.
+/// The configuration of the transaction coordinator.
 #[derive(Clone)]
 pub struct TransactionSettings {
-    /// This broker.
     pub broker: BrokerId,
-    /// This run of it, as it registers.
+    /// The incarnation id with which this broker registers.
     pub incarnation: Uuid,
-    /// The settings of a topic.
+    /// Resolves the configuration of a topic.
     pub topics: SettingsSource,
     /// `transaction.state.log.load.buffer.size`: bytes read at once when a shard loads.
     pub load_bytes: usize,
@@ -31,24 +30,23 @@ pub struct TransactionSettings {
     pub expiry_interval: Duration,
     /// `transactional.id.expiration.ms`.
     pub expiration: Duration,
-    /// `request.timeout.ms`: how long who asked waits for a commit.
+    /// `request.timeout.ms`: how long a reply waits for its record to be committed.
     pub commit_timeout: Duration,
     /// `milena.decompressed.bytes.max`.
     pub decompressed_bytes_max: usize,
     /// `milena.transactional.ids.max`, counted over all arbiters.
     pub places: Places,
-    /// What to do when an actor panics.
     pub on_panic: OnPanic,
 }
 
-/// See the module. Lives on one arbiter.
+/// Shared by the shards of one arbiter.
 pub(super) struct TransactionContext {
     pub(super) clock: Clock,
     pub(super) partitions: PartitionRouter,
     pub(super) settings: TransactionSettings,
     pub(super) markers: Markers,
     image: RefCell<Arc<Image>>,
-    /// `max.message.bytes` and `min.insync.replicas` of the topic, once somebody asks.
+    /// Caches the topic's `max.message.bytes` and `min.insync.replicas` for the current image.
     limits: Cell<Option<(usize, usize)>>,
 }
 
@@ -64,7 +62,6 @@ impl TransactionContext {
         }
     }
 
-    /// The metadata changed.
     pub(super) fn set_image(&self, image: Arc<Image>) {
         self.markers.set_image(&image);
         self.limits.set(None);
@@ -91,12 +88,13 @@ impl TransactionContext {
         self.limits().0
     }
 
-    /// Whether what is stored now can be committed: enough replicas of the partition are in sync.
+    /// Whether the partition's ISR is large enough for an append to be committed.
     pub(super) fn has_enough_replicas(&self, partition: i32) -> bool {
-        let image = self.image.borrow();
-        let topic = image.topic(TRANSACTION_STATE);
-        let known = topic.and_then(|topic| topic.partition(partition));
         let required = self.limits().1;
-        known.is_some_and(|known| known.isr.len() >= required.min(known.replicas.len()))
+        self.image
+            .borrow()
+            .topic(TRANSACTION_STATE)
+            .and_then(|topic| topic.partition(partition))
+            .is_some_and(|known| known.isr.len() >= required.min(known.replicas.len()))
     }
 }

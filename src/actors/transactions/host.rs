@@ -1,4 +1,4 @@
-//! The shards of one arbiter, and what they are told of the metadata.
+//! The host actor that manages the transaction shards of one arbiter.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,14 +15,15 @@ use crate::quorum::metadata::MetadataChanged;
 use milena_metadata::Image;
 use milena_wire::model::TRANSACTION_STATE;
 
-/// See the module.
+/// Applies metadata changes to the transaction shards of one arbiter, and restarts shards that
+/// panic.
 pub struct TransactionHost {
     context: Rc<TransactionContext>,
     shards: Shards<TransactionShardActor>,
 }
 
 impl TransactionHost {
-    /// A host with no shard yet, whose shards `router` will find.
+    /// Creates a host without shards. Its shards are registered in `router`.
     pub fn new(
         share: Share,
         settings: TransactionSettings,
@@ -35,9 +36,6 @@ impl TransactionHost {
             shards: Shards::new(share, TRANSACTION_STATE, broker, router),
         }
     }
-}
-
-impl TransactionHost {
     fn settle(&mut self, image: &Image) -> Started {
         self.shards.settle(image, |beginning| {
             TransactionShardActor::new(beginning, Rc::clone(&self.context)).start()

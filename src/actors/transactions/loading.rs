@@ -1,4 +1,4 @@
-//! Loading a shard: the last record of each transactional id.
+//! Loads a transaction shard by replaying the last record of each transactional id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use milena_wire::record::{BatchHeader, Scratch, records};
 
 use super::context::TransactionSettings;
 
-/// What a log came to.
+/// The replayed state of a shard.
 pub(super) struct Loaded {
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
-    /// Up to where it was read.
+    /// The log end offset at the time of loading.
     pub(super) end: Offset,
 }
 
@@ -40,7 +40,8 @@ struct Loading {
 }
 
 impl Replay for Loading {
-    /// A record that cannot be read ends the load, as damage does: it may be the end of a transaction.
+    /// An undecodable record fails the load like a corrupt batch, because it may be the end of a
+    /// transaction.
     fn batch(&mut self, header: &BatchHeader, bytes: &[u8], from: Offset) -> Result<(), String> {
         if header.is_control() {
             return Ok(());
@@ -58,7 +59,9 @@ impl Replay for Loading {
                     let transaction = self.transactions.entry(record.id).or_default();
                     transaction.replay(record.value);
                 }
-                None => log::warn!("passed over a record of {TRANSACTION_STATE} behind {from}"),
+                None => log::warn!(
+                    "{TRANSACTION_STATE}: skipped a record of unknown type at or after offset {from}"
+                ),
             }
         }
         scratch.trim();

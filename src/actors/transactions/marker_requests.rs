@@ -1,5 +1,5 @@
-//! Markers for partitions that another broker leads: WriteTxnMarkers, one request at a time, with all that
-//! came meanwhile.
+//! Sends WriteTxnMarkers to the leaders of remote partitions. Each leader has one request in
+//! flight; markers that arrive meanwhile are batched into the next.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use milena_wire::protocol::messages::write_txn_markers_request::{
 };
 use milena_wire::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-/// How many transactions one request tells of, and about how many partitions.
+/// The limits of one request. The partition limit is approximate.
 const MARKERS_MAX: usize = 1_000;
 const PARTITIONS_MAX: usize = 50_000;
 
-/// Where a broker listens for others.
+/// A broker's inter-broker endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LeaderAddress {
     host: String,
@@ -43,11 +43,11 @@ impl LeaderAddress {
 struct Entry {
     marker: Marker,
     partitions: Vec<Partition>,
-    /// Told which of them are not known to be written.
+    /// Receives the partitions whose marker was not acknowledged.
     left: oneshot::Sender<Vec<Partition>>,
 }
 
-/// Another broker that leads partitions. Its connection ends when this is dropped.
+/// The connection to another broker, closed on drop.
 pub(super) struct Leader {
     address: LeaderAddress,
     entries: mpsc::UnboundedSender<Entry>,
@@ -55,7 +55,7 @@ pub(super) struct Leader {
 
 impl Leader {
     pub(super) fn start(parts: &MarkerParts, broker: BrokerId, address: LeaderAddress) -> Leader {
-        let (entries, to_come) = mpsc::unbounded_channel();
+        let (entries, queue) = mpsc::unbounded_channel();
         let options = ConnectorOptions {
             client_id: format!("transactions-{}", parts.broker),
             request_timeout: parts.timeout,
@@ -70,7 +70,7 @@ impl Leader {
             options,
             random,
         );
-        actix_rt::spawn(speak(connector, to_come));
+        actix_rt::spawn(send_requests(connector, queue));
         Leader { address, entries }
     }
 
@@ -78,14 +78,14 @@ impl Leader {
         self.address == *address
     }
 
-    /// Has markers written; gives those that are not known to be.
+    /// Queues markers. The receiver yields the partitions whose marker was not acknowledged.
     pub(super) fn write(
         &self,
         marker: Marker,
         partitions: Vec<Partition>,
     ) -> oneshot::Receiver<Vec<Partition>> {
         let (left, answer) = oneshot::channel();
-        // Dropped with the channel if nobody speaks any more, which tells the asker.
+        // If the sender task has stopped, the entry is dropped and the receiver fails.
         let _ = self.entries.send(Entry {
             marker,
             partitions,
@@ -95,13 +95,13 @@ impl Leader {
     }
 }
 
-async fn speak(connector: Connector, mut to_come: mpsc::UnboundedReceiver<Entry>) {
-    while let Some(first) = to_come.recv().await {
+async fn send_requests(connector: Connector, mut queue: mpsc::UnboundedReceiver<Entry>) {
+    while let Some(first) = queue.recv().await {
         let mut partitions = first.partitions.len();
         let mut entries = vec![first];
         while entries.len() < MARKERS_MAX
             && partitions < PARTITIONS_MAX
-            && let Ok(next) = to_come.try_recv()
+            && let Ok(next) = queue.try_recv()
         {
             partitions += next.partitions.len();
             entries.push(next);
@@ -112,7 +112,7 @@ async fn speak(connector: Connector, mut to_come: mpsc::UnboundedReceiver<Entry>
         let settled = match &answer {
             Ok(response) => settled(response),
             Err(error) => {
-                log::debug!("markers were not written: {error}");
+                log::debug!("WriteTxnMarkers request failed: {error}");
                 HashSet::new()
             }
         };
@@ -120,7 +120,7 @@ async fn speak(connector: Connector, mut to_come: mpsc::UnboundedReceiver<Entry>
             let id = entry.marker.producer_id;
             let is_left = |(topic, index): &Partition| !settled.contains(&(id, &**topic, *index));
             entry.partitions.retain(is_left);
-            // A task that has ended with its shard does not listen.
+            // The caller may have stopped with its shard.
             let _ = entry.left.send(entry.partitions);
         }
     }
@@ -148,7 +148,8 @@ fn marker(entry: &Entry) -> WritableTxnMarker {
     })
 }
 
-/// The partitions that need their marker no more: they have it, or have seen a newer producer.
+/// Returns the partitions that no longer need their marker: they have it, or have seen a newer
+/// producer epoch.
 fn settled(response: &WriteTxnMarkersResponse) -> HashSet<(ProducerId, &str, i32)> {
     let is_settled = |code| {
         matches!(
@@ -156,14 +157,18 @@ fn settled(response: &WriteTxnMarkersResponse) -> HashSet<(ProducerId, &str, i32
             Some(ErrorCode::None | ErrorCode::InvalidProducerEpoch)
         )
     };
-    let markers = response.markers.iter();
-    let partitions = markers.flat_map(|marker| {
-        marker.topics.iter().flat_map(move |topic| {
-            let partitions = topic.partitions.iter();
-            let settled = partitions.filter(move |partition| is_settled(partition.error_code));
+    response
+        .markers
+        .iter()
+        .flat_map(|marker| {
             let id = ProducerId(marker.producer_id);
-            settled.map(move |partition| (id, &*topic.name, partition.partition_index))
+            marker.topics.iter().flat_map(move |topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .filter(move |partition| is_settled(partition.error_code))
+                    .map(move |partition| (id, &*topic.name, partition.partition_index))
+            })
         })
-    });
-    partitions.collect()
+        .collect()
 }

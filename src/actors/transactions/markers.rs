@@ -1,11 +1,12 @@
-//! Telling the partitions of a transaction how it ended: a marker in each (Kafka's
+//! Writes the commit or abort markers of a transaction to its partitions (Kafka's
 //! `TransactionMarkerChannelManager`).
 //!
-//! A shard hands over a [`Job`] when the end is committed, and is told when every partition has its
-//! marker. Those that this broker leads are written at once, the others through their leaders
-//! ([`marker_requests`](super::marker_requests)). Invariant: what is not known to be written is written
-//! again, until the shard is gone; then the next coordinator does it. A partition that was deleted needs
-//! none.
+//! A shard submits a [`Job`] once the prepare record is committed, and is notified when every
+//! partition has its marker. Local partitions are written directly, and remote ones through their
+//! leaders ([`marker_requests`](super::marker_requests)). Deleted partitions need no marker.
+//!
+//! Invariant: an unacknowledged marker is retried until the shard stops, and then by the next
+//! coordinator.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,33 +32,29 @@ use milena_storage::producer_state::SequenceError;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, ClusterId, LeaderEpoch, shown};
 
-/// The pause before markers are written again that were not; each time twice as long.
-const PAUSE: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The initial retry backoff. It doubles up to [`RETRY_BACKOFF_MAX`].
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A partition: topic and index.
+/// A topic name and a partition index.
 pub(super) type Partition = (Arc<str>, i32);
 
-/// What markers are written with.
+/// The dependencies of the marker writer.
 #[derive(Clone)]
 pub struct MarkerParts {
-    /// This broker.
     pub broker: BrokerId,
     /// The cluster that other brokers must belong to.
     pub cluster_id: ClusterId,
-    /// The way to its partitions.
     pub partitions: PartitionRouter,
-    /// The time.
     pub clock: Clock,
-    /// Over which other leaders are reached.
     pub network: Arc<dyn Network>,
-    /// For the pauses between attempts to connect.
+    /// Jitter for the reconnect backoff.
     pub random: Random,
-    /// The listener through which brokers reach each other.
+    /// The name of the inter-broker listener.
     pub listener: Arc<str>,
-    /// `request.timeout.ms`: how long a partition may take.
+    /// `request.timeout.ms`: the timeout for writing a marker.
     pub timeout: Duration,
-    /// About markers that cannot be written.
+    /// Rate-limits the warnings about retried markers.
     pub warnings: Arc<RateLimitedWarnings>,
 }
 
@@ -84,10 +81,10 @@ impl Job {
             // 0 or 2.
             transaction_version: i8::try_from(ending.version.level()).unwrap_or(0),
         };
-        let left = ending.partitions.iter().flat_map(|(topic, indexes)| {
-            let indexes = indexes.iter();
-            indexes.map(|index| (Arc::clone(topic), *index))
-        });
+        let left = ending
+            .partitions
+            .iter()
+            .flat_map(|(topic, indexes)| indexes.iter().map(|index| (Arc::clone(topic), *index)));
         Job {
             id: Arc::clone(id),
             marker,
@@ -97,21 +94,21 @@ impl Job {
     }
 }
 
-/// See the module. Lives on one arbiter.
+/// The marker writer of one arbiter.
 #[derive(Clone)]
-pub(super) struct Markers(Rc<Shared>);
+pub(super) struct Markers(Rc<Inner>);
 
-struct Shared {
+struct Inner {
     parts: MarkerParts,
     image: RefCell<Arc<Image>>,
     leaders: RefCell<BTreeMap<BrokerId, Leader>>,
-    /// What was not written at the last attempt, by transactional id.
+    /// The partitions that failed in the last attempt, by transactional id.
     missing: RefCell<BTreeMap<Arc<str>, Vec<Partition>>>,
 }
 
 impl Markers {
     pub(super) fn new(parts: MarkerParts) -> Markers {
-        Markers(Rc::new(Shared {
+        Markers(Rc::new(Inner {
             parts,
             image: RefCell::default(),
             leaders: RefCell::default(),
@@ -119,110 +116,117 @@ impl Markers {
         }))
     }
 
-    /// The metadata changed.
+    /// Updates the metadata and closes the connections to unregistered brokers.
     pub(super) fn set_image(&self, image: &Arc<Image>) {
         self.0.image.replace(Arc::clone(image));
         let mut leaders = self.0.leaders.borrow_mut();
         leaders.retain(|broker, _| image.brokers.contains_key(broker));
     }
 
-    /// Writes markers until all are there, or the shard is gone.
+    /// Spawns a task that retries the job until all markers are written or its shard stops.
     pub(super) fn write(&self, mut job: Job) {
         probe::reach(Point::TransactionDecided);
         let markers = self.clone();
         actix_rt::spawn(async move {
             probe::stall(Point::TransactionDecided).await;
-            let mut pause = PAUSE;
+            let mut backoff = RETRY_BACKOFF;
             loop {
                 let left = std::mem::take(&mut job.left);
                 job.left = markers.write_once(job.marker, left).await;
-                markers.note_missing(&job);
+                markers.record_missing(&job);
                 if job.left.is_empty() {
                     return job.shard.do_send(MarkersWritten(job.id));
                 }
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(backoff).await;
                 if !job.shard.connected() {
                     job.left.clear();
-                    return markers.note_missing(&job);
+                    return markers.record_missing(&job);
                 }
                 markers.warn(&job);
-                pause = (pause * 2).min(PAUSE_MAX);
+                backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
             }
         });
     }
 
-    fn note_missing(&self, job: &Job) {
+    fn record_missing(&self, job: &Job) {
         let mut missing = self.0.missing.borrow_mut();
-        match job.left.is_empty() {
-            true => missing.remove(&job.id),
-            false => missing.insert(Arc::clone(&job.id), job.left.clone()),
-        };
+        if job.left.is_empty() {
+            missing.remove(&job.id);
+        } else {
+            missing.insert(Arc::clone(&job.id), job.left.clone());
+        }
     }
 
-    /// The partitions that do not know yet how the transaction of an id ended, after an attempt.
+    /// Returns the partitions whose marker for `id` failed in the last attempt.
     pub(super) fn missing(&self, id: &str) -> Vec<MissingMarker> {
-        let (missing, image) = (self.0.missing.borrow(), self.0.image.borrow());
-        let missing = missing.get(id).into_iter().flatten();
-        let missing = missing.map(|(topic, index)| {
-            let known = image.topic(topic).and_then(|known| known.partition(*index));
-            MissingMarker {
-                topic: Arc::clone(topic),
-                partition: *index,
-                leader: known.map_or(BrokerId::NONE, |known| known.leader),
-            }
-        });
-        missing.collect()
+        let image = self.0.image.borrow();
+        let missing = self.0.missing.borrow();
+        missing
+            .get(id)
+            .into_iter()
+            .flatten()
+            .map(|(topic, index)| {
+                let known = image.topic(topic).and_then(|known| known.partition(*index));
+                MissingMarker {
+                    topic: Arc::clone(topic),
+                    partition: *index,
+                    leader: known.map_or(BrokerId::NONE, |known| known.leader),
+                }
+            })
+            .collect()
     }
 
     fn warn(&self, job: &Job) {
         if let Some((topic, index)) = job.left.first() {
-            let (count, id) = (job.left.len(), shown(&*job.id));
+            let count = job.left.len();
+            let id = shown(&*job.id);
             self.0.parts.warnings.warn(format_args!(
-                "{count} partitions, {topic}-{index} among them, do not know yet how the transaction of {id} ended; their leaders are asked again"
+                "transactional id {id}: markers are not yet written to {count} partitions, including {topic}-{index}; retrying"
             ));
         }
     }
 
-    /// Gives the partitions that are not known to have the marker.
+    /// Makes one attempt, and returns the partitions whose marker was not acknowledged.
     async fn write_once(&self, marker: Marker, partitions: Vec<Partition>) -> Vec<Partition> {
         let image = Arc::clone(&self.0.image.borrow());
-        let (mut here, mut left) = (Vec::new(), Vec::new());
-        let mut elsewhere: BTreeMap<BrokerId, Vec<Partition>> = BTreeMap::new();
+        let mut local = Vec::new();
+        let mut left = Vec::new();
+        let mut remote: BTreeMap<BrokerId, Vec<Partition>> = BTreeMap::new();
         for partition in partitions {
             let (name, index) = &partition;
             let topic = image.topic(name);
-            // One that is not there any more needs no marker.
+            // A deleted partition needs no marker.
             let Some((topic, known)) = topic.and_then(|it| Some((it, it.partition(*index)?)))
             else {
                 continue;
             };
             match known.leader {
                 leader if leader == self.0.parts.broker => {
-                    here.push(((topic.id, *index), partition));
+                    local.push(((topic.id, *index), partition));
                 }
                 BrokerId::NONE => left.push(partition),
-                leader => elsewhere.entry(leader).or_default().push(partition),
+                leader => remote.entry(leader).or_default().push(partition),
             }
         }
-        let elsewhere: Vec<_> = elsewhere
+        let remote: Vec<_> = remote
             .into_iter()
-            .map(|(leader, partitions)| self.tell(&image, leader, marker, partitions))
+            .map(|(leader, partitions)| self.write_remote(&image, leader, marker, partitions))
             .collect();
-        left.extend(self.write_here(marker, here).await);
-        for not_written in elsewhere {
+        left.extend(self.write_local(marker, local).await);
+        for not_written in remote {
             left.extend(not_written.await);
         }
         left
     }
 
-    async fn write_here(
+    async fn write_local(
         &self,
         marker: Marker,
         partitions: Vec<((milena_wire::model::TopicId, i32), Partition)>,
     ) -> Vec<Partition> {
         let (slots, answers) = gather(partitions.len());
         let deadline = self.0.parts.clock.now() + self.0.parts.timeout;
-        let questions = partitions.iter().zip(slots).map(|((key, _), slot)| {
+        let writes = partitions.iter().zip(slots).map(|((key, _), slot)| {
             let write = WriteMarker {
                 marker,
                 deadline,
@@ -230,15 +234,18 @@ impl Markers {
             };
             (*key, write)
         });
-        self.0.parts.partitions.send(questions.collect());
+        self.0.parts.partitions.send(writes.collect());
         let answers = answers.all().await;
-        let partitions = partitions.into_iter().zip(answers);
-        let left = partitions.filter(|(_, answer)| !answer.as_ref().is_some_and(is_settled));
-        left.map(|((_, partition), _)| partition).collect()
+        partitions
+            .into_iter()
+            .zip(answers)
+            .filter(|(_, answer)| !answer.as_ref().is_some_and(is_settled))
+            .map(|((_, partition), _)| partition)
+            .collect()
     }
 
-    /// Has another leader write markers.
-    fn tell(
+    /// Sends markers to a remote leader, and returns the partitions that were not acknowledged.
+    fn write_remote(
         &self,
         image: &Image,
         leader: BrokerId,
@@ -260,7 +267,7 @@ impl Markers {
         });
         async move {
             match asked {
-                // Who did not answer may have written them or not.
+                // Without a response, the markers may or may not have been written.
                 Some(left) => left.await.unwrap_or(partitions),
                 None => partitions,
             }
@@ -268,9 +275,9 @@ impl Markers {
     }
 }
 
-/// Whether the partition needs the marker no more: it has it, or has seen a newer epoch or transaction of
-/// the producer, so that nothing of this one is open there. Whoever is told of a newer coordinator is
-/// replaced, and ends with his shard; everything else may pass.
+/// Whether the partition no longer needs the marker: it has it, or has seen a newer epoch or
+/// transaction of the producer, so this transaction is not open there. All other errors are
+/// retried. That includes coordinator fencing, where the retries end when the shard resigns.
 fn is_settled(answer: &AppendReply) -> bool {
     let is_newer = |error: &WriteError| {
         matches!(
@@ -281,6 +288,6 @@ fn is_settled(answer: &AppendReply) -> bool {
         )
     };
     let Err(error) = answer else { return true };
-    log::debug!("a partition did not take a marker: {error}");
+    log::debug!("failed to write a transaction marker: {error}");
     is_newer(error)
 }

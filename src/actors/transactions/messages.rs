@@ -1,4 +1,4 @@
-//! What shards of transactions are asked.
+//! The messages that a transaction shard handles.
 
 use std::sync::Arc;
 
@@ -9,35 +9,30 @@ use milena_coordination::transaction::Filter;
 use milena_coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
 use milena_wire::model::{Moment, ProducerId};
 
-/// Ask a transactional id something. A slot that is dropped tells the asker that this broker does not
-/// coordinate the id.
+/// A request for one transactional id. A dropped reply slot means that this broker is not its
+/// coordinator.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AskTransaction {
-    /// The transactional id.
     pub id: Arc<str>,
-    /// The question.
     pub request: Request,
-    /// Until when it may wait for the end of the transaction before; then the answer is
+    /// How long the request may wait for the previous transaction to complete before it fails with
     /// [`TransactionError::ConcurrentTransactions`].
     pub until: Moment,
-    /// A producer id that nobody has had, for who was told that one is needed.
+    /// A newly allocated producer id, set when retrying after [`Reply::NeedsProducerId`].
     pub fresh: Option<ProducerId>,
-    /// Where the answer goes.
     pub slot: Slot<Reply>,
 }
 
-/// List the transactional ids of a shard.
+/// Lists the transactional ids of a shard.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ListTransactions {
-    /// Which of them.
     pub filter: Filter,
-    /// Where the answer goes.
     pub slot: Slot<Result<Vec<Summary>, TransactionError>>,
 }
 
-/// Every partition of a transaction that was ending knows how it ended.
+/// All markers of this transactional id's current transaction are written.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct MarkersWritten(pub(super) Arc<str>);

@@ -1,9 +1,12 @@
-//! The actors of transactions: a host per arbiter, a shard per led partition of `__transaction_state`.
+//! The transaction coordinator: one host per arbiter, and one shard per partition of
+//! `__transaction_state` that this broker leads.
 //!
-//! [`router`] is how `api` and partitions reach them: transactional id → partition → [`shard`], which has
-//! a machine for each id. [`markers`] tells the partitions of a transaction how it ended. Invariant:
-//! whatever is answered, and whatever partitions are told, is committed in the log of the shard; so the
-//! next coordinator goes on where this one ends.
+//! `api` and the [`verifier`] use the [`router`] to reach the [`shard`] of a transactional id,
+//! which keeps a state machine per id. [`markers`] writes the result of a transaction to its
+//! partitions.
+//!
+//! Invariant: replies and markers reflect only committed records, so the next coordinator can
+//! continue from the log.
 
 mod appends;
 pub mod context;

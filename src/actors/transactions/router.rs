@@ -1,7 +1,7 @@
-//! The way from a transactional id to its shard, for `api` and for partitions.
+//! Routes requests from `api` and the verifier to transaction shards.
 
 use super::shard::TransactionShardActor;
 use crate::coordinator::router::ShardRouter;
 
-/// Finds the shards of transactions.
+/// The transaction shards on this broker, by partition.
 pub type TransactionRouter = ShardRouter<TransactionShardActor>;

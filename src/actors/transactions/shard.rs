@@ -1,10 +1,13 @@
-//! The actor of one led partition of `__transaction_state`: a machine for each transactional id, their
-//! records on the way into the log, and what may be said when they are committed.
+//! The actor for one partition of `__transaction_state`. It runs a state machine per transactional
+//! id, appends their records, and delays replies until those are committed.
 //!
-//! A [`host`](super::host) starts it when this broker leads the partition and ends it with the leader
-//! epoch, which is the coordinator's epoch in markers. Invariants: a machine is asked nothing while a
-//! record of it is on its way into the log; no answer leaves, and no marker is written, before all
-//! records of its id are committed; a question that comes before everything is loaded is told so.
+//! The [`host`](super::host) starts it when this broker becomes the leader and stops it when the
+//! leader epoch ends. That epoch is the coordinator epoch in markers.
+//!
+//! Invariants:
+//! - A state machine processes no request while one of its records is being appended.
+//! - No reply is sent and no marker is written until all records of the id are committed.
+//! - Requests fail with COORDINATOR_LOAD_IN_PROGRESS until the log is loaded.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -37,11 +40,12 @@ mod hosted;
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// The same of one whose log is damaged, which it reads up to there each time.
 const LOOK_AGAIN_AT_DAMAGE: Duration = Duration::from_secs(60);
-/// How long until the end of a transaction is stored again that the log did not take.
-const STORE_AGAIN: Duration = Duration::from_secs(1);
-/// The longest id: what the key of a record can say.
+/// The backoff before retrying the append that completes a transaction.
+const COMPLETE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The longest transactional id that a record key can encode.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
-/// What the record of an open transaction leaves free in a batch for the one that ends it.
+/// The space that an open transaction's record must leave in a batch for the fields that its
+/// prepare record adds.
 const ENDING_BYTES: usize = 100;
 
 enum State {
@@ -54,7 +58,7 @@ enum State {
     Resigned,
 }
 
-/// What may be said or done when records are committed.
+/// An action that waits for records to be committed. Replies have a deadline.
 enum Held {
     Answer(Moment, Slot<Reply>, Reply),
     List(
@@ -62,11 +66,11 @@ enum Held {
         Slot<Result<Vec<Summary>, TransactionError>>,
         Vec<Summary>,
     ),
-    /// The markers of this id.
+    /// Write the markers of this transactional id.
     Markers(Arc<str>),
 }
 
-/// See the module.
+/// The coordinator for the transactional ids of one partition.
 pub struct TransactionShardActor {
     led: Led,
     before: Option<Finished>,
@@ -75,9 +79,9 @@ pub struct TransactionShardActor {
     ids: BTreeMap<Arc<str>, HostedId>,
     appends: Appends<Step>,
     committed: Offset,
-    /// The end of all records that were appended or loaded.
+    /// The offset after the last appended or loaded record.
     appended: Offset,
-    /// By the offset up to which records must be committed.
+    /// Delayed actions, by the offset that the high watermark must reach.
     held: BTreeMap<Offset, Vec<Held>>,
     first_load: Option<Unfinished>,
     alive: Unfinished,
@@ -85,7 +89,6 @@ pub struct TransactionShardActor {
 }
 
 impl TransactionShardActor {
-    /// The shard of a partition that this broker leads.
     pub(super) fn new(
         beginning: Beginning,
         context: Rc<TransactionContext>,
@@ -135,7 +138,7 @@ impl TransactionShardActor {
     fn serve(&mut self, loaded: Loaded, high_watermark: Offset, ctx: &mut Context<Self>) {
         if !loaded.transactions.is_empty() {
             log::info!(
-                "{TRANSACTION_STATE}-{}: {} transactional ids loaded",
+                "{TRANSACTION_STATE}-{}: loaded {} transactional ids",
                 self.led.key.1,
                 loaded.transactions.len(),
             );
@@ -144,15 +147,16 @@ impl TransactionShardActor {
         self.appended = loaded.end;
         self.state = State::Serving;
         self.first_load = None;
-        let (wall, places) = (self.context.clock.wall(), &self.context.settings.places);
-        let (places, decisions) = (places.clone(), places.decisions().clone());
+        let wall = self.context.clock.wall();
+        let places = self.context.settings.places.clone();
+        let decisions = places.decisions().clone();
         for (id, mut transaction) in loaded.transactions {
             transaction.handle_loaded(wall);
             let is_ending = transaction.ending().is_some();
             let place = places.place_loaded();
             let hosted = HostedId::new(transaction, loaded.end, place, &decisions);
             self.ids.insert(Arc::clone(&id), hosted);
-            // Not every partition may know how it ended.
+            // The previous coordinator may not have written all markers.
             if is_ending {
                 self.hold(loaded.end, Held::Markers(id), ctx);
             }
@@ -182,7 +186,7 @@ impl TransactionShardActor {
         ctx.run_later(wait, TransactionShardActor::load);
     }
 
-    /// Hands a question to its machine, which is made if a producer begins.
+    /// Queues a request for its transactional id. InitProducerId creates the id if necessary.
     fn ask(&mut self, question: AskTransaction, ctx: &mut Context<Self>) {
         let id = Arc::clone(&question.id);
         if id.is_empty() || id.len() > ID_BYTES_MAX {
@@ -205,7 +209,8 @@ impl TransactionShardActor {
             self.ids.insert(Arc::clone(&id), hosted);
         }
         if let Request::Explain { named } = question.request {
-            // Also while nothing can be committed, for that may be what is asked about.
+            // Reply without waiting for a commit, because a stuck commit may be the thing to
+            // explain.
             return question.slot.answer(self.explain(&id, named));
         }
         let until = question.until;
@@ -213,14 +218,15 @@ impl TransactionShardActor {
             hosted.waiting.push_back(question);
         }
         self.go_on(&id, ctx);
-        self.see_to_deadline(&id, until, ctx);
+        self.schedule_wait_timeout(&id, until, ctx);
     }
 
     fn explain(&self, id: &str, named: bool) -> Reply {
         let Some(hosted) = self.ids.get(id) else {
             return Reply::Failed(TransactionError::TransactionalIdNotFound);
         };
-        let (wall, missing) = (self.context.clock.wall(), self.context.markers.missing(id));
+        let wall = self.context.clock.wall();
+        let missing = self.context.markers.missing(id);
         match hosted.transaction.explain(id, wall, &missing, named) {
             Ok(mut explanation) => {
                 if self.committed < hosted.appended {
@@ -240,7 +246,7 @@ impl TransactionShardActor {
         }
     }
 
-    /// Asks the machine whatever waits, as far as it can answer now.
+    /// Processes the queued requests of a transactional id as far as possible.
     fn go_on(&mut self, id: &Arc<str>, ctx: &mut Context<Self>) {
         let wall = self.context.clock.wall();
         let Some(hosted) = self.ids.get_mut(id) else {
@@ -259,8 +265,8 @@ impl TransactionShardActor {
         }
     }
 
-    /// Who waits for the end of a transaction is told when his time is over.
-    fn see_to_deadline(&mut self, id: &Arc<str>, until: Moment, ctx: &mut Context<Self>) {
+    /// Schedules the timeout of requests that wait for a transaction to complete.
+    fn schedule_wait_timeout(&mut self, id: &Arc<str>, until: Moment, ctx: &mut Context<Self>) {
         if self
             .ids
             .get(id)
@@ -278,23 +284,26 @@ impl TransactionShardActor {
         });
     }
 
-    /// Puts a record on its way into the log.
+    /// Validates a record and queues it for appending.
     fn store(&mut self, step: Step, ctx: &mut Context<Self>) {
         let encoded = match encode(&step.record) {
             Ok(encoded) => [encoded],
             Err(error) => {
-                log::error!("{}: {error}", shown(&*step.record.id));
+                log::error!(
+                    "transactional id {}: cannot encode its state: {error}",
+                    shown(&*step.record.id)
+                );
                 return self.refuse(step, TransactionError::TooLarge, ctx);
             }
         };
-        // Nobody is to be kept waiting for what may take effect much later.
+        // Fail fast, instead of appending a record that may be committed much later.
         if !self.context.has_enough_replicas(self.led.key.1) {
             return self.refuse(step, TransactionError::CoordinatorNotAvailable, ctx);
         }
         let is_open = |state| state == TransactionState::Ongoing;
         let value = step.record.value.as_ref();
         let alone = self.appends.bytes_of(&encoded);
-        // What ends a transaction, or an id, is stored whatever its size.
+        // Records that end a transaction or delete an id are appended regardless of their size.
         if value.is_some_and(|value| is_open(value.state))
             && alone + ENDING_BYTES > self.appends.bytes_max
         {
@@ -349,7 +358,7 @@ impl TransactionShardActor {
         }
     }
 
-    /// A record is in the log.
+    /// Applies an appended record and runs its follow-up action.
     fn replay(&mut self, step: Step, end: Offset, ctx: &mut Context<Self>) {
         let Step { record, then } = step;
         let Record { id, value } = record;
@@ -374,15 +383,16 @@ impl TransactionShardActor {
                     hosted.waiting.push_front(question);
                 }
                 self.go_on(&id, ctx);
-                self.see_to_deadline(&id, until, ctx);
+                self.schedule_wait_timeout(&id, until, ctx);
             }
         }
     }
 
-    /// The log did not take a record: nothing of it has happened.
+    /// Handles a record that was not appended. The state is unchanged.
     fn refuse(&mut self, step: Step, error: TransactionError, ctx: &mut Context<Self>) {
         let Step { record, then } = step;
-        let (id, state) = (record.id, record.value.map(|value| value.state));
+        let id = record.id;
+        let state = record.value.map(|value| value.state);
         let completes = matches!(
             state,
             Some(TransactionState::CompleteCommit | TransactionState::CompleteAbort)
@@ -393,18 +403,20 @@ impl TransactionShardActor {
         match then {
             Then::Answer(slot, _) => slot.answer(Reply::Failed(error)),
             Then::AskAgain(question) => question.slot.answer(Reply::Failed(error)),
-            // Nobody else asks for the end of a transaction.
+            // No client retries the completion of a transaction, so retry it here.
             Then::Nothing if completes => {
                 let id = Arc::clone(&id);
-                ctx.run_later(STORE_AGAIN, move |shard, ctx| shard.complete(&id, ctx));
+                ctx.run_later(COMPLETE_RETRY_BACKOFF, move |shard, ctx| {
+                    shard.complete(&id, ctx)
+                });
             }
-            // A time-out or an expiry: the next sweep finds it again.
+            // A timeout or an expiration, which the next sweep finds again.
             Then::Nothing => {}
         }
         self.go_on(&id, ctx);
     }
 
-    /// Does something when records are committed up to here; now, if they are.
+    /// Runs an action once the high watermark reaches `until`, immediately if it already has.
     fn hold(&mut self, until: Offset, held: Held, ctx: &mut Context<Self>) {
         if until <= self.committed && matches!(self.state, State::Serving) {
             return self.act(held, ctx);
@@ -430,10 +442,13 @@ impl TransactionShardActor {
         }
     }
 
-    /// Tells the partitions of a transaction how it ended.
+    /// Starts writing the markers of a transaction that is in a prepare state.
     fn write_markers(&mut self, id: &Arc<str>, ctx: &mut Context<Self>) {
-        let hosted = self.ids.get(id);
-        let Some(ending) = hosted.and_then(|hosted| hosted.transaction.ending()) else {
+        let Some(ending) = self
+            .ids
+            .get(id)
+            .and_then(|hosted| hosted.transaction.ending())
+        else {
             return;
         };
         if ending.partitions.is_empty() {
@@ -443,16 +458,19 @@ impl TransactionShardActor {
         self.context.markers.write(job);
     }
 
-    /// Every partition knows how a transaction ended.
+    /// Completes a transaction whose markers are all written.
     fn complete(&mut self, id: &Arc<str>, ctx: &mut Context<Self>) {
         let wall = self.context.clock.wall();
-        let hosted = self.ids.get_mut(id);
-        if let Some(step) = hosted.and_then(|hosted| hosted.complete(id, wall)) {
+        if let Some(step) = self
+            .ids
+            .get_mut(id)
+            .and_then(|hosted| hosted.complete(id, wall))
+        {
             self.store(step, ctx);
         }
     }
 
-    /// Does to all ids what a function says, in their order.
+    /// Calls `step` for every transactional id in order, and appends the resulting records.
     fn sweep(
         &mut self,
         ctx: &mut Context<Self>,
@@ -462,8 +480,9 @@ impl TransactionShardActor {
             return;
         }
         let wall = self.context.clock.wall();
-        let steps = self.ids.iter_mut();
-        let steps: Vec<Step> = steps
+        let steps: Vec<Step> = self
+            .ids
+            .iter_mut()
             .filter_map(|(id, hosted)| step(hosted, id, wall))
             .collect();
         for step in steps {
@@ -471,8 +490,8 @@ impl TransactionShardActor {
         }
     }
 
-    /// Answers whose commit does not come are given up; what was asked for may still happen.
-    fn give_up_holding(&mut self) {
+    /// Fails the replies whose commit has timed out. Their records may still be committed later.
+    fn expire_held_replies(&mut self) {
         let now = self.context.clock.now();
         let is_over = |held: &mut Held| match held {
             Held::Answer(due, ..) | Held::List(due, ..) => *due <= now,
@@ -491,8 +510,8 @@ impl TransactionShardActor {
         self.held.retain(|_, held| !held.is_empty());
     }
 
-    /// Why nothing can be answered at the moment.
-    fn refusal(&self) -> Option<TransactionError> {
+    /// Returns the error for new requests while the shard is loading or unavailable.
+    fn unavailable_error(&self) -> Option<TransactionError> {
         match self.state {
             State::Serving | State::Resigned => None,
             State::Loading => Some(TransactionError::LoadInProgress),
@@ -508,7 +527,7 @@ impl Actor for TransactionShardActor {
         self.load(ctx);
         let settings = &self.context.settings;
         ctx.run_interval(settings.time_out_interval, |shard, ctx| {
-            shard.give_up_holding();
+            shard.expire_held_replies();
             shard.sweep(ctx, HostedId::time_out);
         });
         let expiration = settings.expiration;
@@ -522,9 +541,9 @@ impl Handler<AskTransaction> for TransactionShardActor {
     type Result = ();
 
     fn handle(&mut self, question: AskTransaction, ctx: &mut Context<Self>) {
-        match self.refusal() {
+        match self.unavailable_error() {
             Some(error) => question.slot.answer(Reply::Failed(error)),
-            // Dropped: this broker may not coordinate the id any more.
+            // Drop the reply slot: this broker may no longer be the coordinator.
             None if matches!(self.state, State::Resigned) => {}
             None => self.ask(question, ctx),
         }
@@ -536,14 +555,16 @@ impl Handler<ListTransactions> for TransactionShardActor {
 
     fn handle(&mut self, question: ListTransactions, ctx: &mut Context<Self>) {
         let ListTransactions { filter, slot } = question;
-        match self.refusal() {
+        match self.unavailable_error() {
             Some(error) => slot.answer(Err(error)),
             None if matches!(self.state, State::Resigned) => {}
             None => {
                 let wall = self.context.clock.wall();
-                let ids = self.ids.iter();
-                let list = ids.filter_map(|(id, it)| filter.summary(id, &it.transaction, wall));
-                let list = list.collect();
+                let list = self
+                    .ids
+                    .iter()
+                    .filter_map(|(id, hosted)| filter.summary(id, &hosted.transaction, wall))
+                    .collect();
                 let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
                 self.hold(self.appended, Held::List(deadline, slot, list), ctx);
             }

@@ -1,9 +1,9 @@
-//! Asks the coordinators of transactions about the partitions that are written to here, or has them added
-//! (KIP-890, Kafka's `AddPartitionsToTxnManager`).
+//! Verifies with the transaction coordinator that a local partition is part of a transaction, or
+//! adds it (KIP-890, Kafka's `AddPartitionsToTxnManager`).
 //!
-//! Partitions and the coordinators of groups send a question for each first write. Invariant: of a
-//! transactional id one question is under way; what comes meanwhile is asked together with the next, so
-//! that a transaction over many partitions costs its coordinator few records.
+//! Partitions and group shards send a [`Verify`] for the first write of each transaction.
+//! Invariant: at most one request per transactional id is in flight. Later ones are batched into
+//! the next request, so a transaction over many partitions costs its coordinator few records.
 
 mod coordinators;
 
@@ -16,7 +16,7 @@ use arc_swap::ArcSwap;
 
 use self::coordinators::Coordinators;
 use super::router::TransactionRouter;
-use crate::partition::verifying::Verify;
+use crate::partition::txn_verification::Verify;
 use crate::runtime::clock::Clock;
 use milena_coordination::transaction::messages::{AddPartitions, ClientVersion, TransactionError};
 use milena_metadata::Image;
@@ -24,44 +24,41 @@ use milena_net::Network;
 use milena_net::connector::Random;
 use milena_wire::model::{BrokerId, ClusterId, ProducerEpoch, ProducerId};
 
-/// What the verifier is made of.
+/// The dependencies of the verifier.
 pub struct VerifierParts {
-    /// This broker.
     pub broker: BrokerId,
     /// The cluster that other brokers must belong to.
     pub cluster_id: ClusterId,
-    /// The metadata that hosts were told last.
+    /// The latest metadata image that was delivered to the hosts.
     pub told: Arc<ArcSwap<Image>>,
-    /// The coordinators that are here.
+    /// The transaction shards on this broker.
     pub router: TransactionRouter,
-    /// The time.
     pub clock: Clock,
-    /// Over which the others are reached.
     pub network: Arc<dyn Network>,
-    /// For the pauses between attempts to connect.
+    /// Jitter for the reconnect backoff.
     pub random: Random,
-    /// The listener through which brokers reach each other.
+    /// The name of the inter-broker listener.
     pub listener: Arc<str>,
-    /// How long another broker may take for an answer.
+    /// The timeout of a request to another broker.
     pub timeout: Duration,
-    /// `transaction.partition.verification.enable`: whether producers that add partitions themselves are
-    /// asked about.
+    /// `transaction.partition.verification.enable`: whether to verify producers that send
+    /// AddPartitionsToTxn themselves.
     pub verifies: Arc<dyn Fn() -> bool + Send + Sync>,
-    /// `add.partitions.to.txn.retry.backoff.ms` and `…max.ms`: how often and how long adding is tried while
-    /// the transaction before is ending.
+    /// `add.partitions.to.txn.retry.backoff.ms` and `…max.ms`: the backoff and the time limit for
+    /// retrying CONCURRENT_TRANSACTIONS.
     pub retry: (Duration, Duration),
 }
 
-/// See the module.
+/// Batches verification requests by transactional id.
 pub struct Verifier {
     coordinators: Coordinators,
     verifies: Arc<dyn Fn() -> bool + Send + Sync>,
-    /// What waits, by transactional id; an id without a question under way is not here.
+    /// Queued verifications. An id has an entry exactly while it has a request scheduled or in
+    /// flight.
     waiting: HashMap<Arc<str>, Vec<Verify>>,
 }
 
 impl Verifier {
-    /// Nobody has asked yet.
     pub fn new(parts: VerifierParts) -> Verifier {
         Verifier {
             verifies: Arc::clone(&parts.verifies),
@@ -70,7 +67,7 @@ impl Verifier {
         }
     }
 
-    /// Asks about what waits of a transactional id, as far as it is of one kind.
+    /// Sends one request for all queued verifications of `id` that are compatible with the oldest.
     fn ask(&mut self, id: Arc<str>, ctx: &mut Context<Self>) {
         let waiting = self.waiting.remove(&id).unwrap_or_default();
         let Some(first) = waiting.first() else {
@@ -91,9 +88,10 @@ impl Verifier {
             producer_epoch,
             partitions: partitions.collect(),
             verify_only: !adds,
-            version: match adds {
-                true => ClientVersion::V2,
-                false => ClientVersion::V1,
+            version: if adds {
+                ClientVersion::V2
+            } else {
+                ClientVersion::V1
             },
         };
         let answer = self.coordinators.ask(Arc::clone(&id), question);
@@ -108,7 +106,7 @@ impl Verifier {
     }
 }
 
-/// What one question can be about: whether partitions are added, and whose transaction it is.
+/// Verifications can share a request if they agree on adding and on the producer id and epoch.
 fn kind_of(verify: &Verify) -> (bool, ProducerId, ProducerEpoch) {
     let adds = verify.transaction.adds;
     (adds, verify.producer_id, verify.producer_epoch)
@@ -130,7 +128,8 @@ impl Handler<Verify> for Verifier {
             return waiting.push(verify);
         }
         self.waiting.insert(Arc::clone(&id), vec![verify]);
-        // The context comes to it when its mailbox is empty: the other partitions of a request are there.
+        // Spawned futures run after the mailbox is drained, which batches the partitions of one
+        // Produce request.
         let turn = actix::fut::ready::<_>(());
         ctx.spawn(turn.map(|(), verifier: &mut Verifier, ctx| verifier.ask(id, ctx)));
     }

@@ -1,8 +1,8 @@
-//! What a group decided about its members, kept for people who ask why it rebalanced.
+//! The membership events that `milena why group` reports, and their text.
 //!
-//! Both protocols note a [`Decision`] where they make it; [`super::Group`] puts the time to it. Text is made by
-//! [`super::explaining`] alone. Invariant: a decision holds names that are there anyway, or a few bytes of
-//! them, whatever clients call themselves.
+//! Both protocols emit a [`Decision`] where they make it, and [`super::Group`] adds the timestamp.
+//! Text is formatted only on request, by [`super::explaining`]. Invariant: the size of a decision
+//! is bounded, because client-supplied strings are shared with the member or truncated.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use std::time::Duration;
 use crate::messages::{Client, GroupError};
 use milena_wire::model::{Lasting, beginning, shown};
 
-/// The longest name that is kept as it is.
+/// Longer client-supplied strings are truncated.
 const NAME_BYTES_MAX: usize = 200;
-/// How many members of a generation are named.
+/// The maximum number of members that a sentence lists.
 const NAMED_MAX: usize = 4;
-/// The letters of a UUID, which classic members have at the end of their ids.
-const UUID_LETTERS: usize = 36;
-/// How many random letters tell one member from another.
-const TELLING_LETTERS: usize = 8;
+/// The length of the UUID at the end of a classic member id.
+const UUID_CHARS: usize = 36;
+/// How many characters of the random part of a member id are shown.
+const ID_PREFIX_CHARS: usize = 8;
 
-/// A member, as it is remembered.
+/// Identifies a member in the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Who {
     id: Arc<str>,
@@ -30,15 +30,15 @@ pub(super) struct Who {
 impl Who {
     pub(super) fn new(id: &Arc<str>, client: &Client) -> Who {
         Who {
-            id: kept(id),
+            id: truncated(id),
             client: Client {
-                id: kept(&client.id),
-                host: kept(&client.host),
+                id: truncated(&client.id),
+                host: truncated(&client.host),
             },
         }
     }
 
-    /// One of whom nothing is known but its id.
+    /// A member whose client is unknown.
     pub(super) fn unknown(id: &Arc<str>) -> Who {
         let nothing = Client {
             id: Arc::default(),
@@ -56,34 +56,36 @@ impl Who {
     }
 }
 
-/// A text that a client chose, or the beginning of a long one.
-fn kept(text: &Arc<str>) -> Arc<str> {
-    match text.len() <= NAME_BYTES_MAX {
-        true => Arc::clone(text),
-        false => Arc::from(beginning(text, NAME_BYTES_MAX)),
+/// Truncates a client-supplied string to [`NAME_BYTES_MAX`].
+fn truncated(text: &Arc<str>) -> Arc<str> {
+    if text.len() <= NAME_BYTES_MAX {
+        Arc::clone(text)
+    } else {
+        Arc::from(beginning(text, NAME_BYTES_MAX))
     }
 }
 
-/// The client, or the static member, and the beginning of what is random in the member's id.
+/// Shows the client id or instance id, followed by a prefix of the random part of the member id.
 impl Display for Who {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = &*self.id;
-        let random = id.len().checked_sub(UUID_LETTERS + 1);
-        let classic = random.and_then(|at| id.split_at_checked(at));
-        let classic =
-            classic.filter(|(_, uuid)| uuid.starts_with('-') && uuid.as_bytes()[9] == b'-');
+        let classic = id
+            .len()
+            .checked_sub(UUID_CHARS + 1)
+            .and_then(|at| id.split_at_checked(at))
+            .filter(|(_, uuid)| uuid.starts_with('-') && uuid.as_bytes()[9] == b'-');
         let (name, random) =
             classic.map_or((&*self.client.id, id), |(name, uuid)| (name, &uuid[1..]));
-        let random = beginning(random, TELLING_LETTERS);
+        let random = beginning(random, ID_PREFIX_CHARS);
         match (name, random) {
-            ("", "") => f.write_str("somebody"),
+            ("", "") => f.write_str("an unknown client"),
             (name, "") | ("", name) => write!(f, "{}", shown(name)),
             (name, random) => write!(f, "{}-{}", shown(name), shown(random)),
         }
     }
 }
 
-/// Some members, and how many there are.
+/// The first few members of a set, and the size of the set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Members {
     named: Box<[Who]>,
@@ -98,13 +100,13 @@ impl Members {
         }
     }
 
-    /// Who, without their number.
+    /// Displays the names without the count.
     pub(super) fn names(&self) -> Names<'_> {
         Names(self)
     }
 }
 
-/// How many, and who; with the alternate flag also where from.
+/// Shows the count and the names. The alternate flag (`{:#}`) adds each member's host.
 impl Display for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ending = if self.count == 1 { "" } else { "s" };
@@ -133,55 +135,55 @@ impl Display for Names<'_> {
     }
 }
 
-/// What a member did not do in time.
+/// The timeout that a member exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Late {
-    /// Send a heartbeat.
+    /// The session timeout.
     Heartbeat,
-    /// Join again.
+    /// The rebalance timeout, waiting for JoinGroup.
     Join,
-    /// Ask for its assignment.
+    /// The rebalance timeout, waiting for SyncGroup.
     Sync,
-    /// Give up partitions that others are to have.
+    /// The rebalance timeout, waiting for partitions to be revoked.
     Revoke,
 }
 
-/// See the module.
+/// An entry of a group's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// A new member.
+    /// A new member joined.
     Joined(Who),
-    /// A static member is another client now; the one before is fenced.
+    /// A new client replaced a static member and fenced the previous one.
     Replaced(Who),
     /// A member left, or was removed, with the reason its client gave.
     Left(Who, Option<Arc<str>>),
-    /// A static member left and will be back.
+    /// A static member left temporarily.
     Away(Who),
-    /// A member is out, because it did not do something for so long.
+    /// A member was removed because it exceeded a timeout of the given length.
     Out(Who, Late, Duration),
-    /// A member subscribes to other topics.
+    /// A member changed its subscription.
     Subscribed(Who),
-    /// A member calls for a new assignment, with the reason its client gave.
+    /// A member triggered a rebalance, with the reason its client gave.
     AskedForRebalance(Who, Option<Arc<str>>),
-    /// Topics that are subscribed to came, went or grew.
+    /// Subscribed topics were created, deleted or expanded.
     TopicsChanged,
     /// A member that subscribes by a pattern gained or lost Describe permission on a matching topic.
     PermissionsChanged(Who),
-    /// All have joined.
+    /// A join phase completed and started this generation.
     Generation(i32, Members),
     /// A new target assignment of the consumer protocol.
     Epoch(i32, Members),
-    /// A request was refused, so many times.
+    /// A request was rejected: the reason and the number of occurrences.
     Refused(Who, Asked, &'static str, u32),
-    /// The log did not take what was decided last.
+    /// An append to `__consumer_offsets` failed.
     NotStored,
-    /// Members of the consumer protocol came.
+    /// The group was upgraded to the consumer protocol.
     BecameConsumer,
-    /// The last member of the consumer protocol went.
+    /// The group was downgraded to the classic protocol.
     BecameClassic,
 }
 
-/// What was refused.
+/// The kind of a rejected request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Asked {
     Join,
@@ -189,18 +191,21 @@ pub(super) enum Asked {
 }
 
 impl Decision {
-    /// One with the reason that a client gave (KIP-800).
+    /// Builds [`Decision::Left`] with the client's reason (KIP-800).
     pub(super) fn left(who: Who, reason: Option<&Arc<str>>) -> Decision {
-        Decision::Left(who, reason.filter(|reason| !reason.is_empty()).map(kept))
+        Decision::Left(
+            who,
+            reason.filter(|reason| !reason.is_empty()).map(truncated),
+        )
     }
 
-    /// The same of a member that joins again.
+    /// Builds [`Decision::AskedForRebalance`] with the client's reason (KIP-800).
     pub(super) fn asked_for_rebalance(who: Who, reason: Option<&Arc<str>>) -> Decision {
-        let reason = reason.filter(|reason| !reason.is_empty()).map(kept);
+        let reason = reason.filter(|reason| !reason.is_empty()).map(truncated);
         Decision::AskedForRebalance(who, reason)
     }
 
-    /// Of whom it speaks.
+    /// Returns the member that the entry is about.
     pub(super) fn who(&self) -> Option<&Who> {
         match self {
             Decision::Joined(who)
@@ -228,7 +233,7 @@ impl Display for Decision {
             Decision::Joined(who) => write!(f, "{who} joined from {}", shown(who.host())),
             Decision::Replaced(who) => write!(
                 f,
-                "{who} came from {} and took the place of the client that had its group.instance.id; that one is fenced",
+                "{who} joined from {} and fenced the previous member with the same group.instance.id",
                 shown(who.host())
             ),
             Decision::Left(who, reason) => {
@@ -236,17 +241,17 @@ impl Display for Decision {
                 write_reason(f, reason.as_deref())
             }
             Decision::Away(who) => {
-                write!(f, "{who} went away for a while, and keeps its partitions")
+                write!(f, "{who} left temporarily and keeps its partitions (static member)")
             }
-            Decision::Out(who, late, time) => write_out(f, who, *late, *time),
+            Decision::Out(who, late, time) => write_timeout(f, who, *late, *time),
             Decision::Subscribed(who) => write!(f, "{who} changed its subscription"),
             Decision::AskedForRebalance(who, reason) => {
-                write!(f, "{who} asked for a new assignment")?;
+                write!(f, "{who} requested a rebalance")?;
                 write_reason(f, reason.as_deref())
             }
             Decision::PermissionsChanged(who) => write!(f, "the topics that {who} may describe changed"),
             Decision::TopicsChanged => {
-                f.write_str("topics that the group reads were created, deleted, or got partitions")
+                f.write_str("subscribed topics were created, deleted or got more partitions")
             }
             Decision::Generation(generation, Members { count: 0, .. }) => {
                 write!(f, "generation {generation} has no members")
@@ -255,51 +260,51 @@ impl Display for Decision {
                 write!(f, "generation {generation} began with {members}")
             }
             Decision::Epoch(epoch, members) => {
-                write!(f, "epoch {epoch} assigns the partitions to {members}")
+                write!(f, "epoch {epoch} assigned the partitions to {members}")
             }
             Decision::Refused(who, asked, why, times) => {
                 let asked = match asked {
                     Asked::Join => "a join",
                     Asked::Commit => "an offset commit",
                 };
-                write!(f, "{asked} of {who} was refused: {why}")?;
+                write!(f, "{asked} from {who} was rejected: {why}")?;
                 match times {
                     1 => Ok(()),
                     times => write!(f, " ({times} times)"),
                 }
             }
             Decision::NotStored => f.write_str(
-                "__consumer_offsets did not take a commit, or a change of members, and so it was not made",
+                "a write to __consumer_offsets failed, so an offset commit or a membership change was not applied",
             ),
             Decision::BecameConsumer => {
-                f.write_str("the group goes on with the newer protocol (group.protocol=consumer)")
+                f.write_str("the group was upgraded to the consumer protocol (group.protocol=consumer)")
             }
             Decision::BecameClassic => {
-                f.write_str("the group goes on with the classic protocol: the last member of the newer one is gone")
+                f.write_str("the group was downgraded to the classic protocol: its last consumer-protocol member left")
             }
         }
     }
 }
 
-fn write_out(f: &mut fmt::Formatter<'_>, who: &Who, late: Late, time: Duration) -> fmt::Result {
+fn write_timeout(f: &mut fmt::Formatter<'_>, who: &Who, late: Late, time: Duration) -> fmt::Result {
     let time = Lasting(i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
     match late {
         Late::Heartbeat => write!(
             f,
-            "{who} ({}) is out: it was silent for its session timeout of {time}",
+            "{who} ({}) was removed: no heartbeat within its session timeout of {time}",
             shown(who.host())
         ),
         Late::Join => write!(
             f,
-            "{who} is out: it did not join again within {time} (max.poll.interval.ms)"
+            "{who} was removed: it did not rejoin within {time} (max.poll.interval.ms)"
         ),
         Late::Sync => write!(
             f,
-            "{who} is out: it did not ask for its assignment within {time}"
+            "{who} was removed: it did not send SyncGroup within {time}"
         ),
         Late::Revoke => write!(
             f,
-            "{who} is out: it did not give up partitions within {time} (max.poll.interval.ms)"
+            "{who} was removed: it did not revoke its partitions within {time} (max.poll.interval.ms)"
         ),
     }
 }
@@ -311,37 +316,35 @@ fn write_reason(f: &mut fmt::Formatter<'_>, reason: Option<&str>) -> fmt::Result
     }
 }
 
-/// Why a member was refused, if that is worth remembering: what ends in a moment is not.
+/// Returns the reason to record for a rejected request. Transient errors are not recorded.
 pub(super) fn why_refused(asked: Asked, error: &GroupError) -> Option<&'static str> {
     Some(match (asked, error) {
-        (Asked::Commit, GroupError::UnknownMemberId) => "it is no member any more",
+        (Asked::Commit, GroupError::UnknownMemberId) => "it is no longer a member",
         (Asked::Commit, GroupError::IllegalGeneration) => {
-            "it speaks of a generation that is over, for the group rebalanced without it"
+            "its generation is stale because the group rebalanced without it"
         }
         (Asked::Commit, GroupError::RebalanceInProgress) => {
-            "the group has rebalanced, and it has to ask for its assignment first"
+            "the group is rebalancing and the member does not have its new assignment yet"
         }
-        (Asked::Commit, GroupError::StaleMemberEpoch) => "its member epoch is over",
+        (Asked::Commit, GroupError::StaleMemberEpoch) => "its member epoch is stale",
         (_, GroupError::FencedInstanceId | GroupError::UnreleasedInstanceId) => {
-            "another client has its group.instance.id"
+            "another member uses the same group.instance.id"
         }
-        (Asked::Join, GroupError::GroupMaxSizeReached) => {
-            "the group has as many members as group.max.size allows"
-        }
+        (Asked::Join, GroupError::GroupMaxSizeReached) => "the group has reached group.max.size",
         (Asked::Join, GroupError::InconsistentGroupProtocol) => {
-            "none of its assignors is one that all members have"
+            "none of its assignors is supported by all members"
         }
         (Asked::Join, GroupError::InvalidSessionTimeout) => {
-            "its session.timeout.ms is not between group.min. and group.max.session.timeout.ms"
+            "its session.timeout.ms is not between group.min.session.timeout.ms and group.max.session.timeout.ms"
         }
         (Asked::Join, GroupError::UnsupportedAssignor(_)) => {
             "its group.remote.assignor is not in group.consumer.assignors"
         }
         (Asked::Join, GroupError::InvalidRegularExpression(_)) => {
-            "the regular expression it subscribes by is invalid"
+            "its subscription regex is invalid"
         }
         (Asked::Join, GroupError::FencedMemberEpoch(_)) => {
-            "its member epoch is not the one it was told, so that it has to begin anew"
+            "its member epoch is fenced, so it must give up its partitions and rejoin"
         }
         _ => return None,
     })

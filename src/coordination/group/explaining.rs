@@ -1,6 +1,6 @@
-//! Answers why a group is as it is: what it decided lately, and how it is now.
+//! Records a group's history and builds the response to `milena why group`.
 //!
-//! Called by the group's actor for `milena why group`. Nothing changes.
+//! The history is soft state and never affects the group's behaviour.
 
 use super::Group;
 use super::decisions::{Asked, Decision, Late, Who, why_refused};
@@ -8,22 +8,22 @@ use crate::messages::{GroupError, Reply};
 use crate::{Now, Step};
 use milena_wire::model::{Explanation, RECENT_MAX, RecentCount, Timestamp};
 
-/// How long there is advice against something that went wrong.
+/// How long after a failure the explanation still gives advice about it.
 const ADVICE_MS: i64 = 60 * 60 * 1_000;
 
-/// How it is now, and what helps if something is to be waited for.
+/// A description of the current state, and advice if the group is waiting for a member.
 pub(super) type Present = (String, Option<&'static str>);
 
 impl Group {
-    /// Counts what is remembered here together with that of other groups.
+    /// Charges this history to a budget that is shared with other groups.
     pub fn count_decisions_in(&mut self, count: RecentCount) {
         self.decisions.count_in(count);
     }
 
-    /// Why it is as it is.
+    /// Describes the recent history and the current state.
     ///
     /// # Errors
-    /// When there is no such group.
+    /// Fails if the group does not exist.
     pub fn explain(&self, now: Now) -> Result<Explanation, GroupError> {
         if !self.exists() && self.decisions.iter().next().is_none() {
             return Err(self.not_found("group"));
@@ -33,45 +33,48 @@ impl Group {
             (None, Some(classic)) => classic.explain(now),
             (None, None) => ("no members".to_owned(), None),
         };
-        let decisions = self.decisions.iter();
         Ok(Explanation {
             known_since: self.known_since(),
-            decisions: decisions.map(|(at, one)| (*at, one.to_string())).collect(),
+            decisions: self
+                .decisions
+                .iter()
+                .map(|(at, decision)| (*at, decision.to_string()))
+                .collect(),
             present,
             advice: advice.or_else(|| self.advice(now)).map(str::to_owned),
         })
     }
 
     fn known_since(&self) -> Option<(Timestamp, String)> {
-        let oldest = self.decisions.iter().next().map(|(at, _)| *at);
-        let forgotten = oldest.filter(|_| self.decisions.has_forgotten());
-        let forgotten =
-            forgotten.map(|at| (at, format!("for the last {RECENT_MAX} decisions are kept")));
-        let since = self
-            .loaded
-            .map(|at| (at, "when this broker became the coordinator".to_owned()));
-        forgotten.or(since)
+        if self.decisions.has_forgotten()
+            && let Some((at, _)) = self.decisions.iter().next()
+        {
+            let reason = format!("because only the last {RECENT_MAX} decisions are kept");
+            return Some((*at, reason));
+        }
+        self.loaded
+            .map(|at| (at, "when this broker became the coordinator".to_owned()))
     }
 
-    /// What helps against the last thing that went wrong, unless that is long ago.
+    /// Returns advice about the latest failure, if it is recent.
     fn advice(&self, now: Now) -> Option<&'static str> {
-        let decisions = self.decisions.iter().rev();
-        let mut decisions = decisions.take_while(|(at, _)| now.wall.0 - at.0 < ADVICE_MS);
-        decisions.find_map(|(_, decision)| match decision {
-            Decision::Out(_, Late::Heartbeat, _) => Some(
-                "a client that is silent has ended without close(), stands still, or does not reach the broker: its own log of that time tells",
-            ),
-            Decision::Out(_, Late::Join | Late::Revoke, _) => Some(
-                "records took longer than max.poll.interval.ms: lower max.poll.records, or raise the interval",
-            ),
-            Decision::Left(_, Some(reason)) if reason.contains("poll timeout") => Some(
-                "records took longer than max.poll.interval.ms: lower max.poll.records, or raise the interval",
-            ),
-            _ => None,
-        })
+        const SESSION_EXPIRED: &str = "the client exited without close(), was paused, or could not reach the broker; check its log for that time";
+        const SLOW_POLL: &str = "processing took longer than max.poll.interval.ms; lower max.poll.records or raise the interval";
+        self.decisions
+            .iter()
+            .rev()
+            .take_while(|(at, _)| now.wall.0 - at.0 < ADVICE_MS)
+            .find_map(|(_, decision)| match decision {
+                Decision::Out(_, Late::Heartbeat, _) => Some(SESSION_EXPIRED),
+                Decision::Out(_, Late::Join | Late::Revoke, _) => Some(SLOW_POLL),
+                Decision::Left(_, Some(reason)) if reason.contains("poll timeout") => {
+                    Some(SLOW_POLL)
+                }
+                _ => None,
+            })
     }
 
-    /// Remembers that the log did not take a step, once for as long as it takes none.
+    /// Records a failed append. Consecutive failures share one entry.
     pub(super) fn remember_not_stored(&mut self, now: Now) {
         let last = self.decisions.iter().next_back().map(|(_, last)| last);
         if last != Some(&Decision::NotStored) {
@@ -79,7 +82,7 @@ impl Group {
         }
     }
 
-    /// Remembers what was decided in the step that was just planned.
+    /// Moves the decisions of the step that was just planned into the history.
     pub(super) fn remember(&mut self, now: Now) {
         let classic = self.classic.as_mut().map(|it| it.take_decided());
         let consumer = self.consumer.as_mut().map(|it| it.take_decided());
@@ -88,7 +91,7 @@ impl Group {
         }
     }
 
-    /// Remembers that a member was refused, once for as long as it asks the same.
+    /// Records a rejected request. Repeated rejections for the same reason share one entry.
     pub(super) fn remember_refusal(
         &mut self,
         now: Now,
@@ -112,7 +115,7 @@ impl Group {
         self.decisions.note(now.wall, refused);
     }
 
-    /// The same of a step that refuses whoever has just asked to join, or to stay.
+    /// Records the rejection if `step` rejects a JoinGroup or a ConsumerGroupHeartbeat.
     pub(super) fn remember_refused_join(
         &mut self,
         now: Now,
@@ -127,10 +130,14 @@ impl Group {
         self.remember_refusal(now, who(), Asked::Join, error);
     }
 
-    /// The member with this id, as it was when something was last decided about it.
+    /// Looks up a member in the history, which also contains members that have left.
     pub(super) fn who(&self, member_id: &std::sync::Arc<str>) -> Who {
-        let known = self.decisions.iter().rev().filter_map(|(_, one)| one.who());
-        let known = { known }.find(|who| who.is(member_id));
-        known.cloned().unwrap_or_else(|| Who::unknown(member_id))
+        self.decisions
+            .iter()
+            .rev()
+            .filter_map(|(_, decision)| decision.who())
+            .find(|who| who.is(member_id))
+            .cloned()
+            .unwrap_or_else(|| Who::unknown(member_id))
     }
 }

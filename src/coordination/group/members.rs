@@ -1,5 +1,5 @@
-//! Whom a member's request concerns: the classic protocol, the consumer protocol, or the change from
-//! one to the other.
+//! Dispatches membership requests to the classic group, the consumer group, or a migration between
+//! the two.
 
 use std::sync::Arc;
 
@@ -12,16 +12,16 @@ use milena_wire::model::CONSUMER_OFFSETS;
 
 use super::Group;
 
-/// How many protocols a member may bring. Clients have a handful; each is compared with those of
-/// every other member.
+/// The maximum number of protocols per member. Clients send only a few, and each is compared with
+/// those of every other member.
 const PROTOCOLS_MAX: usize = 100;
-/// The longest name a record of a group can say, and answers of old versions too.
+/// The longest string that group records and old response versions can encode.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
-/// What a member's id has behind the name of its client or instance.
+/// The length of the `-UUID` suffix of a member id.
 const ID_SUFFIX_BYTES: usize = 37;
 
-/// Refuses a member that could never be written down, before others wait for it. Kafka lets it in,
-/// and fails the whole group when its leader syncs.
+/// Rejects a member that could never be persisted, before other members wait for it. Kafka accepts
+/// such a member and fails the whole group when the leader syncs.
 fn check_size(join: &Join, batch_bytes_max: usize) -> Result<(), GroupError> {
     let refuse = |what: String| Err(GroupError::InvalidRequest(what));
     let is_short = |name: &str| name.len() <= NAME_BYTES_MAX - ID_SUFFIX_BYTES;
@@ -39,11 +39,15 @@ fn check_size(join: &Join, batch_bytes_max: usize) -> Result<(), GroupError> {
     if join.protocols.len() > PROTOCOLS_MAX {
         let named = join.protocols.len();
         return refuse(format!(
-            "the member names {named} protocols, and {PROTOCOLS_MAX} are allowed"
+            "the member lists {named} protocols; the maximum is {PROTOCOLS_MAX}"
         ));
     }
-    let sizes = join.protocols.iter().map(|(_, metadata)| metadata.len());
-    match sizes.max() {
+    match join
+        .protocols
+        .iter()
+        .map(|(_, metadata)| metadata.len())
+        .max()
+    {
         Some(size) if size > batch_bytes_max => refuse(format!(
             "the member's metadata of {size} bytes is larger than max.message.bytes of {CONSUMER_OFFSETS}, {batch_bytes_max}; raise it, or subscribe to fewer topics"
         )),
@@ -75,11 +79,11 @@ impl Group {
         let step = self
             .classic_or_new()
             .handle_join(now, &config, join, ticket);
-        self.in_place_of_empty_consumer_group(step)
+        self.replace_empty_consumer_group(step)
     }
 
-    /// Tombstones of an empty consumer group go in front of what makes the group classic.
-    fn in_place_of_empty_consumer_group(&self, step: Step) -> Step {
+    /// Prepends the tombstones of an empty consumer group to a step that makes the group classic.
+    fn replace_empty_consumer_group(&self, step: Step) -> Step {
         let stays = self.classic.as_ref().is_some_and(|it| it.is_known());
         match &self.consumer {
             Some(consumer) if stays || !step.records.is_empty() => Step {
@@ -131,7 +135,7 @@ impl Group {
         }
         match &mut self.classic {
             Some(classic) => classic.handle_leave(now, &leaving, ticket),
-            // Kafka tells each member that it is unknown, not the caller that the group is.
+            // Kafka returns UNKNOWN_MEMBER_ID for each member instead of a top-level error.
             None => {
                 let results = leaving.iter().map(|_| Err(GroupError::UnknownMemberId));
                 Step::reply(ticket, Reply::Leave(Ok(results.collect())))

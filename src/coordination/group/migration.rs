@@ -1,9 +1,10 @@
-//! From one protocol to the other while there are members (KIP-848, `group.consumer.migration.policy`).
+//! Online migration between the classic and the consumer protocol (KIP-848,
+//! `group.consumer.migration.policy`).
 //!
-//! A classic group of consumers becomes a consumer group when a member of that protocol joins; a
-//! consumer group becomes classic when its last member of that protocol has gone. Both are one step:
-//! tombstones of the one, records of the other. What the new kind knows beside its records, sessions
-//! and what members can do, is kept here from the plan until the records come back.
+//! A classic group of consumers is upgraded when a consumer-protocol member joins. A consumer group
+//! is downgraded when its last consumer-protocol member leaves. Each migration is a single step
+//! with the tombstones of the old group and the records of the new one. Soft state that the records
+//! lack, such as sessions and supported protocols, is kept here until the records are replayed.
 
 use std::sync::Arc;
 
@@ -17,17 +18,17 @@ use crate::topics::Topics;
 use crate::{Now, Step, Ticket};
 use milena_wire::protocol::consumer_offsets::Record;
 
-/// A change that is planned and not yet stored.
+/// A migration that is planned but not yet replayed.
 #[derive(Debug, Default)]
 pub(super) struct Migration {
-    /// The consumer group to be, as it was planned.
+    /// The planned consumer group.
     upgrade: Option<Box<ConsumerGroup>>,
-    /// What the classic group to be is to be told.
+    /// The soft state for the planned classic group.
     downgrade: Option<Downgrade>,
 }
 
 impl Group {
-    /// A member of the consumer protocol joins a classic group that has members.
+    /// Upgrades a non-empty classic group because a consumer-protocol member joins it.
     pub(super) fn upgrade(
         &mut self,
         now: Now,
@@ -49,7 +50,7 @@ impl Group {
         };
         let joining = group.handle_heartbeat(now, &self.config, heartbeat, ticket, topics);
         if joining.records.is_empty() {
-            // It was refused, and so nothing changes.
+            // The join was rejected, so the group stays classic.
             return joining;
         }
         if classic.is_stored() {
@@ -63,7 +64,7 @@ impl Group {
         for decision in group.take_decided() {
             self.decisions.note(now.wall, decision);
         }
-        // Who waits for a rebalance is told to join again: as a member of the consumer group.
+        // Members with a pending join or sync must rejoin, now as members of the consumer group.
         let released = classic.release_parked(&GroupError::RebalanceInProgress);
         self.migration.upgrade = Some(Box::new(group));
         Step {
@@ -74,11 +75,12 @@ impl Group {
         .then(released)
     }
 
-    /// The consumer group records are about to be replayed into: the one that was planned, if any.
+    /// Creates the consumer group that records are replayed into, from the planned upgrade if there
+    /// is one.
     pub(super) fn begun_consumer_group(&mut self) -> ConsumerGroup {
         match self.migration.upgrade.take() {
             Some(planned) => {
-                // A group that never was stored has no tombstone.
+                // A classic group that was never stored gets no tombstone, so drop it here.
                 self.classic = None;
                 ConsumerGroup::succeeding(*planned)
             }
@@ -86,13 +88,13 @@ impl Group {
         }
     }
 
-    /// After each step of the consumer group.
+    /// Picks up a planned downgrade. Called after each step of the consumer group.
     pub(super) fn note_downgrade(&mut self) {
         let downgrade = self.consumer.as_mut().and_then(|it| it.take_downgrade());
         self.migration.downgrade = downgrade;
     }
 
-    /// The record of a classic group was replayed: if it was planned here, its members go on.
+    /// Completes a planned downgrade after the classic group's record was replayed.
     pub(super) fn finish_downgrade(&mut self) {
         let (Some(downgrade), Some(classic)) = (self.migration.downgrade.take(), &mut self.classic)
         else {
@@ -107,15 +109,15 @@ impl Group {
         if downgrade.must_rebalance {
             step = step.then(classic.begin_rebalance(downgrade.now));
         }
-        // Nobody has joined yet: there is nobody to answer and nothing to store.
+        // No member has rejoined yet, so there are no replies and no records.
         debug_assert_eq!(step, Step::none());
     }
 
-    /// The records of a change were not stored: the kind that was goes on.
+    /// Cancels a migration whose append failed. The group keeps its previous protocol.
     pub(super) fn drop_migration(&mut self, now: Now) -> Step {
         self.migration.downgrade = None;
         match (self.migration.upgrade.take(), &mut self.classic) {
-            // Those whose joins were answered have no session.
+            // Members whose pending joins were rejected need a session timer again.
             (Some(_), Some(classic)) => classic.handle_loaded(now, &self.config),
             _ => Step::none(),
         }

@@ -1,9 +1,8 @@
-//! One group, whatever its kind: members of either protocol, and the offsets it committed.
+//! The state machine of one group: its members, in either protocol, and its committed offsets.
 //!
-//! [`Group`] is the machine of `actors::groups::group`. It hands each request to the protocol that is
-//! concerned, [`classic`] or [`consumer`], and to the [`offsets`], and turns one kind into the other
-//! when members of the other protocol arrive (KIP-848, migration). Invariant: hard state changes in
-//! `replay` alone, and equals what a replay of the log would make.
+//! `actors::groups::group` drives a [`Group`], which dispatches each request to [`classic`],
+//! [`consumer`] or [`offsets`] and migrates between the two protocols (KIP-848). Invariant: hard
+//! state changes only in `replay`, so it equals the result of replaying the log.
 
 pub mod classic;
 pub mod consumer;
@@ -34,28 +33,28 @@ use super::messages::{ClassicDescription, GroupError, Reply, Request, Summary};
 use super::topics::Topics;
 use super::{Now, Step, Ticket};
 
-/// A group. One that has neither members nor offsets nor records is [`Group::is_gone`], and a new one
-/// is the same as one that never was.
+/// A group of either protocol. A group without members, offsets or records ([`Group::is_gone`]) is
+/// equivalent to one that never existed.
 pub struct Group {
     id: Arc<str>,
     config: Arc<GroupConfig>,
-    /// There while there is a record of it, or members are about to join.
+    /// Present while the log has a record of the classic group, or members are joining it.
     classic: Option<Box<ClassicGroup>>,
-    /// The same; in charge when both are there, which is only until a step is stored.
+    /// Likewise for the consumer group. Both are present only until a step is stored, and then this
+    /// one takes precedence.
     consumer: Option<Box<ConsumerGroup>>,
-    /// A change from one to the other that is not stored yet.
     migration: Migration,
     offsets: CommittedOffsets,
-    /// What is being taken away over several steps.
+    /// Deletions that span several steps.
     removals: Removals,
-    /// The last ones. Soft, as `loaded`: they end with the leader.
+    /// The history for `milena why group`. Soft state, like `loaded`.
     decisions: Recent<Decision>,
-    /// Since when it is coordinated here, if it was there before.
+    /// When this coordinator loaded the group. `None` if the group was created here.
     loaded: Option<Timestamp>,
 }
 
 impl Group {
-    /// A group of which nothing is known yet.
+    /// Creates a group without any state.
     pub fn new(id: Arc<str>, config: Arc<GroupConfig>) -> Group {
         Group {
             id,
@@ -70,17 +69,15 @@ impl Group {
         }
     }
 
-    /// The offsets it has committed.
     pub fn committed_offsets(&self) -> &CommittedOffsets {
         &self.offsets
     }
 
-    /// What holds from now on.
     pub fn set_config(&mut self, config: Arc<GroupConfig>) {
         self.config = config;
     }
 
-    /// Plans what a request asks for. Every ticket is answered once: now, or by a later step.
+    /// Handles a request. Every ticket gets exactly one reply, in this step or a later one.
     pub fn handle(
         &mut self,
         now: Now,
@@ -90,7 +87,8 @@ impl Group {
     ) -> Step {
         let step = match request {
             Request::Join(join) => {
-                let (id, client) = (join.member_id.clone(), join.client.clone());
+                let id = join.member_id.clone();
+                let client = join.client.clone();
                 let who = || Who::new(&id, &client);
                 let step = self.join(now, join, ticket, topics);
                 self.remember_refused_join(now, who, &step);
@@ -109,7 +107,7 @@ impl Group {
             Request::FetchOffsets(request) => {
                 Step::reply(ticket, Reply::FetchOffsets(self.fetch_offsets(&request)))
             }
-            Request::DeleteOffsets(asked) => self.delete_offsets(&asked, ticket),
+            Request::DeleteOffsets(requested) => self.delete_offsets(&requested, ticket),
             Request::DescribeClassic => {
                 Step::reply(ticket, Reply::DescribeClassic(self.describe_classic()))
             }
@@ -125,15 +123,15 @@ impl Group {
             Request::Explain => Step::reply(ticket, Reply::Explain(self.explain(now))),
         };
         self.remember(now);
-        // What a step is about to fill is blank until its records are replayed.
+        // A newly created protocol state stays empty until the step's records are replayed.
         if step.records.is_empty() {
             self.drop_blank();
         }
         step
     }
 
-    /// Plans what is due. A step does one thing; what else is due is done by the next, for
-    /// [`Group::next_timeout`] then still lies at or before `now`.
+    /// Handles one expired deadline. If more are due, [`Group::next_timeout`] is still at or before
+    /// `now` afterwards.
     pub fn handle_timeout(&mut self, now: Now, topics: &dyn Topics) -> Step {
         let is_due = |at: Option<Moment>| at.is_some_and(|at| at <= now.moment);
         if let Some(consumer) = &mut self.consumer
@@ -154,14 +152,15 @@ impl Group {
             }
             return step;
         }
-        match is_due(self.removals.next_timeout()) {
-            true => self.remove_more(now, topics),
-            false => Step::none(),
+        if is_due(self.removals.next_timeout()) {
+            self.remove_more(now, topics)
+        } else {
+            Step::none()
         }
     }
 
-    /// Topics were created, have grown, or were deleted: `topics` is how it is now, `deleted` are the
-    /// names of those that went, also where a new one has the name already.
+    /// Handles created, expanded or deleted topics. `topics` is the current metadata. `deleted`
+    /// lists the deleted topics, including those that have been recreated since.
     pub fn handle_topics_changed(
         &mut self,
         now: Now,
@@ -177,7 +176,7 @@ impl Group {
         step
     }
 
-    /// After the last replay of a load: members are given a session from now on.
+    /// Starts the members' sessions. Called once all records are loaded.
     pub fn handle_loaded(&mut self, now: Now) -> Step {
         let mut step = Step::none();
         self.loaded = self.exists().then_some(now.wall);
@@ -191,8 +190,8 @@ impl Group {
         step
     }
 
-    /// The records of the last step were not stored: what was begun with it is dropped, and
-    /// those who wait are told to come again.
+    /// Rolls back the soft state of the last step after its append failed. Pending requests get a
+    /// retriable error.
     pub fn handle_append_failed(&mut self, now: Now) -> Step {
         self.remember_not_stored(now);
         let mut step = self.removals.handle_append_failed(now);
@@ -208,7 +207,7 @@ impl Group {
         step
     }
 
-    /// When [`Group::handle_timeout`] is to be called.
+    /// Returns when [`Group::handle_timeout`] must be called next.
     pub fn next_timeout(&self) -> Option<Moment> {
         let classic = self.classic.as_ref().and_then(|it| it.next_timeout());
         let consumer = self.consumer.as_ref().and_then(|it| it.next_timeout());
@@ -216,8 +215,7 @@ impl Group {
         [classic, consumer, removals].into_iter().flatten().min()
     }
 
-    /// Changes the hard state as a record of the log says. Records of other groups must not be
-    /// given.
+    /// Applies a record to the hard state. The record must belong to this group.
     pub fn replay(&mut self, record: &Record) {
         match record {
             Record::Offset {
@@ -242,7 +240,7 @@ impl Group {
         }
     }
 
-    /// The same of the record at `at` in the log, in a producer's transaction: only offsets can be.
+    /// Applies a transactional record at log offset `at`. Only offset commits can be transactional.
     pub fn replay_in(&mut self, producer: ProducerId, at: Offset, record: &Record) {
         if let Record::Offset {
             topic,
@@ -257,17 +255,17 @@ impl Group {
         }
     }
 
-    /// A producer's transaction ended with the marker at `marker` in the log.
+    /// Applies a producer's transaction marker at log offset `marker`.
     pub fn end_transaction(&mut self, producer: ProducerId, marker: Offset, committed: bool) {
         self.offsets.end_transaction(producer, marker, committed);
     }
 
-    /// The producers in whose transactions offsets wait.
+    /// Returns the producers that have pending transactional offsets.
     pub fn open_transactions(&self) -> impl Iterator<Item = ProducerId> {
         self.offsets.open_transactions()
     }
 
-    /// Nothing is left, in the log or waiting: the shell may forget the group.
+    /// Whether the group has no stored or pending state, so that its actor may stop.
     pub fn is_gone(&self) -> bool {
         self.classic.is_none()
             && self.consumer.is_none()
@@ -275,7 +273,7 @@ impl Group {
             && self.removals.is_idle()
     }
 
-    /// The hard state, to be compared.
+    /// Returns a snapshot of the hard state for comparison.
     #[cfg(test)]
     fn hard_state(&self) -> impl PartialEq + std::fmt::Debug + use<> {
         (
@@ -306,7 +304,7 @@ impl Group {
             .get_or_insert_with(|| Box::new(ConsumerGroup::new(Arc::clone(&self.id))))
     }
 
-    /// Forgets a protocol that has nothing, written or waiting.
+    /// Drops the state of a protocol that has nothing stored and nothing pending.
     fn drop_blank(&mut self) {
         self.drop_blank_classic();
         self.drop_blank_consumer();
@@ -324,15 +322,16 @@ impl Group {
         }
     }
 
-    /// Whether there is a group in Kafka's sense: who only commits has one too.
+    /// Whether the group exists in Kafka's sense, which includes groups that only have offsets.
     fn exists(&self) -> bool {
         self.classic.is_some() || self.consumer.is_some() || !self.offsets.is_empty()
     }
 
     fn not_found(&self, what: &str) -> GroupError {
-        GroupError::GroupIdNotFound(match self.exists() {
-            true => format!("Group {} is not a {what}.", self.id),
-            false => format!("Group {} not found.", self.id),
+        GroupError::GroupIdNotFound(if self.exists() {
+            format!("Group {} is not a {what}.", self.id)
+        } else {
+            format!("Group {} not found.", self.id)
         })
     }
 
@@ -363,7 +362,7 @@ impl Group {
         }
     }
 
-    /// What takes the group itself out of the log, without its offsets.
+    /// Returns the tombstones for the group metadata, excluding offsets.
     fn own_tombstones(&self) -> Vec<Record> {
         let mut records = match &self.consumer {
             Some(consumer) => consumer.tombstones(),

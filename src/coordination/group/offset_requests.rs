@@ -1,4 +1,5 @@
-//! Commits, fetches and deletions of offsets: what the protocol says to them, then the offsets.
+//! OffsetCommit, OffsetFetch and OffsetDelete: validates the request against the group's protocol
+//! and passes it to [`CommittedOffsets`].
 
 use std::sync::Arc;
 
@@ -10,8 +11,8 @@ use super::Group;
 use super::decisions::Asked;
 use super::offsets::{CommittedOffsets, Expiry, Planned};
 
-/// From these versions of OffsetCommit and of TxnOffsetCommit on, who commits to an unknown group is
-/// told so.
+/// The first versions of OffsetCommit and TxnOffsetCommit that return GROUP_ID_NOT_FOUND for an
+/// unknown group.
 const GROUP_ID_NOT_FOUND_SINCE: i16 = 9;
 const GROUP_ID_NOT_FOUND_IN_TRANSACTION_SINCE: i16 = 6;
 
@@ -46,10 +47,12 @@ impl Group {
         if request.identity.generation < 0 {
             return Ok(());
         }
-        Err(match self.exists() {
-            true => GroupError::UnknownMemberId,
-            false if tells_of_unknown_groups(request) => self.not_found("group"),
-            false => GroupError::IllegalGeneration,
+        Err(if self.exists() {
+            GroupError::UnknownMemberId
+        } else if supports_group_id_not_found(request) {
+            self.not_found("group")
+        } else {
+            GroupError::IllegalGeneration
         })
     }
 
@@ -63,10 +66,15 @@ impl Group {
         Ok(self.offsets.fetch(request))
     }
 
-    pub(super) fn delete_offsets(&self, asked: &[(Arc<str>, Vec<i32>)], ticket: Ticket) -> Step {
+    pub(super) fn delete_offsets(
+        &self,
+        requested: &[(Arc<str>, Vec<i32>)],
+        ticket: Ticket,
+    ) -> Step {
         let planned = self.check_delete_offsets().map(|()| {
             let is_subscribed = |topic: &str| self.is_subscribed_to(topic);
-            self.offsets.plan_delete(&self.id, asked, &is_subscribed)
+            self.offsets
+                .plan_delete(&self.id, requested, &is_subscribed)
         });
         planned_step(ticket, planned, Reply::DeleteOffsets)
     }
@@ -81,7 +89,7 @@ impl Group {
         }
     }
 
-    /// Whether the members read a topic.
+    /// Whether any member subscribes to the topic.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         match (&self.consumer, &self.classic) {
             (Some(consumer), _) => consumer.is_subscribed_to(topic),
@@ -90,7 +98,7 @@ impl Group {
         }
     }
 
-    /// From when on the retention of offsets counts (Kafka's `offsetExpirationCondition` of each kind).
+    /// Returns when the retention period of offsets starts (Kafka's `offsetExpirationCondition`).
     pub(super) fn offset_expiry(&self) -> Expiry {
         let classic = match (&self.consumer, &self.classic) {
             (None, Some(classic)) => classic,
@@ -107,14 +115,15 @@ impl Group {
         }
         let topics_are_known =
             classic.uses_consumer_protocol() && classic.subscribed_topics().is_some();
-        match classic.is_stable() && topics_are_known {
-            true => Expiry::SinceCommit,
-            false => Expiry::Never,
+        if classic.is_stable() && topics_are_known {
+            Expiry::SinceCommit
+        } else {
+            Expiry::Never
         }
     }
 }
 
-fn tells_of_unknown_groups(request: &CommitOffsets) -> bool {
+fn supports_group_id_not_found(request: &CommitOffsets) -> bool {
     request.version
         >= match request.transaction {
             Some(_) => GROUP_ID_NOT_FOUND_IN_TRANSACTION_SINCE,

@@ -1,8 +1,9 @@
-//! Taking away over several steps: a deleted group, deleted topics, what has expired.
+//! Deletions that may span several steps: DeleteGroups, offsets of deleted topics, and expired
+//! offsets.
 //!
-//! A group may have more offsets than one batch takes tombstones. What is left over is kept here and
-//! is due at once, so that the next timeout goes on. This state is not stored: a new coordinator finds
-//! deleted topics by comparing the offsets with the metadata.
+//! The tombstones of a large group may not fit in one batch. The remaining work is kept here with
+//! an immediate deadline, so the next timeout continues it. This state is not stored: a new
+//! coordinator finds deleted topics by comparing the offsets with the metadata.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,19 +18,19 @@ use milena_wire::protocol::consumer_offsets::Record;
 use super::Group;
 use super::offsets::BatchSpace;
 
-/// How long what could not be stored is left alone.
+/// The backoff after a failed append.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// What is left to do.
+/// The remaining deletion work of a group.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
-    /// Who asked for the group to be deleted.
+    /// Pending DeleteGroups requests.
     deleting: Vec<Ticket>,
-    /// Topics whose offsets are to go.
+    /// Deleted topics whose offsets must be removed.
     topics: BTreeSet<Arc<str>>,
-    /// Expired offsets are left.
+    /// Whether expired offsets remain.
     expiring: bool,
-    /// Since when there is something to do.
+    /// When to continue. `None` if no work remains.
     due: Option<Moment>,
 }
 
@@ -42,34 +43,33 @@ impl Removals {
         self.due.is_none()
     }
 
-    /// Whether the group is being deleted, and not gone yet.
     fn is_deleting(&self) -> bool {
         !self.deleting.is_empty()
     }
 
-    /// Those who wait are told; what nobody waits for is tried again after a while.
+    /// Fails pending DeleteGroups requests and schedules a retry of the background deletions.
     pub(super) fn handle_append_failed(&mut self, now: Now) -> Step {
         let deleting = std::mem::take(&mut self.deleting);
         if self.due.is_some() {
-            self.settle(Now {
+            self.reschedule(Now {
                 moment: now.moment + RETRY_AFTER,
                 ..now
             });
         }
         let error = GroupError::CoordinatorNotAvailable;
         Step {
-            replies: answers(deleting, &Err(error)),
+            replies: delete_replies(deleting, &Err(error)),
             ..Step::default()
         }
     }
 
-    fn settle(&mut self, now: Now) {
+    fn reschedule(&mut self, now: Now) {
         let idle = !self.is_deleting() && self.topics.is_empty() && !self.expiring;
         self.due = (!idle).then_some(now.moment);
     }
 }
 
-fn answers(tickets: Vec<Ticket>, result: &Result<(), GroupError>) -> Vec<(Ticket, Reply)> {
+fn delete_replies(tickets: Vec<Ticket>, result: &Result<(), GroupError>) -> Vec<(Ticket, Reply)> {
     tickets
         .into_iter()
         .map(|ticket| (ticket, Reply::Delete(result.clone())))
@@ -77,7 +77,7 @@ fn answers(tickets: Vec<Ticket>, result: &Result<(), GroupError>) -> Vec<(Ticket
 }
 
 impl Group {
-    /// DeleteGroups: everything goes, in as many steps as it needs; the answer comes with the last.
+    /// Handles DeleteGroups. The reply is sent with the last batch of tombstones.
     pub(super) fn delete(&mut self, now: Now, ticket: Ticket) -> Step {
         self.removals.deleting.push(ticket);
         self.delete_more(now)
@@ -85,18 +85,18 @@ impl Group {
 
     fn delete_more(&mut self, now: Now) -> Step {
         if let Err(error) = self.check_delete() {
-            return self.refuse_deletion(now, error);
+            return self.reject_deletion(now, error);
         }
         let mut space = BatchSpace::new(self.config.batch_bytes_max);
         let mut removal = self.offsets.plan_all(&self.id, &mut space);
         if removal.has_more && removal.records.is_empty() {
-            return self.refuse_deletion(now, GroupError::TooLarge);
+            return self.reject_deletion(now, GroupError::TooLarge);
         }
         let mut replies = Vec::new();
         if !removal.has_more && self.add_own_tombstones(&mut removal.records, &mut space) {
-            replies = answers(std::mem::take(&mut self.removals.deleting), &Ok(()));
+            replies = delete_replies(std::mem::take(&mut self.removals.deleting), &Ok(()));
         }
-        self.removals.settle(now);
+        self.removals.reschedule(now);
         Step {
             records: removal.records,
             replies,
@@ -104,11 +104,11 @@ impl Group {
         }
     }
 
-    fn refuse_deletion(&mut self, now: Now, error: GroupError) -> Step {
+    fn reject_deletion(&mut self, now: Now, error: GroupError) -> Step {
         let tickets = std::mem::take(&mut self.removals.deleting);
-        self.removals.settle(now);
+        self.removals.reschedule(now);
         Step {
-            replies: answers(tickets, &Err(error)),
+            replies: delete_replies(tickets, &Err(error)),
             ..Step::default()
         }
     }
@@ -117,13 +117,14 @@ impl Group {
         if self.has_members() {
             return Err(GroupError::NonEmptyGroup);
         }
-        match self.exists() {
-            true => Ok(()),
-            false => Err(self.not_found("group")),
+        if self.exists() {
+            Ok(())
+        } else {
+            Err(self.not_found("group"))
         }
     }
 
-    /// Whether anybody is in, or about to be.
+    /// Whether the group has members or a rebalance in progress.
     fn has_members(&self) -> bool {
         match (&self.consumer, &self.classic) {
             (Some(consumer), _) => !consumer.is_empty(),
@@ -132,8 +133,8 @@ impl Group {
         }
     }
 
-    /// The tombstones of the group itself, behind those of its offsets; they are few, for it has no
-    /// members. False when they need a batch of their own.
+    /// Appends the tombstones of the group metadata, which are few because the group is empty.
+    /// Returns `false` if they need a batch of their own.
     fn add_own_tombstones(&self, records: &mut Vec<Record>, space: &mut BatchSpace) -> bool {
         let own = self.own_tombstones();
         let fits = own
@@ -146,8 +147,8 @@ impl Group {
         false
     }
 
-    /// The check of `offsets.retention.minutes`: removes what has expired, and the group itself when
-    /// it has neither members nor offsets.
+    /// Enforces `offsets.retention.minutes`: removes expired offsets, and the group itself once it
+    /// has neither members nor offsets.
     pub fn handle_expiry(&mut self, now: Now) -> Step {
         let mut space = BatchSpace::new(self.config.batch_bytes_max);
         let mut removal = self.offsets.plan_expiry(
@@ -162,9 +163,9 @@ impl Group {
         if !has_more && !removal.keeps_some && !self.has_members() {
             has_more = !self.add_own_tombstones(&mut removal.records, &mut space);
         }
-        // What no batch can hold waits for the next check.
+        // A tombstone that fits in no batch is retried at the next periodic check.
         self.removals.expiring = has_more && !removal.records.is_empty();
-        self.removals.settle(now);
+        self.removals.reschedule(now);
         Step {
             records: removal.records,
             ..Step::default()
@@ -185,24 +186,25 @@ impl Group {
                 self.removals.topics.insert(Arc::clone(topic));
             }
         }
-        self.removals.settle(now);
+        self.removals.reschedule(now);
     }
 
-    /// Goes on with what is left, one thing at a time.
+    /// Plans the next batch of the remaining deletions.
     pub(super) fn remove_more(&mut self, now: Now, topics: &dyn Topics) -> Step {
         if self.removals.is_deleting() {
             return self.delete_more(now);
         }
         if !self.removals.topics.is_empty() {
-            return self.remove_of_deleted_topics(now, topics);
+            return self.remove_deleted_topic_offsets(now, topics);
         }
-        match self.removals.expiring {
-            true => self.handle_expiry(now),
-            false => Step::none(),
+        if self.removals.expiring {
+            self.handle_expiry(now)
+        } else {
+            Step::none()
         }
     }
 
-    fn remove_of_deleted_topics(&mut self, now: Now, topics: &dyn Topics) -> Step {
+    fn remove_deleted_topic_offsets(&mut self, now: Now, topics: &dyn Topics) -> Step {
         let mut space = BatchSpace::new(self.config.batch_bytes_max);
         let removal = self.offsets.plan_topics_gone(
             &self.id,
@@ -210,11 +212,11 @@ impl Group {
             &|topic| topics.by_name(topic).map(|facts| facts.id),
             &mut space,
         );
-        // Not before nothing is found: what was found may yet not be stored.
+        // Keep the topics until a pass finds no offsets, because this append may still fail.
         if removal.records.is_empty() {
             self.removals.topics.clear();
         }
-        self.removals.settle(now);
+        self.removals.reschedule(now);
         Step {
             records: removal.records,
             ..Step::default()

@@ -1,26 +1,24 @@
-//! The end of a transaction: decided by its producer, or for it; then markers; then complete.
+//! EndTxn and coordinator-initiated aborts: the transaction enters a prepare state, its markers are
+//! written, and it completes.
 //!
-//! Producers of [`ClientVersion::V2`] have a new epoch after each transaction. The markers have it
-//! already, so that nothing which comes late can be taken for a part of the next transaction
-//! (KIP-890). When epochs run out the producer goes on with another id.
+//! With [`ClientVersion::V2`] the producer epoch is bumped after every transaction. The markers
+//! carry the bumped epoch, so a delayed request cannot become part of the next transaction
+//! (KIP-890). When the epochs are exhausted, the producer gets a new producer id.
 
 use super::messages::{ClientVersion, End, Reply, TransactionError};
 use super::{Decision, LAST_EPOCH, is_ending, is_kept, next_epoch, objection, successor};
 use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
-/// The markers that tell partitions of the end.
+/// The transaction markers that must be written to complete a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ending<'a> {
-    /// Whose transaction it was.
     pub producer_id: ProducerId,
-    /// The epoch of the markers.
     pub producer_epoch: ProducerEpoch,
-    /// Committed, or else aborted.
+    /// `true` for commit markers, `false` for abort markers.
     pub committed: bool,
-    /// By which rules the partitions take the epoch.
+    /// The transaction version, which determines how partitions validate the epoch.
     pub version: ClientVersion,
-    /// Where they are written to.
     pub partitions: &'a Partitions,
 }
 
@@ -48,20 +46,21 @@ pub(super) fn decide(
     }
 }
 
-/// Who ends the same transaction twice, in the same way, is told twice that it is done.
+/// Transaction version 1. A retry with the same result succeeds again.
 fn decide_v1(known: &TransactionValue, request: &End, now: Timestamp) -> Decision {
-    let asked = (request.producer_id, request.producer_epoch);
-    let now_in_use = match is_kept(known) {
-        true => successor(known),
-        false => (known.producer_id, known.producer_epoch),
+    let requested = (request.producer_id, request.producer_epoch);
+    let current = if is_kept(known) {
+        successor(known)
+    } else {
+        (known.producer_id, known.producer_epoch)
     };
-    if let Some(error) = objection(now_in_use, asked) {
+    if let Some(error) = objection(current, requested) {
         return Decision::refuse(error);
     }
     let reply = Reply::End(ProducerId::NONE, ProducerEpoch::NONE);
     match (known.state, request.committed) {
         (TransactionState::Ongoing, _) => {
-            let next = decided(known, request, now);
+            let next = prepared(known, request, now);
             Decision::Store(Box::new(next), reply)
         }
         (TransactionState::CompleteCommit, true) | (TransactionState::CompleteAbort, false) => {
@@ -74,15 +73,17 @@ fn decide_v1(known: &TransactionValue, request: &End, now: Timestamp) -> Decisio
     }
 }
 
-/// The epoch tells which transaction is meant: the one before the last change of epochs, or the one of
-/// now, which may be empty and can be aborted all the same.
+/// Transaction version 2. The epoch identifies the transaction: the previous epoch marks a retry,
+/// and the current epoch refers to the current transaction, which can be aborted even if it is
+/// empty.
 fn decide_v2(
     known: &TransactionValue,
     request: &End,
     now: Timestamp,
     fresh: Option<ProducerId>,
 ) -> Decision {
-    let (id, epoch) = (request.producer_id, request.producer_epoch);
+    let id = request.producer_id;
+    let epoch = request.producer_epoch;
     let is_before_epoch = id == known.producer_id && next_epoch(epoch) == known.producer_epoch;
     let is_before_id =
         id == known.previous_producer_id && epoch.0 == LAST_EPOCH && known.producer_epoch.0 == 0;
@@ -92,7 +93,7 @@ fn decide_v2(
         && epoch.0 <= LAST_EPOCH
         && (is_before_epoch || is_before_id || is_before_next);
     if !is_repeated {
-        // Only the one that has ended it, or keeps it, can speak of it.
+        // Only the current producer may end the transaction.
         if let Some(error) = objection(successor(known), (id, epoch)) {
             return Decision::refuse(error);
         }
@@ -104,10 +105,10 @@ fn decide_v2(
             end_v2(known, request, now, fresh)
         }
         (TransactionState::CompleteCommit, true, true)
-        | (TransactionState::CompleteAbort, false, true) => answer_again(known, fresh),
+        | (TransactionState::CompleteAbort, false, true) => reply_to_retry(known, fresh),
         (TransactionState::PrepareCommit, true, true)
         | (TransactionState::PrepareAbort, false, true)
-        // The next one, of which nothing is there yet.
+        // Aborts the next transaction, which is still empty.
         | (TransactionState::PrepareCommit | TransactionState::PrepareAbort, false, false) => {
             Decision::AskWhenEnded
         }
@@ -121,9 +122,9 @@ fn end_v2(
     now: Timestamp,
     fresh: Option<ProducerId>,
 ) -> Decision {
-    let ended = epoch_over(known);
+    let ended = bump_epoch(known);
     let next_producer_id = match (ended.producer_epoch.0 > LAST_EPOCH, fresh) {
-        // Its producer has another id already.
+        // The producer already has a new id.
         _ if ended.next_producer_id != ProducerId::NONE => ended.next_producer_id,
         (false, _) => ProducerId::NONE,
         (true, Some(fresh)) => fresh,
@@ -136,18 +137,19 @@ fn end_v2(
         producer_epoch: ended.producer_epoch,
         last_producer_epoch: ended.last_producer_epoch,
         started: if is_open { known.started } else { now },
-        ..decided(known, request, now)
+        ..prepared(known, request, now)
     };
     let (id, epoch) = successor(&next);
     Decision::Store(Box::new(next), Reply::End(id, epoch))
 }
 
-/// The producer's epoch is over, and that of the markers lies above all it had. Records of one id have markers
-/// of the same, also if its producer goes on with another (KIP-939).
-fn epoch_over(known: &TransactionValue) -> TransactionValue {
+/// Bumps the epoch, so that the markers have a higher epoch than any the producer used. Markers
+/// keep the producer id of the transaction's records, even if the producer continues with a new id
+/// (KIP-939).
+fn bump_epoch(known: &TransactionValue) -> TransactionValue {
     let (id, epoch) = successor(known);
-    let goes_on_with_id = !is_kept(known) || id == known.producer_id;
-    let last = if goes_on_with_id {
+    let keeps_id = !is_kept(known) || id == known.producer_id;
+    let last = if keeps_id {
         epoch
     } else {
         known.producer_epoch
@@ -155,25 +157,22 @@ fn epoch_over(known: &TransactionValue) -> TransactionValue {
     TransactionValue {
         producer_epoch: next_epoch(last),
         last_producer_epoch: last,
-        next_producer_id: if goes_on_with_id {
-            ProducerId::NONE
+        next_producer_id: if keeps_id { ProducerId::NONE } else { id },
+        next_producer_epoch: if keeps_id {
+            ProducerEpoch::NONE
         } else {
-            id
-        },
-        next_producer_epoch: match goes_on_with_id {
-            true => ProducerEpoch::NONE,
-            false => next_epoch(epoch),
+            next_epoch(epoch)
         },
         ..known.clone()
     }
 }
 
-/// Tells who missed the answer what it has become.
-fn answer_again(known: &TransactionValue, fresh: Option<ProducerId>) -> Decision {
+/// Replies to a retried EndTxn with the producer's current id and epoch.
+fn reply_to_retry(known: &TransactionValue, fresh: Option<ProducerId>) -> Decision {
     if known.producer_epoch.0 <= LAST_EPOCH {
         return Decision::Answer(Reply::End(known.producer_id, known.producer_epoch));
     }
-    // It was aborted in its last epoch, because it took too long: it goes on with another id.
+    // The transaction timed out in the last epoch, so the producer needs a new id.
     let Some(fresh) = fresh else {
         return Decision::NeedsProducerId;
     };
@@ -186,10 +185,11 @@ fn answer_again(known: &TransactionValue, fresh: Option<ProducerId>) -> Decision
     Decision::Store(Box::new(next), Reply::End(fresh, ProducerEpoch(0)))
 }
 
-fn decided(known: &TransactionValue, request: &End, now: Timestamp) -> TransactionValue {
-    let state = match request.committed {
-        true => TransactionState::PrepareCommit,
-        false => TransactionState::PrepareAbort,
+fn prepared(known: &TransactionValue, request: &End, now: Timestamp) -> TransactionValue {
+    let state = if request.committed {
+        TransactionState::PrepareCommit
+    } else {
+        TransactionState::PrepareAbort
     };
     TransactionValue {
         state,
@@ -200,15 +200,15 @@ fn decided(known: &TransactionValue, request: &End, now: Timestamp) -> Transacti
     }
 }
 
-/// The state in which an open transaction is aborted, whatever its producer wants. Its epoch is over;
-/// if no other producer takes over it may go on in the next one.
+/// Returns the state for a coordinator-initiated abort, which bumps the epoch. The producer may
+/// continue in the new epoch unless another producer takes over.
 pub(super) fn abort(known: &TransactionValue, now: Timestamp) -> TransactionValue {
     TransactionValue {
         state: TransactionState::PrepareAbort,
         previous_producer_id: known.producer_id,
         updated: now,
         client_version: ClientVersion::V2,
-        ..epoch_over(known)
+        ..bump_epoch(known)
     }
 }
 

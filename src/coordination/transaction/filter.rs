@@ -1,4 +1,4 @@
-//! Which transactional ids a list is to have (ListTransactions, KIP-664, KIP-994, KIP-1152).
+//! The filters of ListTransactions (KIP-664, KIP-994, KIP-1152).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,29 +10,29 @@ use super::messages::Summary;
 use milena_wire::model::{ProducerId, Timestamp};
 use milena_wire::protocol::transaction_state::TransactionState;
 
-/// How large a pattern may become when it is compiled, and what matching may keep, in bytes.
+/// The size limit of a compiled pattern and of its DFA cache, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 /// The longest pattern, in bytes. The parser needs hundreds of bytes for each one before the limit above applies.
 const PATTERN_LENGTH_MAX: usize = 32_767;
 
-/// All that is set must be met.
+/// A transactional id is listed if it satisfies every condition that is set.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
-    /// One of these producers; none for any.
+    /// Empty matches every producer.
     pub producer_ids: BTreeSet<ProducerId>,
-    /// One of these states.
+    /// `None` matches every state.
     pub states: Option<Vec<TransactionState>>,
-    /// Begun longer ago than this, in milliseconds; a negative one is met by all.
+    /// Matches transactions that started more than this long ago. Negative matches all.
     pub duration_ms: i64,
-    /// The whole id matches this.
+    /// Must match the whole transactional id.
     pub pattern: Option<Regex>,
 }
 
 impl Filter {
-    /// A pattern of ids; the empty one is none.
+    /// Compiles a transactional id pattern. An empty pattern yields `None`.
     ///
     /// # Errors
-    /// When it is no regular expression, or a very large one.
+    /// Fails if the pattern is invalid or too large.
     pub fn pattern(text: &str) -> Result<Option<Regex>, regex::Error> {
         if text.is_empty() {
             return Ok(None);
@@ -50,7 +50,7 @@ impl Filter {
         builder.build().map(Some)
     }
 
-    /// The id's place in the list, if it has one.
+    /// Returns the listing of a transactional id if it matches the filter.
     pub fn summary(
         &self,
         id: &Arc<str>,

@@ -1,8 +1,8 @@
-//! What was decided lately about a transactional id, and how it is now, for people who ask why its
-//! transaction hangs.
+//! Records recent events of a transactional id and formats them for `milena why transaction`.
 //!
-//! The shell has every decision remembered here; transactions that end one like the other are counted, so
-//! that a busy producer does not drive out what went wrong. Soft: a new coordinator begins with nothing.
+//! The shard reports every decision here. Consecutive transactions with the same result share one
+//! entry, so a busy producer does not evict the entries about failures. The history is soft state:
+//! a new coordinator starts with an empty one.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
@@ -16,71 +16,68 @@ use milena_wire::model::{
 };
 use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
-/// How many partitions a sentence names.
+/// The maximum number of partitions that a sentence lists.
 const NAMED_MAX: usize = 5;
 
-/// What is remembered.
+/// An entry of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Past {
-    /// A producer has the id from now on.
-    Begun(Producer),
-    /// Another one had a transaction open, which is aborted.
+enum Event {
+    /// A producer initialized the transactional id.
+    Initialized(Producer),
+    /// A new producer fenced the previous one, whose open transaction was aborted.
     TakenOver,
-    /// Transactions ended as their producers wanted, so many until then.
+    /// The producer ended `times` consecutive transactions, the latest at `last`.
     Ended {
         committed: bool,
         times: u32,
         last: Timestamp,
     },
-    /// One was open for longer than this.
+    /// A transaction exceeded this timeout, in milliseconds.
     TimedOut(i32),
-    /// Something was refused, so many times.
-    Refused(&'static str, u32),
+    /// Consecutive requests were rejected: the reason and the count.
+    Rejected(&'static str, u32),
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    past: Recent<Past>,
-    /// When this broker read what was there.
+    past: Recent<Event>,
+    /// When this broker loaded the transactional id from the log.
     loaded: Option<Timestamp>,
 }
 
-/// A partition that does not know yet how a transaction ended, and who leads it.
+/// A partition whose transaction marker has not been acknowledged yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MissingMarker {
-    /// The topic.
     pub topic: Arc<str>,
-    /// The partition's index.
     pub partition: i32,
-    /// [`BrokerId::NONE`] if nobody does.
+    /// [`BrokerId::NONE`] if the partition has no leader.
     pub leader: BrokerId,
 }
 
 impl Transaction {
-    /// Counts what is remembered here together with that of other ids.
+    /// Charges this history to a budget that is shared with other transactional ids.
     pub fn count_decisions_in(&mut self, count: RecentCount) {
         self.history.past.count_in(count);
     }
 
-    /// This broker has become the coordinator, and the id was there before.
+    /// Records that this broker loaded the transactional id when it became the coordinator.
     pub fn handle_loaded(&mut self, now: Timestamp) {
         self.history.loaded = Some(now);
     }
 
-    /// Remembers what [`Transaction::decide`] made of a request.
+    /// Records the result of [`Transaction::decide`].
     pub fn remember(&mut self, request: &Request, decision: &Decision, now: Timestamp) {
         let past = match (request, decision) {
             (Request::InitProducerId(_), Decision::Store(value, _)) => {
-                Past::Begun(successor(value))
+                Event::Initialized(successor(value))
             }
-            (Request::InitProducerId(_), Decision::StoreAndAskAgain(_)) => Past::TakenOver,
+            (Request::InitProducerId(_), Decision::StoreAndAskAgain(_)) => Event::TakenOver,
             (Request::End(end), Decision::Store(..)) => {
-                return self.remember_end(end.committed, now);
+                return self.record_end(end.committed, now);
             }
-            (Request::AddPartitions(asked), _) if asked.verify_only => return,
-            (_, Decision::Answer(Reply::Failed(error))) => match why_refused(*error) {
-                Some(why) => return self.remember_refusal(why, now),
+            (Request::AddPartitions(add), _) if add.verify_only => return,
+            (_, Decision::Answer(Reply::Failed(error))) => match rejection_reason(*error) {
+                Some(why) => return self.record_rejection(why, now),
                 None => return,
             },
             _ => return,
@@ -88,15 +85,15 @@ impl Transaction {
         self.history.past.note(now, past);
     }
 
-    /// Remembers that the transaction is aborted, because it was open for so long.
+    /// Records that the transaction was aborted because it timed out.
     pub fn remember_time_out(&mut self, timeout_ms: i32, now: Timestamp) {
-        self.history.past.note(now, Past::TimedOut(timeout_ms));
+        self.history.past.note(now, Event::TimedOut(timeout_ms));
     }
 
-    fn remember_end(&mut self, ended: bool, now: Timestamp) {
+    fn record_end(&mut self, ended: bool, now: Timestamp) {
         if let Some((
             _,
-            Past::Ended {
+            Event::Ended {
                 committed,
                 times,
                 last,
@@ -104,10 +101,11 @@ impl Transaction {
         )) = self.history.past.last_mut()
             && *committed == ended
         {
-            (*times, *last) = (times.saturating_add(1), now);
+            *times = times.saturating_add(1);
+            *last = now;
             return;
         }
-        let past = Past::Ended {
+        let past = Event::Ended {
             committed: ended,
             times: 1,
             last: now,
@@ -115,20 +113,21 @@ impl Transaction {
         self.history.past.note(now, past);
     }
 
-    fn remember_refusal(&mut self, why: &'static str, now: Timestamp) {
+    fn record_rejection(&mut self, why: &'static str, now: Timestamp) {
         match self.history.past.last_mut() {
-            Some((_, Past::Refused(same, times))) if *same == why => {
+            Some((_, Event::Rejected(same, times))) if *same == why => {
                 *times = times.saturating_add(1);
             }
-            _ => self.history.past.note(now, Past::Refused(why, 1)),
+            _ => self.history.past.note(now, Event::Rejected(why, 1)),
         }
     }
 
-    /// Why it is as it is. `missing` are partitions whose leaders were told how it ended, and have not
-    /// answered; partitions are `named`, or only counted.
+    /// Describes the recent history and the current state. `missing` lists the markers that were
+    /// sent but not acknowledged. Partitions are listed by name if `named` is set, and otherwise
+    /// only counted.
     ///
     /// # Errors
-    /// When nobody has used the id.
+    /// Fails if the transactional id does not exist.
     pub fn explain(
         &self,
         id: &str,
@@ -139,18 +138,18 @@ impl Transaction {
         let known = self
             .value()
             .ok_or(TransactionError::TransactionalIdNotFound)?;
-        let past = self.history.past.iter();
-        let mut decisions: Vec<(Timestamp, String)> =
-            past.map(|(at, past)| (*at, told(past, *at))).collect();
+        let mut decisions: Vec<(Timestamp, String)> = self
+            .history
+            .past
+            .iter()
+            .map(|(at, past)| (*at, describe_event(past, *at)))
+            .collect();
         if known.state == TransactionState::Ongoing {
-            let begun = (
-                known.started,
-                "the transaction that is open began".to_owned(),
-            );
+            let begun = (known.started, "the current transaction began".to_owned());
             let place = decisions.partition_point(|(at, _)| *at <= known.started);
             decisions.insert(place, begun);
         }
-        let (present, advice) = present(id, known, now, (missing, named));
+        let (present, advice) = present(id, known, now, missing, named);
         Ok(Explanation {
             known_since: self.known_since(),
             decisions,
@@ -162,39 +161,41 @@ impl Transaction {
     fn known_since(&self) -> Option<(Timestamp, String)> {
         let past = &self.history.past;
         let oldest = past.iter().next().filter(|_| past.has_forgotten());
-        let forgotten =
-            oldest.map(|(at, _)| (*at, format!("for the last {RECENT_MAX} decisions are kept")));
-        let loaded = self.history.loaded;
-        let since = loaded.map(|at| (at, "when this broker became the coordinator".to_owned()));
-        forgotten.or(since)
+        if let Some((at, _)) = oldest {
+            let reason = format!("because only the last {RECENT_MAX} decisions are kept");
+            return Some((*at, reason));
+        }
+        self.history
+            .loaded
+            .map(|at| (at, "when this broker became the coordinator".to_owned()))
     }
 }
 
-/// Why a producer was refused, if that is worth remembering: what ends in a moment is not.
-fn why_refused(error: TransactionError) -> Option<&'static str> {
+/// Returns the reason to record for a rejected request. Transient errors are not recorded.
+fn rejection_reason(error: TransactionError) -> Option<&'static str> {
     match error {
         TransactionError::ProducerFenced => {
-            Some("a newer producer has its transactional.id, and it is fenced")
+            Some("the producer was fenced by a newer one with the same transactional.id")
         }
         TransactionError::InvalidProducerIdMapping => {
-            Some("the transactional.id has another producer id by now")
+            Some("the transactional.id is now assigned to another producer id")
         }
         TransactionError::InvalidTxnState => {
-            Some("it has no transaction open that could do, or end, like that")
+            Some("the transaction's state does not allow the operation")
         }
         _ => None,
     }
 }
 
-fn told(past: &Past, at: Timestamp) -> String {
+fn describe_event(past: &Event, at: Timestamp) -> String {
     match past {
-        Past::Begun((ProducerId(id), ProducerEpoch(epoch))) => {
-            format!("a producer began: producer id {id}, epoch {epoch}")
+        Event::Initialized((ProducerId(id), ProducerEpoch(epoch))) => {
+            format!("a producer initialized with producer id {id}, epoch {epoch}")
         }
-        Past::TakenOver => {
-            "another producer, or an admin, took the transactional.id over: the one before is fenced, and its open transaction aborted".to_owned()
+        Event::TakenOver => {
+            "a new producer or an admin client took over the transactional.id; the previous producer was fenced and its open transaction aborted".to_owned()
         }
-        Past::Ended { committed, times, last } => {
+        Event::Ended { committed, times, last } => {
             let ended = if *committed { "committed" } else { "aborted by its producer" };
             match times {
                 1 => format!("a transaction was {ended}"),
@@ -204,23 +205,24 @@ fn told(past: &Past, at: Timestamp) -> String {
                 }
             }
         }
-        Past::TimedOut(timeout_ms) => {
+        Event::TimedOut(timeout_ms) => {
             let time = Lasting(i64::from(*timeout_ms));
-            format!("the open transaction was aborted and its producer fenced: it took longer than transaction.timeout.ms, {time}")
+            format!("the open transaction exceeded transaction.timeout.ms ({time}); it was aborted and its producer fenced")
         }
-        Past::Refused(why, 1) => format!("a request of a producer was refused: {why}"),
-        Past::Refused(why, times) => {
-            format!("{times} requests of a producer were refused: {why}")
+        Event::Rejected(why, 1) => format!("a producer request was rejected: {why}"),
+        Event::Rejected(why, times) => {
+            format!("{times} producer requests were rejected: {why}")
         }
     }
 }
 
-/// How it is now, and what helps.
+/// Returns a description of the current state, and advice if there is any.
 fn present(
     id: &str,
     known: &TransactionValue,
     now: Timestamp,
-    (missing, named): (&[MissingMarker], bool),
+    missing: &[MissingMarker],
+    named: bool,
 ) -> (String, Option<String>) {
     let since = |at: Timestamp| Lasting(now.0.saturating_sub(at.0));
     match known.state {
@@ -234,17 +236,17 @@ fn present(
             None,
         ),
         TransactionState::Ongoing => {
-            let mut sentence = format!("a transaction is open for {}", since(known.started));
+            let mut sentence = format!("a transaction has been open for {}", since(known.started));
             match known.timeout_ms {
-                NO_TIMEOUT => sentence += ", without a time limit",
-                timeout => sentence += &format!(" and may be for {}", Lasting(timeout.into())),
+                NO_TIMEOUT => sentence += " (no timeout)",
+                timeout => sentence += &format!(" (timeout {})", Lasting(timeout.into())),
             }
             if is_kept(known) {
-                sentence += "; the producer that has taken it over is to decide";
+                sentence += "; a new producer took it over and must commit or abort it";
             }
-            sentence += &format!("; it has {}", Named(&known.partitions, named));
+            sentence += &format!("; it includes {}", PartitionList(&known.partitions, named));
             let advice = format!(
-                "consumers with isolation.level=read_committed wait until it ends; if its producer is gone, milena transactions force-terminate --transactional-id {id} aborts it"
+                "consumers with isolation.level=read_committed are blocked until it ends; if its producer is gone, abort it with milena transactions force-terminate --transactional-id {id}"
             );
             (sentence, Some(advice))
         }
@@ -252,23 +254,23 @@ fn present(
             let is_commit = known.state == TransactionState::PrepareCommit;
             let ended = if is_commit { "committed" } else { "aborted" };
             let mut sentence = format!(
-                "{ended} {} ago; not all of its partitions know it yet",
+                "{ended} {} ago; some transaction markers are not written yet",
                 since(known.updated)
             );
             let missing = if named { missing } else { &[] };
             let mut markers = missing.iter().take(NAMED_MAX).map(|marker| {
                 let why = match marker.leader {
-                    BrokerId::NONE => "which nobody leads".to_owned(),
-                    leader => format!("whose leader, broker {leader}, has not answered"),
+                    BrokerId::NONE => "no leader".to_owned(),
+                    leader => format!("no response from its leader, broker {leader}"),
                 };
-                format!("{}-{}, {why}", marker.topic, marker.partition)
+                format!("{}-{} ({why})", marker.topic, marker.partition)
             });
             sentence += &match markers.next() {
-                Some(first) => {
-                    markers.fold(format!(": waits for {first}"), |all, one| all + "; " + &one)
-                }
-                // They are being told, and who has not answered is known later.
-                None => format!("; it has {}", Named(&known.partitions, named)),
+                Some(first) => markers.fold(format!(": waiting for {first}"), |all, one| {
+                    all + ", " + &one
+                }),
+                // The first attempt is still in flight, or partition names must not be shown.
+                None => format!("; it includes {}", PartitionList(&known.partitions, named)),
             };
             let advice = missing.first().map(|marker| {
                 format!("milena why partition {}-{}", marker.topic, marker.partition)
@@ -278,17 +280,19 @@ fn present(
     }
 }
 
-/// How many partitions there are, and the first of them by name if they may be named.
-struct Named<'a>(&'a Partitions, bool);
+/// Displays the partition count and, if the flag is set, the first few partition names.
+struct PartitionList<'a>(&'a Partitions, bool);
 
-impl Display for Named<'_> {
+impl Display for PartitionList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Named(partitions, named) = self;
+        let PartitionList(partitions, named) = self;
         let count: usize = partitions.values().map(BTreeSet::len).sum();
         let ending = if count == 1 { "" } else { "s" };
         write!(f, "{count} partition{ending}")?;
-        let all = partitions.iter().filter(|_| *named);
-        let all = all.flat_map(|(topic, indexes)| indexes.iter().map(move |at| (topic, at)));
+        let all = partitions
+            .iter()
+            .filter(|_| *named)
+            .flat_map(|(topic, indexes)| indexes.iter().map(move |at| (topic, at)));
         for (place, (topic, index)) in all.take(NAMED_MAX).enumerate() {
             let before = if place == 0 { ": " } else { ", " };
             write!(f, "{before}{topic}-{index}")?;

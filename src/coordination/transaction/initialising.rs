@@ -1,4 +1,5 @@
-//! InitProducerId: a producer takes a transactional id over, or goes on under it after an error.
+//! InitProducerId: a new producer takes over a transactional id, or an existing one bumps its epoch
+//! after an error.
 
 use super::messages::{InitProducerId, Reply, TransactionError};
 use super::{Decision, LAST_EPOCH, Producer, ending, next_epoch, successor};
@@ -18,18 +19,18 @@ pub(super) fn decide(
     };
     if request
         .producer
-        .is_some_and(|asked| !is_current(known, asked))
+        .is_some_and(|requested| !is_current_producer(known, requested))
     {
         return Decision::refuse(TransactionError::ProducerFenced);
     }
     match known.state {
         TransactionState::PrepareCommit | TransactionState::PrepareAbort => Decision::AskWhenEnded,
-        // Late: the producer has had its answer, and has begun a transaction since.
-        TransactionState::Ongoing if has_moved_on(known, request) => {
+        // A delayed retry: the producer already got its response and began a transaction.
+        TransactionState::Ongoing if is_stale_epoch(known, request) => {
             Decision::refuse(TransactionError::ProducerFenced)
         }
         TransactionState::Ongoing if request.keeps_open => keep(known, request, now, fresh),
-        // What is open is aborted first. Its epoch is never that of the one who asks.
+        // Abort the open transaction first. The requester never gets that transaction's epoch.
         TransactionState::Ongoing => {
             Decision::StoreAndAskAgain(Box::new(ending::abort(known, now)))
         }
@@ -39,10 +40,11 @@ pub(super) fn decide(
     }
 }
 
-/// Whether a producer is the one of now, or was it and has not heard of its new epoch or id.
-fn is_current(known: &TransactionValue, asked: Producer) -> bool {
-    let (id, epoch) = asked;
-    if asked == successor(known) {
+/// Whether `requested` is the current producer, possibly with its previous epoch or id because it
+/// missed a response.
+fn is_current_producer(known: &TransactionValue, requested: Producer) -> bool {
+    let (id, epoch) = requested;
+    if requested == successor(known) {
         return true;
     }
     if id == known.producer_id {
@@ -58,13 +60,14 @@ fn take_over(
     fresh: Option<ProducerId>,
 ) -> Decision {
     let epoch = known.producer_epoch;
-    let has_moved_on = has_moved_on(known, request);
-    if has_moved_on && epoch.0 <= LAST_EPOCH {
-        // The answer to its last request was lost.
+    let is_stale_epoch = is_stale_epoch(known, request);
+    if is_stale_epoch && epoch.0 <= LAST_EPOCH {
+        // A retry: the response to the previous request was lost.
         return Decision::Answer(Reply::InitProducerId(known.producer_id, epoch));
     }
-    let last = request.producer.map(|(_, epoch)| epoch);
-    let last = last.unwrap_or(ProducerEpoch::NONE);
+    let last = request
+        .producer
+        .map_or(ProducerEpoch::NONE, |(_, epoch)| epoch);
     if epoch.0 >= LAST_EPOCH {
         return with_new_id(known.producer_id, last, request, now, fresh);
     }
@@ -72,17 +75,19 @@ fn take_over(
         producer_epoch: next_epoch(epoch),
         last_producer_epoch: last,
         previous_producer_id: known.producer_id,
-        ..begun(known.producer_id, request, now)
+        ..empty_state(known.producer_id, request, now)
     })
 }
 
-/// Whether the producer that asks has a newer epoch or id, and does not know it.
-fn has_moved_on(known: &TransactionValue, request: &InitProducerId) -> bool {
-    let asked = request.producer;
-    asked.is_some_and(|(_, epoch)| epoch != successor(known).1)
+/// Whether the request carries an epoch other than the producer's current one.
+fn is_stale_epoch(known: &TransactionValue, request: &InitProducerId) -> bool {
+    request
+        .producer
+        .is_some_and(|(_, epoch)| epoch != successor(known).1)
 }
 
-/// The open transaction stays as it is and belongs to the producer that asks: nobody but it can end it.
+/// Keeps the open transaction and hands it to the requesting producer, which alone may end it
+/// (KIP-939).
 fn keep(
     known: &TransactionValue,
     request: &InitProducerId,
@@ -119,11 +124,15 @@ fn with_new_id(
     store(TransactionValue {
         previous_producer_id: previous,
         last_producer_epoch: last,
-        ..begun(fresh, request, now)
+        ..empty_state(fresh, request, now)
     })
 }
 
-fn begun(producer_id: ProducerId, request: &InitProducerId, now: Timestamp) -> TransactionValue {
+fn empty_state(
+    producer_id: ProducerId,
+    request: &InitProducerId,
+    now: Timestamp,
+) -> TransactionValue {
     TransactionValue {
         producer_id,
         previous_producer_id: ProducerId::NONE,

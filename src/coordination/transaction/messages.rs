@@ -1,4 +1,4 @@
-//! What a transactional id is asked, and what it answers.
+//! Requests, replies and errors of a transactional id.
 
 use std::sync::Arc;
 
@@ -6,112 +6,99 @@ use milena_wire::model::{Explanation, ProducerEpoch, ProducerId, Timestamp};
 pub use milena_wire::protocol::transaction_state::ClientVersion;
 use milena_wire::protocol::transaction_state::{Partitions, TransactionState, TransactionValue};
 
-/// A question.
+/// A request for one transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// A producer begins, or goes on after an error.
+    /// InitProducerId.
     InitProducerId(InitProducerId),
-    /// A producer writes to partitions.
+    /// AddPartitionsToTxn, or AddOffsetsToTxn.
     AddPartitions(AddPartitions),
-    /// Commit or abort.
+    /// EndTxn.
     End(End),
-    /// Tell where the transaction stands.
+    /// DescribeTransactions.
     Describe,
-    /// Tell why; with the names of its partitions, or only their number.
+    /// `milena why transaction`.
     Explain {
-        /// Whether who asks may see the names.
+        /// Whether the caller may see partition names. Otherwise partitions are only counted.
         named: bool,
     },
 }
 
-/// The timeout of transactions that end by nobody but their producers, as Kafka writes it.
+/// The timeout that Kafka stores for transactions that never time out (two-phase commit).
 pub const NO_TIMEOUT: i32 = i32::MAX;
 
-/// See [`Request::InitProducerId`].
+/// Initializes a producer, or bumps its epoch after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InitProducerId {
-    /// How long its transactions may stay open; [`NO_TIMEOUT`] for those that somebody else decides.
+    /// `transaction.timeout.ms`, or [`NO_TIMEOUT`] for two-phase commit.
     pub timeout_ms: i32,
-    /// Whether a transaction that is open is kept, to be decided by this producer, instead of aborted
-    /// (KIP-939).
+    /// Whether an open transaction is handed to this producer instead of being aborted (KIP-939).
     pub keeps_open: bool,
-    /// Who the producer was before, if it goes on (KIP-360).
+    /// The current id and epoch of a producer that requests an epoch bump (KIP-360).
     pub producer: Option<(ProducerId, ProducerEpoch)>,
 }
 
-/// See [`Request::AddPartitions`].
+/// Adds partitions to the transaction, or verifies that they are part of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddPartitions {
-    /// Who writes.
     pub producer_id: ProducerId,
-    /// In which epoch.
     pub producer_epoch: ProducerEpoch,
-    /// To which partitions: topic and index.
+    /// Topic names and partition indexes.
     pub partitions: Vec<(Arc<str>, i32)>,
-    /// Whether only to tell if they belong to the transaction (KIP-890).
+    /// Only checks that the partitions are part of the transaction (KIP-890).
     pub verify_only: bool,
-    /// The producer's rules.
+    /// The transaction version that the producer uses.
     pub version: ClientVersion,
 }
 
-/// See [`Request::End`].
+/// Commits or aborts the transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct End {
-    /// Whose transaction.
     pub producer_id: ProducerId,
-    /// In which epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Committed, or else aborted.
+    /// `true` to commit, `false` to abort.
     pub committed: bool,
-    /// The producer's rules.
+    /// The transaction version that the producer uses.
     pub version: ClientVersion,
 }
 
-/// An answer: that of its question, or `Failed`.
+/// The reply to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// Who the producer is from now on.
+    /// The producer's new id and epoch.
     InitProducerId(ProducerId, ProducerEpoch),
-    /// The same, and by whom the transaction was written that was kept.
+    /// InitProducerId kept an open transaction (KIP-939).
     Kept {
-        /// Who the producer is from now on.
+        /// The producer's new id and epoch.
         producer: (ProducerId, ProducerEpoch),
-        /// Who it was in the transaction.
+        /// The id and epoch that wrote the open transaction.
         open: (ProducerId, ProducerEpoch),
     },
-    /// For each partition, in the order in which they were asked.
+    /// One result per partition, in request order.
     AddPartitions(Vec<Result<(), TransactionError>>),
-    /// It is decided. Who the producer is from now on.
+    /// The commit or abort is durable. Carries the id and epoch for the next transaction.
     End(ProducerId, ProducerEpoch),
-    /// Where the transaction stands.
     Describe(Description),
-    /// Why it is as it is.
     Explain {
-        /// The sentences.
         explanation: Box<Explanation>,
-        /// The topics that they may name.
+        /// The topics that the explanation may mention.
         topics: Vec<Arc<str>>,
     },
-    /// To be asked again with a producer id that nobody has had.
+    /// The caller must allocate a producer id and retry with it.
     NeedsProducerId,
-    /// Nothing has changed, unless the error says otherwise.
+    /// The request had no effect, unless the error's documentation states otherwise.
     Failed(TransactionError),
 }
 
-/// See [`Reply::Describe`].
+/// A transactional id in a DescribeTransactions response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
-    /// The producer.
     pub producer_id: ProducerId,
-    /// Its epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Where the transaction stands.
     pub state: TransactionState,
-    /// How long it may stay open.
     pub timeout_ms: i32,
-    /// When it began, [`Timestamp::NONE`] before the first one.
+    /// The start of the latest transaction, or [`Timestamp::NONE`] before the first one.
     pub started: Timestamp,
-    /// What it has written to.
     pub partitions: Partitions,
 }
 
@@ -128,56 +115,46 @@ impl Description {
     }
 }
 
-/// A transactional id in a list.
+/// A transactional id in a ListTransactions response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
-    /// The id.
     pub id: Arc<str>,
-    /// The producer.
     pub producer_id: ProducerId,
-    /// Where the transaction stands.
     pub state: TransactionState,
 }
 
-/// Why something was not done.
+/// The errors of transaction coordinator requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
-    /// The transactional id belongs to another producer id, or to none.
-    #[error("the producer id is not that of the transactional id")]
+    /// The transactional id is unknown or has a different producer id.
+    #[error("the producer id is not assigned to the transactional id")]
     InvalidProducerIdMapping,
-    /// A newer producer has taken over.
-    #[error("a newer producer with the same transactional id has taken over")]
+    #[error("the producer was fenced by a newer one with the same transactional id")]
     ProducerFenced,
-    /// The transaction before is still ending: to be asked again.
-    #[error("the transaction before is still ending")]
+    /// The client should retry.
+    #[error("the previous transaction is still completing")]
     ConcurrentTransactions,
-    /// What was asked does not fit the state of the transaction.
-    #[error("the transaction is not in a state for that")]
+    #[error("the transaction's state does not allow the operation")]
     InvalidTxnState,
-    /// The partition is not part of the transaction: the producer is to abort.
+    /// The producer must abort the transaction.
     #[error("the partition is not part of the transaction")]
     TransactionAbortable,
-    /// Nobody has used the transactional id, or not for long.
+    /// The transactional id was never used, or has expired.
     #[error("the transactional id is not known")]
     TransactionalIdNotFound,
-    /// The id is empty, or longer than a record can say.
+    /// The id is empty, or too long for a record key.
     #[error("the transactional id is empty or too long")]
     InvalidTransactionalId,
-    /// There are as many ids as this broker takes.
-    #[error(
-        "this broker coordinates as many transactional ids as milena.transactional.ids.max allows"
-    )]
+    #[error("the broker has reached its limit of transactional ids (milena.transactional.ids.max)")]
     TooManyIds,
-    /// The partitions do not fit in a record.
     #[error("the transaction has more partitions than a record can hold")]
     TooLarge,
-    /// This broker does not coordinate the id.
     #[error("this broker does not coordinate the transactional id")]
     NotCoordinator,
-    /// The coordinator is reading its log.
+    /// The coordinator is still reading its partition of `__transaction_state`.
     #[error("the coordinator is loading")]
     LoadInProgress,
-    /// Its log did not take the change, or not in time. It may still happen.
+    /// The append failed or timed out. The change may still take effect.
     #[error("the coordinator is not available")]
     CoordinatorNotAvailable,
 }

@@ -1,10 +1,11 @@
-//! One transactional id: who may produce under it, and where its transaction stands.
+//! The state machine of one transactional id: its producer and the state of its transaction.
 //!
-//! `actors::transactions::shard` is its shell. A [`Transaction`] decides and does not change: its state
-//! is the last record of its id, and a decision is the next one. Invariant: [`Transaction::replay`]
-//! alone changes it, so that it always equals what a replay of the log would make. The rules are those
-//! of Kafka's `TransactionCoordinator` and `TransactionMetadata`; by which a request is judged follows
-//! its own version ([`messages::ClientVersion`]).
+//! `actors::transactions::shard` drives it. The state of a [`Transaction`] is the last record for
+//! its id, and a [`Decision`] contains the next record. Invariant: only [`Transaction::replay`]
+//! changes that state, so it always equals the result of replaying the log.
+//!
+//! The rules follow Kafka's `TransactionCoordinator` and `TransactionMetadata`. Each request is
+//! validated according to its own transaction version ([`messages::ClientVersion`]).
 
 mod ending;
 mod filter;
@@ -25,24 +26,24 @@ use self::messages::{Description, Reply, Request, TransactionError};
 use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::protocol::transaction_state::{TransactionState, TransactionValue};
 
-/// The last epoch that a producer may have. The one above it ends what it may have left open, and then
-/// a new producer id is due.
+/// The highest epoch that a producer may use. The next one is reserved for the markers of its last
+/// transaction; after that the producer needs a new id.
 const LAST_EPOCH: i16 = i16::MAX - 1;
 
-/// What follows from a request.
+/// The result of [`Transaction::decide`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Nothing changes. The answer may be given when all records of the id are committed, for it may
-    /// tell what the last one says.
+    /// No state change. Send the reply once all records for the id are committed, because it may
+    /// expose the latest one.
     Answer(Reply),
-    /// Append this state and replay it; the answer may be given when it is committed.
+    /// Append and replay this state. Send the reply once the record is committed.
     Store(Box<TransactionValue>, Reply),
-    /// Append this state, replay it, and ask the same again.
+    /// Append and replay this state, then retry the request.
     StoreAndAskAgain(Box<TransactionValue>),
-    /// The transaction is ending. Ask again when it has ended; who cannot wait is told
-    /// [`TransactionError::ConcurrentTransactions`].
+    /// The transaction is completing. Retry the request afterwards, or reply with
+    /// [`TransactionError::ConcurrentTransactions`] if it cannot wait.
     AskWhenEnded,
-    /// Ask again with a producer id that nobody has had.
+    /// Retry the request with a newly allocated producer id.
     NeedsProducerId,
 }
 
@@ -52,32 +53,32 @@ impl Decision {
     }
 }
 
-/// See the module.
+/// The coordinator's state for one transactional id.
 #[derive(Debug, Default)]
 pub struct Transaction {
     value: Option<Box<TransactionValue>>,
-    /// Not in the log, and changes nothing.
+    /// Soft state for `milena why`. It never affects a decision.
     history: History,
 }
 
 impl Transaction {
-    /// What the last record of its id says; `None` is a tombstone.
+    /// Applies a record for this id. `None` is a tombstone.
     pub fn replay(&mut self, value: Option<TransactionValue>) {
         self.value = value.map(Box::new);
     }
 
-    /// The last record of its id.
+    /// Returns the value of the last record for this id.
     pub fn value(&self) -> Option<&TransactionValue> {
         self.value.as_deref()
     }
 
-    /// Whether nothing is known of the id.
+    /// Whether the id has no state: it was never stored, or was deleted.
     pub fn is_gone(&self) -> bool {
         self.value.is_none()
     }
 
-    /// What follows from a request at this time. `fresh` is a producer id that nobody has had, for
-    /// whoever was told that one is needed.
+    /// Decides how to handle a request. `fresh` is a newly allocated producer id, passed when
+    /// retrying after [`Decision::NeedsProducerId`].
     pub fn decide(&self, request: &Request, now: Timestamp, fresh: Option<ProducerId>) -> Decision {
         if let Request::InitProducerId(request) = request {
             return initialising::decide(self.value(), request, now, fresh);
@@ -93,7 +94,7 @@ impl Transaction {
         let decision = match request {
             Request::AddPartitions(request) => partitions::decide(known, request, now),
             Request::End(request) => ending::decide(known, request, now, fresh),
-            // The shell explains: it knows who has not answered.
+            // The shard handles Explain itself, because only it knows the missing markers.
             Request::InitProducerId(_) | Request::Describe | Request::Explain { .. } => {
                 Decision::Answer(Reply::Describe(Description::of(known)))
             }
@@ -109,27 +110,28 @@ impl Transaction {
         decision
     }
 
-    /// The state to append if the transaction has been open for longer than its producer asked for: it
-    /// is aborted, and the producer's epoch is over.
+    /// Returns the state to append if the open transaction has timed out. It aborts the transaction
+    /// and bumps the producer epoch.
     pub fn time_out(&self, now: Timestamp) -> Option<TransactionValue> {
         let known = self.value()?;
         let due = known.started.0.saturating_add(known.timeout_ms.into());
-        let is_over = known.state == TransactionState::Ongoing && due < now.0;
-        let is_over = is_over && known.timeout_ms != messages::NO_TIMEOUT;
-        is_over.then(|| ending::abort(known, now))
+        let timed_out = known.state == TransactionState::Ongoing
+            && due < now.0
+            && known.timeout_ms != messages::NO_TIMEOUT;
+        timed_out.then(|| ending::abort(known, now))
     }
 
-    /// The markers that are to be written, while there are any.
+    /// Returns the markers to write while the transaction is in a prepare state.
     pub fn ending(&self) -> Option<Ending<'_>> {
         Ending::of(self.value()?)
     }
 
-    /// The state to append when all markers are written.
+    /// Returns the state to append once all markers are written.
     pub fn complete(&self, now: Timestamp) -> Option<TransactionValue> {
         ending::complete(self.value()?, now)
     }
 
-    /// Whether nobody has used the id for so long, so that it may be forgotten.
+    /// Whether the id has no active transaction and has been unused for `expiration`.
     pub fn is_expired(&self, now: Timestamp, expiration: Duration) -> bool {
         let expiration = i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX);
         self.value().is_some_and(|known| {
@@ -144,11 +146,12 @@ impl Transaction {
     }
 }
 
-/// A producer, as its requests name it.
+/// A producer id and epoch.
 type Producer = (ProducerId, ProducerEpoch);
 
-/// The producer of now: the one that goes on when a transaction that is ending has ended, and the one that
-/// has kept an open transaction to decide it.
+/// Returns the id and epoch that the current producer uses. They differ from those of the
+/// transaction if the producer took over an open transaction, or got a new id while its transaction
+/// completes.
 fn successor(known: &TransactionValue) -> Producer {
     match known.next_producer_id {
         ProducerId::NONE => (known.producer_id, known.producer_epoch),
@@ -156,17 +159,17 @@ fn successor(known: &TransactionValue) -> Producer {
     }
 }
 
-/// Whether a producer has kept a transaction that another one wrote (KIP-939).
+/// Whether a new producer has taken over the open transaction (KIP-939).
 fn is_kept(known: &TransactionValue) -> bool {
     known.state == TransactionState::Ongoing && known.next_producer_id != ProducerId::NONE
 }
 
-/// Why requests of this producer are refused, if it is not the one of now.
-fn objection(now: Producer, asked: Producer) -> Option<TransactionError> {
-    if asked.0 != now.0 {
+/// Returns the error for a request from `requested`, unless that is the current producer `now`.
+fn objection(now: Producer, requested: Producer) -> Option<TransactionError> {
+    if requested.0 != now.0 {
         return Some(TransactionError::InvalidProducerIdMapping);
     }
-    (asked.1 != now.1).then_some(TransactionError::ProducerFenced)
+    (requested.1 != now.1).then_some(TransactionError::ProducerFenced)
 }
 
 fn is_ending(known: &TransactionValue) -> bool {

@@ -1,4 +1,4 @@
-//! AddPartitionsToTxn: a producer writes to partitions, or a partition asks whether it may.
+//! AddPartitionsToTxn: adds partitions to a transaction, or verifies that they are part of it.
 
 use super::messages::{AddPartitions, Reply, TransactionError};
 use super::{Decision, is_ending, is_kept, objection, successor};
@@ -10,32 +10,37 @@ pub(super) fn decide(
     request: &AddPartitions,
     now: Timestamp,
 ) -> Decision {
-    let asked = (request.producer_id, request.producer_epoch);
-    // Who was told that it is decided may begin the next one before the markers are written.
-    if let Some(error) = objection(successor(known), asked) {
+    let requested = (request.producer_id, request.producer_epoch);
+    // The producer may begin its next transaction before the previous one's markers are written.
+    if let Some(error) = objection(successor(known), requested) {
         return Decision::refuse(error);
     }
     if is_ending(known) {
         return Decision::AskWhenEnded;
     }
     let has = |(topic, index): &(_, i32)| {
-        let indexes = known.partitions.get(topic);
-        indexes.is_some_and(|indexes| indexes.contains(index))
+        known
+            .partitions
+            .get(topic)
+            .is_some_and(|indexes| indexes.contains(index))
     };
-    let asked = request.partitions.iter();
     let is_open = known.state == TransactionState::Ongoing;
     if is_kept(known) {
         return Decision::refuse(TransactionError::InvalidTxnState);
     }
     if request.verify_only {
-        let of_partition = |partition| match is_open && has(partition) {
-            true => Ok(()),
-            false => Err(TransactionError::TransactionAbortable),
+        let verify = |partition| {
+            if is_open && has(partition) {
+                Ok(())
+            } else {
+                Err(TransactionError::TransactionAbortable)
+            }
         };
-        return Decision::Answer(Reply::AddPartitions(asked.map(of_partition).collect()));
+        let results = request.partitions.iter().map(verify).collect();
+        return Decision::Answer(Reply::AddPartitions(results));
     }
     let reply = Reply::AddPartitions(vec![Ok(()); request.partitions.len()]);
-    if is_open && asked.clone().all(has) {
+    if is_open && request.partitions.iter().all(has) {
         return Decision::Answer(reply);
     }
     let mut next = TransactionValue {
@@ -46,7 +51,7 @@ pub(super) fn decide(
         client_version: request.version,
         ..known.clone()
     };
-    for (topic, index) in asked {
+    for (topic, index) in &request.partitions {
         let indexes = next.partitions.entry(topic.clone()).or_default();
         indexes.insert(*index);
     }

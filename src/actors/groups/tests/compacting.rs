@@ -1,4 +1,4 @@
-//! The offsets topic is compacted while groups commit, and what is left of it says the same.
+//! Compaction of `__consumer_offsets` while groups commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const COMPACTED: &[(&str, &str)] = &[
 ];
 
 #[actix::test]
-async fn groups_load_from_a_compacted_log_what_they_committed() {
+async fn committed_offsets_survive_compaction() {
     tokio::time::pause();
     let disk = Arc::new(MemoryDisk::new());
     let groups = GroupFixture::start(disk.clone(), COMPACTED).await;
@@ -38,8 +38,7 @@ async fn groups_load_from_a_compacted_log_what_they_committed() {
         let read = groups.partitions.read(OFFSETS, 0, None).await.unwrap();
         let mut bytes = bytes::BytesMut::new();
         read.plan.read(&mut bytes).unwrap();
-        let batches = milena_wire::record::batches(&bytes);
-        batches
+        milena_wire::record::batches(&bytes)
             .map(|batch| batch.unwrap().0.records_count)
             .sum::<i32>()
     };
@@ -53,7 +52,7 @@ async fn groups_load_from_a_compacted_log_what_they_committed() {
         }
     }
     tokio::time::sleep(Duration::from_secs(10)).await;
-    // Six keys, and what the active segment has beside them.
+    // Six keys, plus the records in the active segment.
     assert!(records(&groups).await <= 12, "{}", records(&groups).await);
     assert_all(&groups, 39).await;
     assert!(
@@ -69,7 +68,7 @@ async fn groups_load_from_a_compacted_log_what_they_committed() {
     );
     cleaner.send(StopCleaning).await.unwrap();
     groups.partitions.stop().await;
-    // With chunks of a byte, so that loading goes over every gap.
+    // One-byte chunks make the loader cross every gap separately.
     for load_bytes in [1, 5 << 20] {
         let turns = Turns {
             load_bytes,

@@ -1,4 +1,4 @@
-//! Shards whose leader epoch ends, while nothing happens and while a commit is on its way.
+//! Leader epoch changes, with and without an append in flight.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use milena_wire::model::{BrokerId, LeaderEpoch, Offset, Uuid};
 use milena_wire::protocol::consumer_offsets::{OffsetValue, Record, encode};
 use milena_wire::record::{BatchBuilder, Scratch, ValidBatch};
 
-/// This broker leads the partition in a new epoch, or another broker does.
+/// Starts a new leader epoch with `broker` as the leader.
 fn led_by(broker: i32) -> MetadataRecord {
     MetadataRecord::PartitionChange {
         topic_id: topic_id(OFFSETS),
@@ -22,7 +22,7 @@ fn led_by(broker: i32) -> MetadataRecord {
     }
 }
 
-/// What another coordinator has put into the log: a commit of group `g`.
+/// Appends an offset commit for group `g` as if another coordinator had written it.
 async fn commit_elsewhere(groups: &GroupFixture, offset: i64) {
     let record = Record::Offset {
         group: Arc::from("g"),
@@ -47,12 +47,16 @@ async fn commit_elsewhere(groups: &GroupFixture, offset: i64) {
 }
 
 #[actix::test]
-async fn leadership_that_left_and_came_back_between_two_changes_begins_with_the_log() {
+async fn leadership_lost_and_regained_in_one_change_reloads_the_log() {
     tokio::time::pause();
     let mut groups = GroupFixture::start(Arc::new(MemoryDisk::new()), &[]).await;
     assert_eq!(groups.commit("g", 1).await, stored());
     commit_elsewhere(&groups, 7).await;
-    assert_eq!(groups.committed("g").await, 1, "the shard does not know");
+    assert_eq!(
+        groups.committed("g").await,
+        1,
+        "the shard has not read the record"
+    );
     groups.change(&[led_by(2), led_by(1)]).await;
     assert_eq!(groups.committed("g").await, 7);
     assert_eq!(groups.commit("g", 8).await, stored());
@@ -60,38 +64,38 @@ async fn leadership_that_left_and_came_back_between_two_changes_begins_with_the_
 }
 
 #[actix::test]
-async fn a_commit_on_its_way_into_the_log_when_the_epoch_ends_is_in_the_next_shard() {
+async fn append_in_flight_at_an_epoch_change_is_loaded_by_the_next_shard() {
     tokio::time::pause();
     let mut groups = GroupFixture::by_hand(Arc::new(MemoryDisk::new()), &[]).await;
-    // The first append makes the log's files, on a disk that stands still.
+    // The first append must create the log's files, and the disk is paused.
     let commit = groups.send("g", commit(5)).await;
     let changed = groups.partitions.send_change(&[led_by(1)]);
-    let told = groups.send_change(&[led_by(1)]);
+    let changes = groups.send_change(&[led_by(1)]);
     groups.partitions.settle().await;
     let loading = failed(GroupError::LoadInProgress);
     assert_eq!(groups.ask("g", fetch_all()).await, loading);
     groups.partitions.work_all().await;
     changed.wait().await;
-    told.wait().await;
-    // Who waited asks the coordinator of now, which must not know less than the log.
+    changes.wait().await;
+    // The client retries, and the new shard must have loaded everything in the log.
     assert_eq!(answer(commit).await, None);
     assert_eq!(groups.committed("g").await, 5);
 }
 
 #[actix::test]
-async fn a_commit_on_its_way_when_two_epochs_end_is_in_the_shard_of_the_third() {
+async fn append_in_flight_across_two_epoch_changes_is_loaded_by_the_third_shard() {
     tokio::time::pause();
     let mut groups = GroupFixture::by_hand(Arc::new(MemoryDisk::new()), &[]).await;
     let commit = groups.send("g", commit(5)).await;
-    let mut told = Vec::new();
+    let mut changes = Vec::new();
     for _ in 0..2 {
-        // The shard in between has nothing on its way, and could end at once.
-        told.push(groups.partitions.send_change(&[led_by(1)]));
-        told.push(groups.send_change(&[led_by(1)]));
+        // The intermediate shard has no append in flight and could stop immediately.
+        changes.push(groups.partitions.send_change(&[led_by(1)]));
+        changes.push(groups.send_change(&[led_by(1)]));
         groups.partitions.settle().await;
     }
     groups.partitions.work_all().await;
-    for change in told {
+    for change in changes {
         change.wait().await;
     }
     assert_eq!(answer(commit).await, None);
@@ -99,10 +103,10 @@ async fn a_commit_on_its_way_when_two_epochs_end_is_in_the_shard_of_the_third() 
 }
 
 #[actix::test]
-async fn a_run_of_the_broker_coordinates_nothing_before_it_has_registered() {
+async fn unregistered_incarnation_starts_no_shards() {
     tokio::time::pause();
     let mut groups = GroupFixture::start(Arc::new(MemoryDisk::new()), &[]).await;
-    // As the next run finds it.
+    // After a restart, the metadata still has the previous incarnation.
     groups.change(&[registration(Uuid([1; 16]))]).await;
     assert!(groups.router.shards().is_empty());
     assert_eq!(groups.commit("g", 1).await, None);

@@ -1,4 +1,4 @@
-//! A group host beside a partition host, as an arbiter has them, without a broker.
+//! A group host and a partition host on one arbiter, without a broker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +25,15 @@ use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{CONSUMER_OFFSETS, LeaderEpoch, Offset, TopicId, Uuid};
 use milena_wire::record::Codec;
 
-/// The offsets topic, of one partition.
+/// The topic id byte of `__consumer_offsets`, which has one partition here.
 pub(super) const OFFSETS: u8 = 1;
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What the broker of a fixture registers as.
+/// The incarnation id of the fixture's broker.
 pub(super) const RUN: Uuid = Uuid([77; 16]);
 
-/// An arbiter with groups on it, from its start to its stop.
+/// One run of an arbiter with a group coordinator.
 pub(super) struct GroupFixture {
     pub(super) partitions: Fixture,
     pub(super) router: GroupRouter,
@@ -43,7 +43,7 @@ pub(super) struct GroupFixture {
     image: Arc<Image>,
 }
 
-/// What a test may turn.
+/// The coordinator settings that tests can override.
 #[derive(Clone, Copy)]
 pub(super) struct Turns {
     pub(super) groups_max: usize,
@@ -62,7 +62,7 @@ impl Default for Turns {
 }
 
 impl GroupFixture {
-    /// A disk that never blocks, and an offsets topic with these settings.
+    /// Starts with a disk that never blocks. `configs` apply to the offsets topic.
     pub(super) async fn start(disk: Arc<dyn Disk>, configs: &[(&str, &str)]) -> GroupFixture {
         GroupFixture::with(disk, configs, Turns::default()).await
     }
@@ -77,7 +77,7 @@ impl GroupFixture {
         GroupFixture::over(fixture, &records, turns).await
     }
 
-    /// A disk that works when the test says so.
+    /// Starts with a disk whose jobs run only when the test triggers them.
     pub(super) async fn by_hand(disk: Arc<dyn Disk>, configs: &[(&str, &str)]) -> GroupFixture {
         let records = offsets_topic(configs);
         let fixture = Fixture::by_hand(disk, &records).await;
@@ -85,7 +85,8 @@ impl GroupFixture {
     }
 
     async fn over(fixture: Fixture, records: &[MetadataRecord], turns: Turns) -> GroupFixture {
-        let (quota, metrics) = (GroupQuota::new(turns.groups_max), Metrics::default());
+        let quota = GroupQuota::new(turns.groups_max);
+        let metrics = Metrics::default();
         let tables = ConfigTables {
             topic: Arc::new(milena_wire::keys::topic_table()),
             ..ConfigTables::default()
@@ -123,23 +124,25 @@ impl GroupFixture {
             host: host.start(),
             image: Arc::default(),
         };
-        groups.tell(&[records, &[registration(RUN)]].concat()).await;
+        groups
+            .notify_host(&[records, &[registration(RUN)]].concat())
+            .await;
         groups.partitions.settle().await;
         groups
     }
 
-    /// What the metadata log says more.
+    /// Applies metadata records to both hosts.
     pub(super) async fn change(&mut self, records: &[MetadataRecord]) {
         self.partitions.change(records).await;
-        self.tell(records).await;
+        self.notify_host(records).await;
         self.partitions.settle().await;
     }
 
-    async fn tell(&mut self, records: &[MetadataRecord]) {
+    async fn notify_host(&mut self, records: &[MetadataRecord]) {
         self.send_change(records).wait().await;
     }
 
-    /// Tells the host of groups alone what the metadata log says more.
+    /// Sends metadata records to the group host only.
     pub(super) fn send_change(&mut self, records: &[MetadataRecord]) -> Finished {
         let mut image = Image::clone(&self.image);
         records.iter().for_each(|record| image.replay(record));
@@ -153,7 +156,7 @@ impl GroupFixture {
         finished
     }
 
-    /// Asks, and lets the actors do what they can.
+    /// Sends a request and runs the actors until they are idle.
     pub(super) async fn send(&self, group: &str, request: Request) -> Gathered<Reply> {
         let (mut slots, gathered) = gather(1);
         self.router.ask(
@@ -168,7 +171,8 @@ impl GroupFixture {
         gathered
     }
 
-    /// Asks and waits for the answer; `None` when nobody coordinates the group here.
+    /// Sends a request and waits for the reply. `None` means that this broker is not the
+    /// coordinator.
     pub(super) async fn ask(&self, group: &str, request: Request) -> Option<Reply> {
         answer(self.send(group, request).await).await
     }
@@ -177,7 +181,7 @@ impl GroupFixture {
         self.ask(group, commit(offset)).await
     }
 
-    /// The offset of partition 0 of topic `t`, -1 for none.
+    /// Returns the committed offset of partition `t-0`, or -1.
     pub(super) async fn committed(&self, group: &str) -> i64 {
         match self.ask(group, fetch_all()).await {
             Some(Reply::FetchOffsets(Ok(offsets))) => {
@@ -187,20 +191,21 @@ impl GroupFixture {
         }
     }
 
-    /// The groups with their states, in the order in which they are told.
+    /// Returns the ids and states of the groups, in reply order.
     pub(super) async fn list(&self) -> Result<Vec<String>, GroupError> {
         let (mut slots, gathered) = gather(1);
         let shards = self.router.shards();
         let slot = slots.pop().unwrap();
         shards[0].do_send(ListGroups { slot });
         let list = gathered.all().await.pop().flatten().unwrap()?;
-        let names = list.iter();
-        let names = names.map(|group| format!("{} {}", group.group_id, group.state));
-        Ok(names.collect())
+        Ok(list
+            .iter()
+            .map(|group| format!("{} {}", group.group_id, group.state))
+            .collect())
     }
 }
 
-/// This broker registers as this run of it.
+/// Registers this broker with an incarnation id.
 pub(super) fn registration(incarnation: Uuid) -> MetadataRecord {
     MetadataRecord::RegisterBroker {
         id: NODE,
@@ -228,7 +233,7 @@ pub(super) fn failed(error: GroupError) -> Option<Reply> {
     Some(Reply::Failed(error))
 }
 
-/// A commit by somebody who is no member.
+/// An offset commit from a client that is not a group member.
 pub(super) fn commit(offset: i64) -> Request {
     commit_with(offset, "")
 }
@@ -259,7 +264,8 @@ pub(super) fn identity(member: &str, generation: i32) -> Identity {
     }
 }
 
-/// A join; a new member's id is made of the session timeout, so that two can be told apart.
+/// A join. A new member's id is derived from the session timeout, so that members can be
+/// distinguished.
 pub(super) fn join(member: &str, session_timeout_ms: i32) -> Request {
     Request::Join(Join {
         client: Client {
@@ -288,7 +294,7 @@ pub(super) fn sync(member: &str, generation: i32) -> Request {
     })
 }
 
-/// Wall time at the start of a test, for records made by hand.
+/// The wall-clock time at the start of a test, for records that tests build.
 pub(super) const START: milena_wire::model::Timestamp = EPOCH;
 
 pub(super) fn fetch_all() -> Request {

@@ -1,4 +1,4 @@
-//! How shards and groups come and go: loading, leadership, limits, retention.
+//! The life cycle of shards and groups: loading, leadership, limits and retention.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(super) fn memory() -> Arc<MemoryDisk> {
     Arc::new(MemoryDisk::new())
 }
 
-/// The partition is led by somebody else from now on.
+/// Moves the leadership of the partition to `broker`.
 pub(super) fn leader(broker: i32) -> MetadataRecord {
     MetadataRecord::PartitionChange {
         topic_id: topic_id(OFFSETS),
@@ -29,7 +29,7 @@ pub(super) fn leader(broker: i32) -> MetadataRecord {
 }
 
 #[actix::test]
-async fn what_was_committed_is_there_in_the_next_life() {
+async fn committed_offsets_survive_a_restart() {
     tokio::time::pause();
     let disk = memory();
     let groups = GroupFixture::start(disk.clone(), &[]).await;
@@ -53,7 +53,7 @@ async fn what_was_committed_is_there_in_the_next_life() {
 }
 
 #[actix::test]
-async fn while_a_shard_loads_its_askers_are_told_so() {
+async fn requests_fail_with_load_in_progress_while_the_shard_loads() {
     tokio::time::pause();
     let disk = memory();
     let groups = GroupFixture::start(disk.clone(), &[]).await;
@@ -68,7 +68,7 @@ async fn while_a_shard_loads_its_askers_are_told_so() {
 }
 
 #[actix::test]
-async fn offsets_behind_a_damaged_batch_are_not_told_in_the_place_of_those_in_it() {
+async fn corrupt_batch_makes_the_shard_unavailable_instead_of_serving_stale_offsets() {
     tokio::time::pause();
     let disk = memory();
     let groups = GroupFixture::start(disk.clone(), &[]).await;
@@ -78,7 +78,7 @@ async fn offsets_behind_a_damaged_batch_are_not_told_in_the_place_of_those_in_it
     let log = format!("{DIRECTORY}/{CONSUMER_OFFSETS}-0/{:020}.log", 0);
     let log = Path::new(&log);
     let bytes = disk.open(log, OpenMode::Read).unwrap().length().unwrap();
-    // The last byte but one: in the record of the second commit.
+    // The second-to-last byte is in the record of the second commit.
     let position = usize::try_from(bytes).unwrap() - 2;
     disk.flip_bit(log, position, 0).unwrap();
     let groups = GroupFixture::start(disk, &[]).await;
@@ -88,7 +88,7 @@ async fn offsets_behind_a_damaged_batch_are_not_told_in_the_place_of_those_in_it
 }
 
 #[actix::test]
-async fn what_is_whole_and_says_nothing_is_counted_and_passed_over() {
+async fn undecodable_records_are_counted_and_skipped() {
     tokio::time::pause();
     let disk = memory();
     let groups = GroupFixture::start(disk.clone(), &[]).await;
@@ -103,7 +103,7 @@ async fn what_is_whole_and_says_nothing_is_counted_and_passed_over() {
         builder.append(START, key, Some(b"?"), &[]);
         append(builder).all().await;
     }
-    // Of a kind of group that this broker does not have: not an error.
+    // A record of an unsupported group type is not an error.
     let mut unknown = BatchBuilder::new();
     unknown.append(START, Some(b"\x7f\xff\x00"), None, &[]);
     append(unknown).all().await;
@@ -119,7 +119,7 @@ async fn what_is_whole_and_says_nothing_is_counted_and_passed_over() {
 }
 
 #[actix::test]
-async fn who_waits_when_leadership_is_lost_is_sent_elsewhere_and_it_can_come_back() {
+async fn shard_stops_on_lost_leadership_and_reloads_when_it_returns() {
     tokio::time::pause();
     let mut groups = GroupFixture::start(memory(), &[]).await;
     assert_eq!(groups.commit("g", 1).await, stored());
@@ -129,7 +129,7 @@ async fn who_waits_when_leadership_is_lost_is_sent_elsewhere_and_it_can_come_bac
     assert_eq!(
         groups.commit("g", 2).await,
         None,
-        "nobody coordinates it here"
+        "this broker is not the coordinator"
     );
     assert!(groups.router.shards().is_empty());
     assert_eq!(groups.quota.held(), 0);
@@ -138,7 +138,7 @@ async fn who_waits_when_leadership_is_lost_is_sent_elsewhere_and_it_can_come_bac
 }
 
 #[actix::test]
-async fn a_deleted_offsets_topic_takes_its_groups_along() {
+async fn deleting_the_offsets_topic_deletes_its_groups() {
     tokio::time::pause();
     let mut groups = GroupFixture::start(memory(), &[]).await;
     assert_eq!(groups.commit("g", 1).await, stored());
@@ -148,11 +148,15 @@ async fn a_deleted_offsets_topic_takes_its_groups_along() {
     groups
         .change(&topic(milena_wire::model::CONSUMER_OFFSETS, 2, &[]))
         .await;
-    assert_eq!(groups.committed("g").await, -1, "a new topic begins anew");
+    assert_eq!(
+        groups.committed("g").await,
+        -1,
+        "the recreated topic is empty"
+    );
 }
 
 #[actix::test]
-async fn invented_groups_are_refused_beyond_the_limit_and_leave_others_alone() {
+async fn group_limit_rejects_only_new_groups() {
     tokio::time::pause();
     let turns = Turns {
         groups_max: 3,
@@ -168,23 +172,23 @@ async fn invented_groups_are_refused_beyond_the_limit_and_leave_others_alone() {
     assert_eq!(
         groups.committed("one-more").await,
         -1,
-        "looking makes no group"
+        "a fetch creates no group"
     );
     assert_eq!(
         groups.ask("g0", Request::Delete).await,
         Some(Reply::Delete(Ok(())))
     );
     groups.partitions.settle().await;
-    assert_eq!(groups.quota.held(), 2, "its place is free again");
+    assert_eq!(groups.quota.held(), 2, "the deletion releases its quota");
     assert_eq!(groups.commit("one-more", 1).await, stored());
 }
 
 #[actix::test]
-async fn a_group_that_only_was_refused_is_forgotten() {
+async fn rejected_join_leaves_no_group_behind() {
     tokio::time::pause();
     let groups = GroupFixture::start(memory(), &[]).await;
     for number in 0..10 {
-        // A session timeout no broker takes.
+        // The session timeout is below the minimum.
         let refused = groups.ask(&format!("g{number}"), join("", 1)).await;
         assert!(matches!(refused, Some(Reply::Join(Err(_)))), "{refused:?}");
     }
@@ -193,7 +197,7 @@ async fn a_group_that_only_was_refused_is_forgotten() {
 }
 
 #[actix::test]
-async fn expired_offsets_are_taken_away_at_a_check() {
+async fn periodic_check_removes_expired_offsets() {
     tokio::time::pause();
     let groups = GroupFixture::start(memory(), &[]).await;
     assert_eq!(groups.commit("g", 1).await, stored());
@@ -203,11 +207,11 @@ async fn expired_offsets_are_taken_away_at_a_check() {
     tokio::time::sleep(EXPIRY_INTERVAL + Duration::from_secs(2)).await;
     groups.partitions.settle().await;
     assert_eq!(groups.committed("g").await, -1);
-    assert_eq!(groups.quota.held(), 0, "and nothing is left of the group");
+    assert_eq!(groups.quota.held(), 0, "the empty group is removed too");
 }
 
 #[actix::test]
-async fn the_offsets_of_a_deleted_topic_go_with_it() {
+async fn deleting_a_topic_deletes_its_offsets() {
     tokio::time::pause();
     let mut groups = GroupFixture::start(memory(), &[]).await;
     groups.change(&topic("t", 5, &[])).await;
@@ -219,7 +223,7 @@ async fn the_offsets_of_a_deleted_topic_go_with_it() {
 }
 
 #[actix::test]
-async fn after_a_panic_of_one_group_all_of_its_shard_are_right_again() {
+async fn group_actor_panic_reloads_the_whole_shard() {
     tokio::time::pause();
     let groups = GroupFixture::start(memory(), &[]).await;
     for offset in 0..5 {
@@ -231,7 +235,7 @@ async fn after_a_panic_of_one_group_all_of_its_shard_are_right_again() {
     assert_eq!(
         groups.commit("lost", 9).await,
         None,
-        "its client looks again"
+        "the request is dropped, so the client retries"
     );
     groups.partitions.settle().await;
     assert_eq!(groups.committed("lost").await, 4);
@@ -241,7 +245,7 @@ async fn after_a_panic_of_one_group_all_of_its_shard_are_right_again() {
 }
 
 #[actix::test]
-async fn a_group_id_that_no_record_can_hold_is_refused() {
+async fn group_id_too_long_for_a_record_is_rejected() {
     tokio::time::pause();
     let groups = GroupFixture::start(memory(), &[]).await;
     let longest = "x".repeat(32_767);

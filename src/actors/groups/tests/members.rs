@@ -1,4 +1,4 @@
-//! Members of a classic group through the shell: joins that wait, sessions that end.
+//! Classic group membership through the actors: parked joins and session timeouts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use super::fixture::*;
 use milena_coordination::messages::{GroupError, Reply, Request};
 use milena_storage::disk::MemoryDisk;
 
-/// Joins as the only member and takes the assignment; the member's id.
-async fn settle_in(groups: &GroupFixture, group: &str, session_timeout_ms: i32) -> String {
+/// Joins and syncs as the only member, and returns the member id.
+async fn join_and_sync(groups: &GroupFixture, group: &str, session_timeout_ms: i32) -> String {
     let joined = groups.ask(group, join("", session_timeout_ms)).await;
     let Some(Reply::Join(Ok(joined))) = joined else {
         panic!("{joined:?}");
@@ -20,10 +20,10 @@ async fn settle_in(groups: &GroupFixture, group: &str, session_timeout_ms: i32) 
 }
 
 #[actix::test]
-async fn a_silent_member_leaves_at_the_exact_end_of_its_session() {
+async fn member_is_removed_exactly_at_its_session_timeout() {
     tokio::time::pause();
     let groups = GroupFixture::start(Arc::new(MemoryDisk::new()), &[]).await;
-    let member = settle_in(&groups, "g", 10_000).await;
+    let member = join_and_sync(&groups, "g", 10_000).await;
     let heartbeat = || Request::Heartbeat(identity(&member, 1));
     let alive = Some(Reply::Heartbeat(Ok(())));
     tokio::time::sleep(Duration::from_millis(9_990)).await;
@@ -37,11 +37,11 @@ async fn a_silent_member_leaves_at_the_exact_end_of_its_session() {
 }
 
 #[actix::test]
-async fn loaded_members_have_a_session_from_the_moment_of_loading() {
+async fn sessions_of_loaded_members_start_at_load_time() {
     tokio::time::pause();
     let disk = Arc::new(MemoryDisk::new());
     let groups = GroupFixture::start(disk.clone(), &[]).await;
-    let member = settle_in(&groups, "g", 10_000).await;
+    let member = join_and_sync(&groups, "g", 10_000).await;
     groups.partitions.stop().await;
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     let groups = GroupFixture::start(disk, &[]).await;
@@ -52,10 +52,10 @@ async fn loaded_members_have_a_session_from_the_moment_of_loading() {
 }
 
 #[actix::test]
-async fn a_join_waits_for_the_others_and_is_answered_with_them() {
+async fn join_completes_as_soon_as_all_members_have_rejoined() {
     tokio::time::pause();
     let groups = GroupFixture::start(Arc::new(MemoryDisk::new()), &[]).await;
-    let member = settle_in(&groups, "g", 10_000).await;
+    let member = join_and_sync(&groups, "g", 10_000).await;
     let second = groups.send("g", join("", 10_001)).await;
     let heartbeat = Request::Heartbeat(identity(&member, 1));
     let rebalance = Some(Reply::Heartbeat(Err(GroupError::RebalanceInProgress)));
@@ -64,21 +64,21 @@ async fn a_join_waits_for_the_others_and_is_answered_with_them() {
     let (Some(Reply::Join(Ok(first))), Some(Reply::Join(Ok(second)))) =
         (first, answer(second).await)
     else {
-        panic!("both are in");
+        panic!("both joins must succeed");
     };
     assert_eq!((first.generation, second.generation), (2, 2));
     assert_eq!((&*first.leader, first.members.len()), (&*member, 2));
     assert!(
         groups.partitions.clock.now().0 < 10,
-        "nobody waited for a deadline"
+        "no timeout was needed"
     );
 }
 
 #[actix::test]
-async fn heartbeats_change_nothing_in_the_log() {
+async fn heartbeats_write_no_records() {
     tokio::time::pause();
     let groups = GroupFixture::start(Arc::new(MemoryDisk::new()), &[]).await;
-    let member = settle_in(&groups, "g", 10_000).await;
+    let member = join_and_sync(&groups, "g", 10_000).await;
     let end = groups.partitions.dir.logs.list()[0]
         .1
         .reader

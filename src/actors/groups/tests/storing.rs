@@ -1,4 +1,4 @@
-//! What groups decide on its way into the log: batches, commits, disks that fail.
+//! Appends of group records: batching, waiting for commits, and disk failures.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,17 +15,18 @@ fn memory() -> Arc<MemoryDisk> {
     Arc::new(MemoryDisk::new())
 }
 
-/// How many records each batch of the offsets topic has.
+/// Returns the record count of each batch in the offsets topic.
 async fn records_per_batch(groups: &GroupFixture) -> Vec<i32> {
     let read = groups.partitions.read(OFFSETS, 0, None).await.unwrap();
     let mut bytes = bytes::BytesMut::new();
     read.plan.read(&mut bytes).unwrap();
-    let found = batches(&bytes).map(|batch| batch.unwrap().0.records_count);
-    found.collect()
+    batches(&bytes)
+        .map(|batch| batch.unwrap().0.records_count)
+        .collect()
 }
 
 #[actix::test]
-async fn what_comes_while_a_batch_is_under_way_shares_the_next() {
+async fn steps_queued_during_an_append_share_the_next_batch() {
     tokio::time::pause();
     let groups = GroupFixture::by_hand(memory(), &[]).await;
     let mut answers = vec![groups.send("first", commit(1)).await];
@@ -41,7 +42,7 @@ async fn what_comes_while_a_batch_is_under_way_shares_the_next() {
 }
 
 #[actix::test]
-async fn a_batch_is_no_larger_than_the_topic_takes_and_a_step_lies_in_one() {
+async fn batches_respect_max_message_bytes_and_never_split_a_step() {
     tokio::time::pause();
     let groups = GroupFixture::by_hand(memory(), &[("max.message.bytes", "1000")]).await;
     let long = "x".repeat(300);
@@ -57,40 +58,41 @@ async fn a_batch_is_no_larger_than_the_topic_takes_and_a_step_lies_in_one() {
     assert_eq!(records_per_batch(&groups).await, [1, 2, 2]);
     let refused = groups.send("g0", commit_with(2, &"x".repeat(3_000))).await;
     assert_eq!(answer(refused).await, failed(GroupError::TooLarge));
-    assert_eq!(groups.committed("g0").await, 1, "and nothing has changed");
+    assert_eq!(groups.committed("g0").await, 1, "the offset is unchanged");
 }
 
 #[actix::test]
-async fn an_answer_waits_until_what_it_tells_is_committed() {
+async fn reply_waits_until_its_records_are_committed() {
     tokio::time::pause();
     let groups = GroupFixture::by_hand(memory(), FLUSHED).await;
     let mut waiting = pin!(answer(groups.send("g", commit(1)).await));
     groups.partitions.work().await;
-    assert_eq!(records_in_log(&groups), 1, "the log has it");
-    let told = tokio::time::timeout(Duration::ZERO, waiting.as_mut()).await;
-    assert!(told.is_err(), "and nobody is told before the disk has it");
+    assert_eq!(records_in_log(&groups), 1, "the record is appended");
+    let reply = tokio::time::timeout(Duration::ZERO, waiting.as_mut()).await;
+    assert!(reply.is_err(), "no reply before the flush");
     groups.partitions.work().await;
     assert_eq!(waiting.await, stored());
     assert!(
         groups.partitions.clock.now().0 < 10,
-        "nobody waited for a deadline"
+        "no timeout was needed"
     );
 }
 
 #[actix::test]
-async fn a_group_whose_log_is_slow_says_so_at_once() {
+async fn explain_replies_immediately_while_a_commit_is_pending() {
     tokio::time::pause();
     let groups = GroupFixture::by_hand(memory(), FLUSHED).await;
     let waiting = groups.send("g", commit(1)).await;
     groups.partitions.work().await;
-    let told = answer(groups.send("g", Request::Explain).await).await;
-    let Some(Reply::Explain(Ok(told))) = told else {
-        panic!("{told:?}");
+    let reply = answer(groups.send("g", Request::Explain).await).await;
+    let Some(Reply::Explain(Ok(reply))) = reply else {
+        panic!("{reply:?}");
     };
-    let expected = "no members; waits until the replicas of __consumer_offsets-0 have that";
-    assert_eq!(told.present, expected);
+    let expected =
+        "no members; waiting for the replicas of __consumer_offsets-0 to commit this state";
+    assert_eq!(reply.present, expected);
     assert_eq!(
-        told.advice.as_deref(),
+        reply.advice.as_deref(),
         Some("milena why partition __consumer_offsets-0")
     );
     groups.partitions.work().await;
@@ -103,27 +105,30 @@ fn records_in_log(groups: &GroupFixture) -> i64 {
 }
 
 #[actix::test]
-async fn a_question_waits_for_what_was_stored_before_it() {
+async fn read_waits_for_earlier_appends_to_be_committed() {
     tokio::time::pause();
     let groups = GroupFixture::by_hand(memory(), FLUSHED).await;
     let first = groups.send("g", commit(1)).await;
     groups.partitions.work().await;
     let mut look = pin!(answer(groups.send("g", fetch_all()).await));
-    let told = tokio::time::timeout(Duration::ZERO, look.as_mut()).await;
-    assert!(told.is_err(), "its answer would tell what is not committed");
+    let reply = tokio::time::timeout(Duration::ZERO, look.as_mut()).await;
+    assert!(
+        reply.is_err(),
+        "the reply would expose an uncommitted offset"
+    );
     groups.partitions.work_all().await;
     assert_eq!(answer(first).await, stored());
     assert!(matches!(look.await, Some(Reply::FetchOffsets(Ok(_)))));
 }
 
 #[actix::test]
-async fn who_waits_for_a_commit_that_does_not_come_is_told_at_the_deadline() {
+async fn reply_fails_at_the_commit_timeout() {
     tokio::time::pause();
     let groups = GroupFixture::by_hand(memory(), FLUSHED).await;
     let waiting = groups.send("g", commit(1)).await;
     groups.partitions.work().await;
-    let told = answer(waiting).await;
-    assert_eq!(told, failed(GroupError::CoordinatorNotAvailable));
+    let reply = answer(waiting).await;
+    assert_eq!(reply, failed(GroupError::CoordinatorNotAvailable));
     let now = u128::from(groups.partitions.clock.now().0);
     let due = COMMIT_TIMEOUT.as_millis();
     assert!((due..=due + 1).contains(&now), "{now}");
@@ -131,12 +136,12 @@ async fn who_waits_for_a_commit_that_does_not_come_is_told_at_the_deadline() {
     assert_eq!(
         groups.committed("g").await,
         1,
-        "what was stored counts all the same"
+        "the appended record still takes effect"
     );
 }
 
 #[actix::test]
-async fn a_full_disk_refuses_a_step_and_the_group_lives_on() {
+async fn full_disk_fails_the_step_and_the_group_recovers() {
     tokio::time::pause();
     let disk = FaultyDisk::new(memory());
     let groups = GroupFixture::start(Arc::new(disk.clone()), &[]).await;
@@ -144,14 +149,14 @@ async fn a_full_disk_refuses_a_step_and_the_group_lives_on() {
     disk.limit_space(Some(20));
     let refused = failed(GroupError::CoordinatorNotAvailable);
     assert_eq!(groups.commit("g", 2).await, refused);
-    assert_eq!(groups.committed("g").await, 1, "nothing of it has happened");
+    assert_eq!(groups.committed("g").await, 1, "the offset is unchanged");
     disk.limit_space(None);
     assert_eq!(groups.commit("g", 3).await, stored());
     assert_eq!(groups.committed("g").await, 3);
 }
 
 #[actix::test]
-async fn a_disk_that_fails_answers_everybody_and_loses_nothing_it_answered() {
+async fn disk_failure_fails_all_writes_and_keeps_acknowledged_offsets() {
     tokio::time::pause();
     let disk = FaultyDisk::new(memory());
     let groups = GroupFixture::start(Arc::new(disk.clone()), &[]).await;
@@ -215,12 +220,12 @@ async fn a_group_with_more_offsets_than_one_batch_of_tombstones_can_be_deleted()
 }
 
 #[actix::test]
-async fn a_list_that_would_leave_out_groups_is_an_error() {
+async fn list_groups_fails_instead_of_omitting_a_blocked_group() {
     tokio::time::pause();
     let groups = GroupFixture::by_hand(memory(), &[]).await;
     groups.partitions.work_all().await;
     let committing = groups.send("g", commit(1)).await;
-    // Its log takes nothing until the disk works again.
+    // The group's append is blocked until the disk runs again.
     let list = groups.list().await;
     assert_eq!(list, Err(GroupError::CoordinatorNotAvailable));
     groups.partitions.work_all().await;
@@ -229,15 +234,15 @@ async fn a_list_that_would_leave_out_groups_is_an_error() {
 }
 
 #[actix::test]
-async fn a_group_is_not_called_unknown_before_its_deletion_is_committed() {
+async fn group_is_not_reported_missing_before_its_deletion_is_committed() {
     tokio::time::pause();
     let groups = GroupFixture::by_hand(memory(), FLUSHED).await;
     let first = groups.send("g", commit(1)).await;
     groups.partitions.work_all().await;
     assert_eq!(answer(first).await, stored());
     for _ in 0..2 {
-        let told = groups.ask("g", Request::Delete).await;
-        assert_eq!(told, failed(GroupError::CoordinatorNotAvailable));
+        let reply = groups.ask("g", Request::Delete).await;
+        assert_eq!(reply, failed(GroupError::CoordinatorNotAvailable));
     }
     groups.partitions.work_all().await;
     assert_eq!(groups.committed("g").await, -1);

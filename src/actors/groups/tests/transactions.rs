@@ -1,4 +1,4 @@
-//! Offsets that are committed in transactions, from the request to the marker in the log.
+//! Transactional offset commits, from the request to the marker in the log.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use milena_wire::model::{ProducerEpoch, ProducerId};
 
 fn commit_in(producer: i64, epoch: i16, offset: i64) -> Request {
     let Request::CommitOffsets(mut commit) = commit(offset) else {
-        panic!("a commit commits offsets");
+        panic!("expected an offset commit");
     };
     commit.version = 5;
     commit.transaction = Some(TransactionalProducer {
@@ -23,7 +23,7 @@ fn commit_in(producer: i64, epoch: i16, offset: i64) -> Request {
     Request::CommitOffsets(commit)
 }
 
-/// The coordinator of transactions ends one; its epoch is raised by then.
+/// Sends a marker as the transaction coordinator would, with the bumped epoch.
 async fn send_end(
     groups: &GroupFixture,
     producer: i64,
@@ -52,7 +52,7 @@ async fn end(groups: &GroupFixture, producer: i64, epoch: i16, committed: bool) 
     matches!(ended.all().await.pop().flatten(), Some(Ok(_)))
 }
 
-/// The offset of a group, unless a transaction that is open may change it.
+/// Returns the group's stable offset, or `None` if an open transaction has a pending one.
 async fn stable(groups: &GroupFixture, group: &str) -> Option<i64> {
     let request = Request::FetchOffsets(FetchOffsets {
         member: None,
@@ -72,7 +72,7 @@ async fn stable(groups: &GroupFixture, group: &str) -> Option<i64> {
 }
 
 #[actix::test]
-async fn offsets_of_a_transaction_wait_for_its_marker_also_over_a_start() {
+async fn transactional_offsets_stay_pending_until_the_marker_across_restarts() {
     tokio::time::pause();
     let disk = memory();
     let mut groups = GroupFixture::start(disk.clone(), &[]).await;
@@ -90,8 +90,8 @@ async fn offsets_of_a_transaction_wait_for_its_marker_also_over_a_start() {
         assert_eq!(stable(&groups, "a").await, None, "{committed}");
         assert!(end(&groups, 7, epoch + 1, committed).await);
         let expected = if committed { (5, 5) } else { (1, -1) };
-        let told = (stable(&groups, "a").await, stable(&groups, "b").await);
-        assert_eq!(told, (Some(expected.0), Some(expected.1)));
+        let reply = (stable(&groups, "a").await, stable(&groups, "b").await);
+        assert_eq!(reply, (Some(expected.0), Some(expected.1)));
     }
     groups.partitions.stop().await;
     let groups = GroupFixture::start(disk, &[]).await;
@@ -107,11 +107,15 @@ async fn a_fenced_producer_commits_nothing() {
     let fenced = failed(GroupError::InvalidProducerEpoch);
     assert_eq!(groups.ask("g", commit_in(7, 0, 6)).await, fenced);
     assert_eq!(stable(&groups, "g").await, Some(5));
-    assert_eq!(groups.commit("g", 6).await, stored(), "others go on");
+    assert_eq!(
+        groups.commit("g", 6).await,
+        stored(),
+        "other clients are unaffected"
+    );
 }
 
 #[actix::test]
-async fn a_marker_is_answered_when_it_is_committed_or_never_will_be() {
+async fn marker_is_acknowledged_only_once_committed() {
     tokio::time::pause();
     let disk = memory();
     let mut groups = GroupFixture::by_hand(disk, &[("flush.messages", "1")]).await;
@@ -123,15 +127,15 @@ async fn a_marker_is_answered_when_it_is_committed_or_never_will_be() {
     let late = groups.send("g", fetch_all()).await;
     groups.partitions.work_all().await;
     assert!(matches!(ended.all().await.pop().flatten(), Some(Ok(_))));
-    assert!(matches!(answer(late).await, Some(Reply::FetchOffsets(Ok(told))) if told.len() == 1));
-    // Nothing reaches the disk any more.
+    assert!(matches!(answer(late).await, Some(Reply::FetchOffsets(Ok(reply))) if reply.len() == 1));
+    // From here on, the disk is paused.
     let ended = send_end(&groups, 8, 1, true).await;
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let told = ended.all().await.pop().flatten();
-    assert!(matches!(told, Some(Err(_))), "{told:?}");
+    let reply = ended.all().await.pop().flatten();
+    assert!(matches!(reply, Some(Err(_))), "{reply:?}");
     let ended = send_end(&groups, 9, 1, true).await;
     groups.change(&[super::loading::leader(2)]).await;
     groups.partitions.work_all().await;
-    let told = ended.all().await.pop().flatten();
-    assert!(!matches!(told, Some(Ok(_))), "{told:?}");
+    let reply = ended.all().await.pop().flatten();
+    assert!(!matches!(reply, Some(Ok(_))), "{reply:?}");
 }

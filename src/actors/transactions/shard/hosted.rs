@@ -1,4 +1,4 @@
-//! One transactional id of a shard: its machine, and who waits to ask it.
+//! One transactional id within a shard: its state machine and its queued requests.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,37 +12,37 @@ use milena_coordination::transaction::{Decision, Transaction};
 use milena_wire::model::{Moment, Offset, RecentCount, Timestamp, shown};
 use milena_wire::protocol::transaction_state::{Record, TransactionValue};
 
-/// How many questions to one id may wait.
+/// The maximum number of queued requests per transactional id.
 const WAITING_MAX: usize = 1_000;
 
-/// See the module.
+/// A transactional id that the shard coordinates.
 pub(super) struct HostedId {
     pub(super) transaction: Transaction,
-    /// The end of its last record.
+    /// The offset after its last record.
     pub(super) appended: Offset,
-    /// A record of it is on its way into the log.
+    /// Whether an append for this id is in flight.
     pub(super) is_storing: bool,
-    /// In the order in which they came.
+    /// Queued requests, oldest first.
     pub(super) waiting: VecDeque<AskTransaction>,
     _place: Place,
 }
 
-/// A record on its way into the log.
+/// A record to append, and the action that follows.
 pub(super) struct Step {
     pub(super) record: Record,
     pub(super) then: Then,
 }
 
-/// What is done when the log has the record.
+/// The action to take once the record is appended.
 pub(super) enum Then {
-    /// Answer, when it is committed.
+    /// Send this reply once the record is committed.
     Answer(Slot<Reply>, Reply),
-    /// Ask the same again.
+    /// Process the request again.
     AskAgain(AskTransaction),
     Nothing,
 }
 
-/// What follows from the questions that could be asked.
+/// The result of processing the queued requests.
 #[derive(Default)]
 pub(super) struct Next {
     pub(super) answers: Vec<(Slot<Reply>, Reply)>,
@@ -66,7 +66,7 @@ impl HostedId {
         }
     }
 
-    /// Asks the machine what waits, until a record must be stored first.
+    /// Processes queued requests until one of them needs a record to be appended.
     pub(super) fn go_on(&mut self, id: &Arc<str>, now: Timestamp) -> Next {
         let mut next = Next::default();
         let mut later = VecDeque::new();
@@ -97,7 +97,7 @@ impl HostedId {
         }
         later.append(&mut self.waiting);
         self.waiting = later;
-        // Who came last is told to come again.
+        // If the queue is too long, the newest requests get a retriable error.
         for question in self.waiting.drain(self.waiting.len().min(WAITING_MAX)..) {
             refuse(question);
         }
@@ -111,14 +111,14 @@ impl HostedId {
         Step { record, then }
     }
 
-    /// The log has a record up to here.
+    /// Applies an appended record. `end` is the offset after it.
     pub(super) fn replay(&mut self, value: Option<TransactionValue>, end: Offset) {
         self.transaction.replay(value);
         self.appended = end;
         self.is_storing = false;
     }
 
-    /// Every partition knows how the transaction ended.
+    /// Plans the completion of the transaction after all its markers are written.
     pub(super) fn complete(&mut self, id: &Arc<str>, now: Timestamp) -> Option<Step> {
         if self.is_storing {
             return None;
@@ -127,7 +127,7 @@ impl HostedId {
         Some(self.step(id, Some(value), Then::Nothing))
     }
 
-    /// Aborts what has been open for too long.
+    /// Plans an abort if the open transaction has timed out.
     pub(super) fn time_out(&mut self, id: &Arc<str>, now: Timestamp) -> Option<Step> {
         if self.is_storing {
             return None;
@@ -135,14 +135,14 @@ impl HostedId {
         let value = self.transaction.time_out(now)?;
         self.transaction.remember_time_out(value.timeout_ms, now);
         log::info!(
-            "the transaction of {} is aborted: it was open for more than {} ms",
+            "transactional id {}: aborting the open transaction because it exceeded its timeout of {} ms",
             shown(&**id),
             value.timeout_ms
         );
         Some(self.step(id, Some(value), Then::Nothing))
     }
 
-    /// Forgets an id that nobody has used for so long.
+    /// Plans a tombstone if the id has been unused for `expiration`.
     pub(super) fn expire(
         &mut self,
         id: &Arc<str>,
@@ -155,12 +155,12 @@ impl HostedId {
         is_over.then(|| self.step(id, None, Then::Nothing))
     }
 
-    /// Whether nothing is known of the id, and nobody asks.
+    /// Whether the id has no state and no pending work, so that it can be dropped.
     pub(super) fn is_over(&self) -> bool {
         self.transaction.is_gone() && !self.is_storing && self.waiting.is_empty()
     }
 
-    /// Tells those whose time is over that the transaction before is still ending.
+    /// Fails the queued requests whose deadline has passed with CONCURRENT_TRANSACTIONS.
     pub(super) fn give_up_waiting(&mut self, now: Moment) {
         let (over, waiting) = std::mem::take(&mut self.waiting)
             .into_iter()
@@ -175,12 +175,11 @@ fn refuse(question: AskTransaction) {
     question.slot.answer(Reply::Failed(error));
 }
 
-/// What an id answers of which nothing is known.
+/// Returns the reply for a transactional id that does not exist.
 pub(super) fn answer_of_nobody(question: &AskTransaction) -> Reply {
-    let nobody = Transaction::default();
-    match nobody.decide(&question.request, Timestamp(0), None) {
+    match Transaction::default().decide(&question.request, Timestamp(0), None) {
         Decision::Answer(reply) => reply,
-        // A producer that begins.
+        // InitProducerId.
         _ => Reply::NeedsProducerId,
     }
 }

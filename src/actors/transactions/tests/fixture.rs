@@ -1,4 +1,4 @@
-//! A host of transactions beside a partition host.
+//! A transaction host and a partition host on one arbiter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -29,20 +29,20 @@ use milena_wire::protocol::transaction_state::{
 };
 use milena_wire::record::{BatchBuilder, Scratch, ValidBatch, batches};
 
-/// The topic of the transactions, and one they write to.
+/// Topic id bytes: `__transaction_state`, a data topic, and a topic without a leader.
 pub(super) const STATE: u8 = 1;
 const DATA: u8 = 2;
-const NOBODY: u8 = 3;
-/// How long transactions may be open.
+const LEADERLESS: u8 = 3;
+/// The transaction timeout.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const TIME_OUT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) const EXPIRATION: Duration = Duration::from_secs(604_800);
 pub(super) const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
-/// How long questions wait for the end of the transaction before.
+/// How long requests wait for the previous transaction to complete.
 pub(super) const WAIT: Duration = Duration::from_millis(500);
 pub(super) const IDS_MAX: usize = 5;
 
-const RUN: Uuid = Uuid([77; 16]);
+const INCARNATION: Uuid = Uuid([77; 16]);
 
 pub(super) type Producer = (ProducerId, ProducerEpoch);
 
@@ -55,10 +55,10 @@ pub(super) struct TransactionFixture {
     next_id: AtomicI64,
 }
 
-/// A topic for the transactions with these settings, one that is led here, and one that nobody leads.
+/// Creates `__transaction_state` with `configs`, a local data topic, and a topic without a leader.
 fn topics(configs: &[(&str, &str)]) -> Vec<MetadataRecord> {
-    let nobody = MetadataRecord::PartitionChange {
-        topic_id: Uuid([NOBODY; 16]),
+    let no_leader = MetadataRecord::PartitionChange {
+        topic_id: Uuid([LEADERLESS; 16]),
         partition: 0,
         isr: None,
         leader: Some(BrokerId::NONE),
@@ -67,21 +67,21 @@ fn topics(configs: &[(&str, &str)]) -> Vec<MetadataRecord> {
     let topics = [
         topic(TRANSACTION_STATE, STATE, configs),
         topic("t", DATA, &[]),
-        topic("without-leader", NOBODY, &[]),
-        vec![nobody],
+        topic("without-leader", LEADERLESS, &[]),
+        vec![no_leader],
     ];
     topics.concat()
 }
 
 impl TransactionFixture {
-    /// A disk that never blocks.
+    /// Starts with a disk that never blocks.
     pub(super) async fn start(disk: Arc<dyn Disk>, configs: &[(&str, &str)]) -> TransactionFixture {
         let records = topics(configs);
         let partitions = Fixture::start(disk, &records).await;
         TransactionFixture::over(partitions, &records).await
     }
 
-    /// A disk that works when the test says so.
+    /// Starts with a disk whose jobs run only when the test triggers them.
     pub(super) async fn by_hand(
         disk: Arc<dyn Disk>,
         configs: &[(&str, &str)],
@@ -99,7 +99,7 @@ impl TransactionFixture {
         let places = Places::new(IDS_MAX);
         let settings = TransactionSettings {
             broker: NODE,
-            incarnation: RUN,
+            incarnation: INCARNATION,
             topics: Arc::new(move |image, topic| {
                 TopicSettings::resolve(image, &tables, NODE, topic)
             }),
@@ -136,25 +136,27 @@ impl TransactionFixture {
         };
         let registration = MetadataRecord::RegisterBroker {
             id: NODE,
-            incarnation: RUN,
+            incarnation: INCARNATION,
             broker_epoch: 1,
             endpoints: Vec::new(),
             rack: None,
             directories: Vec::new(),
         };
-        fixture.tell(&[records, &[registration]].concat()).await;
+        fixture
+            .notify_host(&[records, &[registration]].concat())
+            .await;
         fixture.partitions.settle().await;
         fixture
     }
 
-    /// What the metadata log says more.
+    /// Applies metadata records to both hosts.
     pub(super) async fn change(&mut self, records: &[MetadataRecord]) {
         self.partitions.change(records).await;
-        self.tell(records).await;
+        self.notify_host(records).await;
         self.partitions.settle().await;
     }
 
-    async fn tell(&mut self, records: &[MetadataRecord]) {
+    async fn notify_host(&mut self, records: &[MetadataRecord]) {
         let mut image = Image::clone(&self.image);
         records.iter().for_each(|record| image.replay(record));
         image.version += 1;
@@ -167,13 +169,13 @@ impl TransactionFixture {
         finished.wait().await;
     }
 
-    /// The shard ends, as by a panic.
+    /// Stops the shard behind the host's back, as a panic would.
     pub(super) async fn lose_shard(&self) {
         self.router.ask(0, Resign);
         self.partitions.settle().await;
     }
 
-    /// Asks, and lets the actors do what they can.
+    /// Sends a request and runs the actors until they are idle.
     pub(super) async fn send(&self, id: &str, request: Request) -> Gathered<Reply> {
         self.send_with(id, request, None).await
     }
@@ -197,7 +199,8 @@ impl TransactionFixture {
         gathered
     }
 
-    /// Asks and waits for the answer; `None` when nobody coordinates the id here.
+    /// Sends a request and waits for the reply. `None` means that this broker is not the
+    /// coordinator.
     pub(super) async fn ask(&self, id: &str, request: Request) -> Option<Reply> {
         self.ask_with(id, request, None).await
     }
@@ -211,7 +214,7 @@ impl TransactionFixture {
         answer(self.send_with(id, request, fresh).await).await
     }
 
-    /// A producer that nobody was before.
+    /// Initializes a new producer.
     pub(super) async fn begin(&self, id: &str) -> Producer {
         let mut reply = self.ask(id, begin()).await;
         if reply == Some(Reply::NeedsProducerId) {
@@ -239,27 +242,29 @@ impl TransactionFixture {
         }
     }
 
-    /// How many markers the topic has that transactions write to.
+    /// Counts the markers in the data topic.
     pub(super) async fn markers(&self) -> usize {
         self.partitions.settle().await;
         let read = self.partitions.read(DATA, 0, None).await.unwrap();
         let mut bytes = bytes::BytesMut::new();
         read.plan.read(&mut bytes).unwrap();
-        let found = batches(&bytes).map(|batch| batch.unwrap().0);
-        found.filter(|header| header.is_control()).count()
+        batches(&bytes)
+            .filter(|batch| batch.as_ref().unwrap().0.is_control())
+            .count()
     }
 
-    /// A producer has an open transaction in the partition that transactions write to.
+    /// Appends a transactional batch to the data topic.
     pub(super) async fn write_in_transaction(&self, producer: Producer) {
-        let builder = BatchBuilder::new().producer(producer.0, producer.1, 0);
-        let mut builder = builder.transactional();
+        let mut builder = BatchBuilder::new()
+            .producer(producer.0, producer.1, 0)
+            .transactional();
         builder.append(self.partitions.clock.wall(), None, Some(b"x"), &[]);
         let bytes = builder.build().unwrap();
         let batch = ValidBatch::from_builder(bytes, &mut Scratch::new()).unwrap();
         outcome(self.partitions.append(DATA, batch)).await.unwrap();
     }
 
-    /// Another coordinator has committed a transaction, and has told no partition.
+    /// Appends a PrepareCommit record as if another coordinator had written it and sent no markers.
     pub(super) async fn store_as_another_coordinator(&self, id: &str, producer: Producer) {
         let record = Record {
             id: Arc::from(id),

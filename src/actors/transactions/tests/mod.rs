@@ -1,4 +1,4 @@
-//! Shards of transactions beside partitions, as an arbiter has them, without a broker.
+//! Tests of transaction shards with real partitions, without a broker.
 
 mod fixture;
 
@@ -20,8 +20,8 @@ fn memory() -> Arc<MemoryDisk> {
     Arc::new(MemoryDisk::new())
 }
 
-/// This broker leads the partition of `__transaction_state` in a new epoch.
-fn led_anew() -> MetadataRecord {
+/// Starts a new leader epoch of the `__transaction_state` partition on this broker.
+fn new_leader_epoch() -> MetadataRecord {
     MetadataRecord::PartitionChange {
         topic_id: crate::partition::host::tests::fixture::topic_id(STATE),
         partition: 0,
@@ -32,7 +32,7 @@ fn led_anew() -> MetadataRecord {
 }
 
 #[actix::test]
-async fn partitions_are_told_how_a_transaction_ended_and_then_it_is_complete() {
+async fn end_txn_writes_markers_and_completes_the_transaction() {
     tokio::time::pause();
     let fixture = TransactionFixture::start(memory(), &[]).await;
     let producer = fixture.begin("id").await;
@@ -47,13 +47,13 @@ async fn partitions_are_told_how_a_transaction_ended_and_then_it_is_complete() {
 }
 
 #[actix::test]
-async fn nobody_is_told_of_an_end_that_is_not_committed() {
+async fn end_txn_reply_and_markers_wait_for_the_commit() {
     tokio::time::pause();
     let fixture = TransactionFixture::by_hand(memory(), FLUSHED).await;
     let mut begun = pin!(fixture.begin("id"));
     let producer = loop {
-        let told = tokio::time::timeout(Duration::ZERO, begun.as_mut()).await;
-        match told {
+        let polled = tokio::time::timeout(Duration::ZERO, begun.as_mut()).await;
+        match polled {
             Ok(producer) => break producer,
             Err(_) => fixture.partitions.work_all().await,
         }
@@ -62,8 +62,8 @@ async fn nobody_is_told_of_an_end_that_is_not_committed() {
     fixture.partitions.work_all().await;
     assert_eq!(answer(add).await, added());
     let mut ended = pin!(answer(fixture.send("id", end(producer, true)).await));
-    let told = tokio::time::timeout(Duration::ZERO, ended.as_mut()).await;
-    assert!(told.is_err(), "the log has it, and the disk has not");
+    let polled = tokio::time::timeout(Duration::ZERO, ended.as_mut()).await;
+    assert!(polled.is_err(), "the record is appended but not flushed");
     assert_eq!(fixture.markers().await, 0);
     fixture.partitions.work_all().await;
     assert!(matches!(ended.await, Some(Reply::End(..))));
@@ -72,14 +72,14 @@ async fn nobody_is_told_of_an_end_that_is_not_committed() {
 }
 
 #[actix::test]
-async fn the_next_coordinator_writes_the_markers_that_the_last_one_owed() {
+async fn new_coordinator_writes_the_missing_markers() {
     tokio::time::pause();
     let mut fixture = TransactionFixture::start(memory(), &[]).await;
     let producer = fixture.begin("id").await;
     assert_eq!(fixture.add("id", producer).await, added());
     fixture.store_as_another_coordinator("id", producer).await;
     assert_eq!(fixture.markers().await, 0);
-    fixture.change(&[led_anew()]).await;
+    fixture.change(&[new_leader_epoch()]).await;
     fixture.partitions.settle().await;
     assert_eq!(fixture.state("id").await, TransactionState::CompleteCommit);
     assert_eq!(fixture.markers().await, 1);
@@ -87,21 +87,21 @@ async fn the_next_coordinator_writes_the_markers_that_the_last_one_owed() {
 }
 
 #[actix::test]
-async fn a_marker_is_owed_no_more_to_a_partition_that_has_the_next_transaction() {
+async fn marker_is_skipped_if_the_partition_has_the_next_transaction() {
     tokio::time::pause();
     let mut fixture = TransactionFixture::start(memory(), &[]).await;
     let producer = fixture.begin("id").await;
     fixture.store_as_another_coordinator("id", producer).await;
     let next = (producer.0, ProducerEpoch(producer.1.0 + 1));
     fixture.write_in_transaction(next).await;
-    fixture.change(&[led_anew()]).await;
+    fixture.change(&[new_leader_epoch()]).await;
     fixture.partitions.settle().await;
     assert_eq!(fixture.state("id").await, TransactionState::CompleteCommit);
     assert_eq!(fixture.markers().await, 0);
 }
 
 #[actix::test]
-async fn a_transaction_that_is_open_for_too_long_is_aborted_and_an_unused_id_forgotten() {
+async fn open_transaction_times_out_and_the_idle_id_expires() {
     tokio::time::pause();
     let fixture = TransactionFixture::start(memory(), &[]).await;
     let producer = fixture.begin("id").await;
@@ -118,7 +118,7 @@ async fn a_transaction_that_is_open_for_too_long_is_aborted_and_an_unused_id_for
 }
 
 #[actix::test]
-async fn what_the_log_does_not_take_has_not_happened() {
+async fn failed_append_leaves_the_state_unchanged() {
     tokio::time::pause();
     let disk = FaultyDisk::new(memory());
     let fixture = TransactionFixture::start(Arc::new(disk.clone()), &[]).await;
@@ -132,7 +132,7 @@ async fn what_the_log_does_not_take_has_not_happened() {
 }
 
 #[actix::test]
-async fn a_time_out_that_the_log_did_not_take_completes_nothing_later() {
+async fn failed_timeout_append_does_not_complete_a_later_commit() {
     tokio::time::pause();
     let disk = FaultyDisk::new(memory());
     let fixture = TransactionFixture::start(Arc::new(disk.clone()), &[]).await;
@@ -152,7 +152,7 @@ async fn a_time_out_that_the_log_did_not_take_completes_nothing_later() {
 }
 
 #[actix::test]
-async fn who_asks_while_a_transaction_is_ending_waits_no_longer_than_he_said() {
+async fn request_during_completion_fails_at_its_deadline() {
     tokio::time::pause();
     let fixture = TransactionFixture::start(memory(), &[]).await;
     let producer = fixture.begin("id").await;
@@ -173,7 +173,7 @@ async fn who_asks_while_a_transaction_is_ending_waits_no_longer_than_he_said() {
 }
 
 #[actix::test]
-async fn ids_beyond_the_limit_are_refused_and_known_ones_served() {
+async fn id_limit_rejects_only_new_ids() {
     tokio::time::pause();
     let fixture = TransactionFixture::start(memory(), &[]).await;
     for number in 0..IDS_MAX {
@@ -188,7 +188,7 @@ async fn ids_beyond_the_limit_are_refused_and_known_ones_served() {
 }
 
 #[actix::test]
-async fn a_shard_that_is_lost_is_begun_anew_with_what_its_log_has() {
+async fn lost_shard_is_restarted_from_its_log() {
     tokio::time::pause();
     let fixture = TransactionFixture::start(memory(), &[]).await;
     let producer = fixture.begin("id").await;

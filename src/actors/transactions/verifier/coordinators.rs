@@ -1,4 +1,4 @@
-//! The way to the coordinator of a transactional id: here, or another broker with AddPartitionsToTxn.
+//! Sends AddPartitionsToTxn to the coordinator of a transactional id, on this broker or on another.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -21,15 +21,15 @@ use milena_wire::protocol::messages::add_partitions_to_txn_request::{
 };
 use milena_wire::protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
-/// How many transactions one request asks about.
+/// The maximum number of transactions per request.
 const TRANSACTIONS_MAX: usize = 1_000;
 
-/// One answer per partition asked about, in order.
+/// One result per partition, in request order.
 type Answers = Vec<Result<(), TransactionError>>;
-/// Where a broker listens.
+/// A broker's host and port.
 type Address = (String, u16);
 
-/// See the module.
+/// A client for all transaction coordinators in the cluster.
 pub(super) struct Coordinators(Rc<Shared>);
 
 struct Shared {
@@ -38,13 +38,13 @@ struct Shared {
     peers: RefCell<BTreeMap<BrokerId, Peer>>,
 }
 
-/// Another broker. Its connection ends when this is dropped.
+/// The connection to another broker, closed on drop.
 struct Peer {
     address: Address,
     questions: mpsc::UnboundedSender<Asked>,
 }
 
-/// A question to another broker.
+/// A request that is queued for another broker.
 struct Asked {
     id: Arc<str>,
     question: AddPartitions,
@@ -59,8 +59,8 @@ impl Coordinators {
         }))
     }
 
-    /// Asks, and again for a while when partitions are to be added and the transaction before is still
-    /// ending.
+    /// Sends a request. One that adds partitions is retried for a limited time on
+    /// CONCURRENT_TRANSACTIONS.
     pub(super) fn ask(
         &self,
         id: Arc<str>,
@@ -133,13 +133,13 @@ impl Shared {
             question: question.clone(),
             told,
         };
-        let sent = self.send(image, broker, asked);
-        sent.ok_or(TransactionError::CoordinatorNotAvailable)?;
+        self.send(image, broker, asked)
+            .ok_or(TransactionError::CoordinatorNotAvailable)?;
         let unanswered = |_| Err(TransactionError::CoordinatorNotAvailable);
         answer.await.unwrap_or_else(unanswered)
     }
 
-    /// Hands a question to the task that speaks with a broker, begun anew when that is elsewhere now.
+    /// Queues a request for a broker, reconnecting if its address has changed.
     fn send(&self, image: &Image, broker: BrokerId, asked: Asked) -> Option<()> {
         let parts = &self.parts;
         let mut endpoints = image.brokers.get(&broker)?.endpoints.iter();
@@ -167,35 +167,38 @@ impl Peer {
         let check = PeerCheck::broker(&parts.cluster_id, broker);
         let connector =
             Connector::start_checked(network, (&address.0, address.1), check, options, random);
-        let (questions, to_come) = mpsc::unbounded_channel();
-        actix_rt::spawn(speak(connector, to_come));
+        let (questions, queue) = mpsc::unbounded_channel();
+        actix_rt::spawn(send_requests(connector, queue));
         Peer { address, questions }
     }
 }
 
-/// Asks one request at a time, with all that came meanwhile: the other end serves them one by one.
-async fn speak(connector: Connector, mut to_come: mpsc::UnboundedReceiver<Asked>) {
+/// Sends one request at a time and batches the entries that arrive meanwhile, because the receiver
+/// processes requests sequentially.
+async fn send_requests(connector: Connector, mut queue: mpsc::UnboundedReceiver<Asked>) {
     let mut asked = Vec::new();
-    while to_come.recv_many(&mut asked, TRANSACTIONS_MAX).await > 0 {
+    while queue.recv_many(&mut asked, TRANSACTIONS_MAX).await > 0 {
         let request = message!(AddPartitionsToTxnRequest {
             transactions: asked.iter().map(transaction).collect(),
         });
         let answer = connector.send(request).await;
         if let Err(error) = &answer {
-            log::debug!("the coordinator of transactions was not reached: {error}");
+            log::debug!(
+                "AddPartitionsToTxn request to the transaction coordinator failed: {error}"
+            );
         }
         for asked in asked.drain(..) {
             let told = match &answer {
                 Ok(answer) => read(answer, &asked),
                 Err(_) => Err(TransactionError::CoordinatorNotAvailable),
             };
-            // Whoever asked has ended with its broker.
+            // The caller is gone only if the broker is shutting down.
             let _ = asked.told.send(told);
         }
     }
 }
 
-/// The partition of `__transaction_state` that has a transactional id, and who leads it.
+/// Returns the `__transaction_state` partition of a transactional id, and its leader.
 fn coordinator_of(image: &Image, id: &str) -> Option<(i32, BrokerId)> {
     let topic = image.topic(TRANSACTION_STATE)?;
     let partition = partition_of(id, i32::try_from(topic.partitions.len()).ok()?)?;
@@ -226,13 +229,14 @@ fn transaction(asked: &Asked) -> AddPartitionsToTxnTransaction {
 
 fn read(answer: &AddPartitionsToTxnResponse, asked: &Asked) -> Result<Answers, TransactionError> {
     result_of(answer.error_code)?;
-    let mut results = answer.results_by_transaction.iter();
-    let result = results.find(|result| *result.transactional_id == *asked.id);
-    let topics = result.map_or(&[][..], |result| &result.topic_results);
+    let topics = answer
+        .results_by_transaction
+        .iter()
+        .find(|result| *result.transactional_id == *asked.id)
+        .map_or(&[][..], |result| &result.topic_results);
     let mut codes: HashMap<(&str, i32), i16> = HashMap::new();
     for topic in topics {
-        let partitions = topic.results_by_partition.iter();
-        codes.extend(partitions.map(|partition| {
+        codes.extend(topic.results_by_partition.iter().map(|partition| {
             let key = (&*topic.name, partition.partition_index);
             (key, partition.partition_error_code)
         }));
@@ -246,7 +250,7 @@ fn read(answer: &AddPartitionsToTxnResponse, asked: &Asked) -> Result<Answers, T
     Ok(answers.collect())
 }
 
-/// What a code of another coordinator means here.
+/// Converts an error code from a remote coordinator.
 fn result_of(code: i16) -> Result<(), TransactionError> {
     Err(match ErrorCode::from_code(code) {
         Some(ErrorCode::None) => return Ok(()),

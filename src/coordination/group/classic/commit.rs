@@ -1,18 +1,16 @@
-//! Whether offsets may be committed (Kafka's `ClassicGroup.validateOffsetCommit`).
-//!
-//! Called by `coordination::group::Group` before the offsets are looked at.
+//! Validates offset commits to a classic group (Kafka's `ClassicGroup.validateOffsetCommit`).
 
 use super::{ClassicGroup, State};
 use crate::Now;
 use crate::messages::{CommitOffsets, GroupError};
 
 impl ClassicGroup {
-    /// Whether this committer may commit now; a commit keeps the session of a member. A generation
-    /// that is asked of a group that does not exist at all is `coordination::group::Group`'s to refuse.
+    /// Validates the committer. A valid non-transactional commit also renews the member's session.
+    /// Commits to a group that does not exist are validated by [`crate::group::Group`].
     pub fn check_commit(&mut self, now: Now, commit: &CommitOffsets) -> Result<(), GroupError> {
         let identity = &commit.identity;
         if identity.generation < 0 && self.state == State::Empty {
-            // A consumer that assigns itself its partitions, or an admin's tool.
+            // A consumer with manually assigned partitions, or an admin client.
             return Ok(());
         }
         let is_anonymous = identity.generation < 0
@@ -20,7 +18,7 @@ impl ClassicGroup {
             && identity.instance_id.is_none();
         let in_transaction = commit.transaction.is_some();
         if is_anonymous {
-            // Producers need not tell for which member they commit.
+            // A transactional producer may omit the member id and generation.
             return in_transaction
                 .then_some(())
                 .ok_or(GroupError::UnknownMemberId);
@@ -33,7 +31,7 @@ impl ClassicGroup {
             return Ok(());
         }
         if self.state == State::CompletingRebalance {
-            // Valid words of a generation that has no assignment yet: the member has to sync first.
+            // The generation is current but has no assignment yet; the member must sync first.
             return Err(GroupError::RebalanceInProgress);
         }
         self.restart_session(&identity.member_id, now);

@@ -1,6 +1,5 @@
-//! The group as tools see it: DescribeGroups, ListGroups, and what its offsets depend on.
-//!
-//! Called by `coordination::group::Group` for a group that [`ClassicGroup::is_known`], or that has committed offsets.
+//! Read-only views of a classic group: DescribeGroups, ListGroups, and the subscriptions that
+//! protect offsets from deletion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use super::{ClassicGroup, State};
 use crate::messages::{ClassicDescription, ClassicMemberDescription, GroupError, Summary};
 
 impl ClassicGroup {
-    /// The state in Kafka's word.
+    /// Returns Kafka's name for the current state.
     pub fn state(&self) -> &'static str {
         match self.state {
             State::Empty => "Empty",
@@ -19,7 +18,8 @@ impl ClassicGroup {
         }
     }
 
-    /// DescribeGroups. The protocol and the metadata are shown of a stable group alone.
+    /// Handles DescribeGroups. The protocol and member metadata are included only if the group is
+    /// stable.
     pub fn describe(&self) -> ClassicDescription {
         let protocol = self.protocol.clone().filter(|_| self.is_stable());
         let members = self.members.iter().map(|member| ClassicMemberDescription {
@@ -40,7 +40,7 @@ impl ClassicGroup {
         }
     }
 
-    /// ListGroups.
+    /// Returns the group's ListGroups entry.
     pub fn summary(&self) -> Summary {
         Summary {
             group_id: self.id.clone(),
@@ -50,13 +50,14 @@ impl ClassicGroup {
         }
     }
 
-    /// The topics its members subscribed to, as of the last completed join phase; `None` when that
-    /// is unknown: the members are no consumers, or their metadata is not what consumers send.
+    /// Returns the subscribed topics as of the last completed join phase. `None` if the members are
+    /// not consumers or their metadata cannot be parsed.
     pub fn subscribed_topics(&self) -> Option<&BTreeSet<Arc<str>>> {
         self.subscribed_topics.as_ref()
     }
 
-    /// Whether offsets of the topic may be in use. Consumers whose topics are unknown may read any.
+    /// Whether offsets of the topic may be in use. An unknown consumer subscription matches every
+    /// topic.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
@@ -64,20 +65,22 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether offsets may be deleted by hand: of consumers topic by topic, of others once they are
-    /// gone.
+    /// Validates OffsetDelete. Consumers are checked per topic; other protocol types require an
+    /// empty group.
     pub fn check_delete_offsets(&self) -> Result<(), GroupError> {
-        match self.is_empty() || self.uses_consumer_protocol() {
-            true => Ok(()),
-            false => Err(GroupError::NonEmptyGroup),
+        if self.is_empty() || self.uses_consumer_protocol() {
+            Ok(())
+        } else {
+            Err(GroupError::NonEmptyGroup)
         }
     }
 
-    /// Whether the group may be deleted.
+    /// Validates DeleteGroups.
     pub fn check_delete(&self) -> Result<(), GroupError> {
-        match self.is_empty() {
-            true => Ok(()),
-            false => Err(GroupError::NonEmptyGroup),
+        if self.is_empty() {
+            Ok(())
+        } else {
+            Err(GroupError::NonEmptyGroup)
         }
     }
 }

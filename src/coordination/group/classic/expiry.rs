@@ -1,7 +1,7 @@
-//! What happens when a deadline has come: of a session, of the join phase, of the syncs.
+//! Timeouts of a classic group: member sessions, the join phase and the sync phase.
 //!
-//! Called by `coordination::group::Group` when `next_timeout` is due. Invariant: one step plans one record at most; what
-//! is due after it stays due.
+//! Invariant: a step plans at most one record. Deadlines that are due after it are left for the
+//! next step.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::group::decisions::{Decision, Late};
 use crate::{Now, Step};
 
 impl ClassicGroup {
-    /// Acts on what is due, until a record is planned: then the shell asks again.
+    /// Handles expired deadlines until one of them produces a record.
     pub fn handle_timeout(&mut self, now: Now) -> Step {
         let mut step = Step::none();
         while step.records.is_empty() {
@@ -32,7 +32,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Who has not asked for its assignment in time is out, static or not.
+    /// Removes all members, including static ones, that did not send SyncGroup in time.
     fn end_sync_phase(&mut self, now: Now, step: &mut Step) {
         let late = std::mem::take(&mut self.pending_sync);
         if late.is_empty() {
@@ -46,8 +46,9 @@ impl ClassicGroup {
         self.prepare_rebalance(now, step);
     }
 
-    /// A member was silent for its session timeout. While a request of it is parked here it cannot
-    /// speak, and has a session again when it is answered; but a new member may be gone for good.
+    /// Handles an expired session. A member with a parked request cannot send heartbeats, so it is
+    /// kept and its session restarts with the reply. That does not apply to a new member, whose
+    /// client may be gone.
     fn end_session(&mut self, now: Now, member_id: &Arc<str>, step: &mut Step) {
         let member = self.members.get(member_id);
         if member.is_some_and(|member| member.is_waiting() && !member.is_new) {
@@ -55,18 +56,19 @@ impl ClassicGroup {
         }
         let was_member = member.is_some();
         self.note(member_id, |who, member| {
-            let silent = match member.is_new {
-                true => NEW_MEMBER_JOIN_TIMEOUT,
-                false => member.session_timeout(),
+            let timeout = if member.is_new {
+                NEW_MEMBER_JOIN_TIMEOUT
+            } else {
+                member.session_timeout()
             };
-            Decision::Out(who, Late::Heartbeat, silent)
+            Decision::Out(who, Late::Heartbeat, timeout)
         });
         self.remove_member(member_id, step);
         match self.state {
             State::CompletingRebalance | State::Stable if was_member => {
                 self.prepare_rebalance(now, step);
             }
-            // It may have been the one all waited for, also in the first join phase of a group.
+            // The join phase, even an initial one, may have been waiting only for this member.
             State::PreparingRebalance if self.all_joined() => self.complete_join(now, step),
             _ => {}
         }

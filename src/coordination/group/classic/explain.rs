@@ -1,4 +1,4 @@
-//! How a classic group is, in a sentence.
+//! Describes the current state of a classic group for `milena why group`.
 //!
 //! Called by [`crate::group::Group::explain`].
 
@@ -9,12 +9,12 @@ use crate::group::explaining::Present;
 use milena_wire::model::{Lasting, Moment};
 
 impl ClassicGroup {
-    /// What was decided since this was asked last.
+    /// Returns the decisions made since the last call.
     pub(in crate::group) fn take_decided(&mut self) -> Vec<Decision> {
         std::mem::take(&mut self.decided)
     }
 
-    /// How it is now, and what helps.
+    /// Returns a description of the current state, and advice if there is any.
     pub(in crate::group) fn explain(&self, now: Now) -> Present {
         match self.state {
             State::Empty => ("no members".to_owned(), None),
@@ -23,11 +23,13 @@ impl ClassicGroup {
                 (format!("stable with {members:#}"), None)
             }
             State::CompletingRebalance => {
-                let leader = self.members.leader().and_then(|id| self.members.get(id));
-                let leader = leader
-                    .map(who)
-                    .map_or_else(String::new, |who| who.to_string());
-                let sentence = format!("rebalancing: {leader} is to assign the partitions");
+                let leader = self
+                    .members
+                    .leader()
+                    .and_then(|id| self.members.get(id))
+                    .map_or_else(String::new, |leader| who(leader).to_string());
+                let sentence =
+                    format!("rebalancing: waiting for the assignment from leader {leader}");
                 (sentence, None)
             }
             State::PreparingRebalance => self.explain_join_phase(now),
@@ -46,28 +48,28 @@ impl ClassicGroup {
         if !missing.is_empty() {
             let missing = some(missing.into_iter());
             let names = missing.names();
-            let sentence = format!("rebalancing: waits up to {left} for {names:#} to join again");
-            let advice = "a consumer joins again at its next poll(): lower max.poll.records if that takes long";
+            let sentence = format!("rebalancing: waiting up to {left} for {names:#} to rejoin");
+            let advice = "a consumer rejoins on its next poll(); lower max.poll.records if polls are far apart";
             return (sentence, Some(advice));
         }
         let sentence = match self.pending.len() {
             0 => format!(
-                "rebalancing: waits {left} for more members (group.initial.rebalance.delay.ms)"
+                "rebalancing: waiting {left} for more members (group.initial.rebalance.delay.ms)"
             ),
             ids => format!(
-                "rebalancing: waits up to {left} for {ids} clients that have asked for a member id"
+                "rebalancing: waiting up to {left} for {ids} clients to join with their new member id"
             ),
         };
         (sentence, None)
     }
 }
 
-/// A member as it is remembered.
+/// Returns the label of a member for the history.
 pub(super) fn who(member: &Member) -> Who {
     Who::new(&member.id, &member.client)
 }
 
-/// Members, the first of them by name.
+/// Summarizes members for the history.
 pub(super) fn some<'a>(members: impl ExactSizeIterator<Item = &'a Member>) -> Members {
     Members::of(members.map(who))
 }

@@ -1,13 +1,11 @@
-//! Heartbeat, and the check that a member is who it says.
-//!
-//! Called by `coordination::group::Group`, and by every request that names a member.
+//! Heartbeat, and the member validation that all classic requests share.
 
 use super::{ClassicGroup, State};
 use crate::messages::{GroupError, Identity, Reply};
 use crate::{Now, Step, Ticket};
 
 impl ClassicGroup {
-    /// Heartbeat: keeps the session, and tells a member that it has to join again.
+    /// Renews the member's session. Returns REBALANCE_IN_PROGRESS if the member must rejoin.
     pub fn handle_heartbeat(&mut self, now: Now, identity: &Identity, ticket: Ticket) -> Step {
         let result = self.heartbeat(now, identity);
         Step::reply(ticket, Reply::Heartbeat(result))
@@ -26,8 +24,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether there is such a member. A static one is fenced once its `group.instance.id` belongs to
-    /// another member.
+    /// Checks that the member exists. A static member is fenced once another member has its
+    /// `group.instance.id`.
     pub(super) fn check_member(
         &self,
         member_id: &str,
@@ -40,9 +38,10 @@ impl ClassicGroup {
                 Some(_) => {}
             }
         }
-        match self.members.contains(member_id) {
-            true => Ok(()),
-            false => Err(GroupError::UnknownMemberId),
+        if self.members.contains(member_id) {
+            Ok(())
+        } else {
+            Err(GroupError::UnknownMemberId)
         }
     }
 }

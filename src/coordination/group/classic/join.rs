@@ -1,7 +1,7 @@
-//! JoinGroup: who may join, and what a join of a member that is known already means.
+//! JoinGroup: admission checks, and joins of existing members.
 //!
-//! Called by `coordination::group::Group`. New members are let in by `new_member`, static members that come back
-//! without their id by `static_member`.
+//! `new_member` handles first joins, and `static_member` handles static members that rejoin without
+//! a member id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::{Now, Step, Ticket};
 use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
 
 impl ClassicGroup {
-    /// JoinGroup. The reply may come in a later step: when all have joined, or their time is up.
+    /// Handles JoinGroup. The reply may come in a later step, when the join phase completes.
     pub fn handle_join(
         &mut self,
         now: Now,
@@ -43,7 +43,7 @@ impl ClassicGroup {
             refuse_join(ticket, error, Arc::from(""), &mut step);
             self.remove_member(&member_id, &mut step);
             self.complete_join_if_all_joined(now, &mut step);
-        } else if !self.fits(&join) {
+        } else if !self.supports_protocols(&join) {
             let error = GroupError::InconsistentGroupProtocol;
             refuse_join(ticket, error, member_id, &mut step);
         } else if is_new {
@@ -51,12 +51,12 @@ impl ClassicGroup {
         } else {
             self.join_known(now, config, join, ticket, &mut step);
         }
-        self.found(now, &mut step);
+        self.persist_new_group(now, &mut step);
         step
     }
 
-    /// Kafka's `acceptJoiningMember`. While members rejoin, those count that have done so already:
-    /// the last ones are turned away when the group is larger than it may be.
+    /// Kafka's `acceptJoiningMember`. During a join phase only members that have rejoined count, so
+    /// an oversized group rejects the last ones to rejoin.
     fn has_room_for(&self, config: &GroupConfig, member_id: &str) -> bool {
         let member = self.members.get(member_id);
         match self.state {
@@ -71,8 +71,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the member's protocols fit the group's: the same type, and one that all support.
-    fn fits(&self, join: &Join) -> bool {
+    /// Whether the member has the group's protocol type and a protocol that all members support.
+    fn supports_protocols(&self, join: &Join) -> bool {
         if self.state == State::Empty {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
         }
@@ -104,12 +104,12 @@ impl ClassicGroup {
         let is_same = member.is_some_and(|member| member.protocols == join.protocols);
         let is_leader = self.members.is_leader(&member_id);
         match self.state {
-            // Nothing was missed but an answer: the generation stands.
+            // The member only missed its response, so no rebalance is needed.
             State::CompletingRebalance if is_same => {
                 let joined = self.joined(&member_id, is_leader);
                 step.replies.push((ticket, Reply::Join(Ok(joined))));
             }
-            // A leader that joins again has seen something that calls for another assignment.
+            // Followers only: a leader rejoins to request a new assignment.
             State::Stable if is_same && !is_leader => {
                 let joined = self.joined(&member_id, false);
                 step.replies.push((ticket, Reply::Join(Ok(joined))));
@@ -117,7 +117,7 @@ impl ClassicGroup {
             State::Empty => refuse_join(ticket, GroupError::UnknownMemberId, member_id, step),
             State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
                 if self.state != State::PreparingRebalance {
-                    self.note_why_it_rebalances(&join);
+                    self.record_rebalance_reason(&join);
                 }
                 self.update_member(&member_id, join, ticket, step);
                 self.rebalance_or_complete(now, step);
@@ -125,24 +125,24 @@ impl ClassicGroup {
         }
     }
 
-    /// A member joins again that nobody has asked to.
-    fn note_why_it_rebalances(&mut self, join: &Join) {
+    /// Records why a member triggered a rebalance by rejoining.
+    fn record_rebalance_reason(&mut self, join: &Join) {
         let protocol = self.protocol.clone().unwrap_or_default();
-        let mut asked = join.protocols.iter();
-        let asked = asked.find(|(name, _)| *name == protocol);
+        let requested = join.protocols.iter().find(|(name, _)| *name == protocol);
         self.note(&join.member_id, |who, member| {
             let topics = |metadata: Option<&Bytes>| metadata.and_then(subscription::topics_of);
             let before = topics(member.metadata(&protocol));
-            let now = topics(asked.map(|(_, metadata)| metadata));
-            match before.is_some() && now.is_some() && before != now {
-                true => Decision::Subscribed(who),
-                false => Decision::asked_for_rebalance(who, join.reason.as_ref()),
+            let now = topics(requested.map(|(_, metadata)| metadata));
+            if before.is_some() && now.is_some() && before != now {
+                Decision::Subscribed(who)
+            } else {
+                Decision::asked_for_rebalance(who, join.reason.as_ref())
             }
         });
     }
 
-    /// Takes a join as the member's word and parks it. One that was parked before comes from a
-    /// connection its client has given up.
+    /// Updates the member from its join request and parks the request. An earlier parked join is
+    /// rejected, because the client has abandoned that connection.
     pub(super) fn update_member(
         &mut self,
         member_id: &Arc<str>,
@@ -162,7 +162,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member is told of the generation, with everybody's metadata if it is to assign.
+    /// Builds a JoinGroup response. `with_members` adds the member metadata that the leader needs.
     pub(super) fn joined(&self, member_id: &Arc<str>, with_members: bool) -> Joined {
         let protocol = self.protocol.clone().unwrap_or_default();
         let members = if with_members {
@@ -188,9 +188,9 @@ impl ClassicGroup {
         }
     }
 
-    /// Writes a new group down when its first member comes, so that it is listed and outlives a
-    /// change of coordinator.
-    fn found(&mut self, now: Now, step: &mut Step) {
+    /// Persists a new group when its first member joins, so that it is listed and survives a
+    /// coordinator change.
+    fn persist_new_group(&mut self, now: Now, step: &mut Step) {
         if self.is_stored() || self.plan.is_some() || self.is_idle() {
             return;
         }
@@ -217,8 +217,8 @@ fn is_session_timeout_allowed(config: &GroupConfig, timeout_ms: i32) -> bool {
         && timeout <= config.session_timeout_max
 }
 
-/// Keeps the first of each name, as Kafka's collection of protocols does, and copies the metadata
-/// out of the request's frame, which a member would else keep in memory for as long as it lives.
+/// Removes duplicate protocol names, keeping the first as Kafka does. Also copies the metadata, so
+/// that a member does not pin the whole request buffer in memory.
 pub(in crate::group) fn own_protocols(protocols: &mut Vec<(Arc<str>, Bytes)>) {
     let mut names = BTreeSet::new();
     protocols.retain(|(name, _)| names.insert(name.clone()));

@@ -1,6 +1,6 @@
-//! LeaveGroup: members that go by their own request, or by an admin's.
+//! LeaveGroup, sent by a member or by an admin client.
 //!
-//! Called by `coordination::group::Group`. What the members leave behind is decided once for all of them.
+//! A request that removes several members triggers a single rebalance.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use crate::messages::{GroupError, Leaving, Reply};
 use crate::{Now, Step, Ticket};
 
 impl ClassicGroup {
-    /// LeaveGroup: one result per member, in order; also of a group that is not there.
+    /// Handles LeaveGroup, with one result per member in request order.
     pub fn handle_leave(&mut self, now: Now, leaving: &[Leaving], ticket: Ticket) -> Step {
         let mut step = Step::none();
         let results: Vec<Result<(), GroupError>> = leaving
             .iter()
             .map(|leaving| {
-                let member_id = self.who_leaves(leaving)?;
+                let member_id = self.resolve_leaving_member(leaving)?;
                 let reason = leaving.reason.as_ref();
                 self.note(&member_id, |who, _| Decision::left(who, reason));
                 self.remove_member(&member_id, &mut step);
@@ -30,8 +30,8 @@ impl ClassicGroup {
         step
     }
 
-    /// An admin names the instance alone.
-    fn who_leaves(&self, leaving: &Leaving) -> Result<Arc<str>, GroupError> {
+    /// Resolves the member id. An admin client may specify only the instance id.
+    fn resolve_leaving_member(&self, leaving: &Leaving) -> Result<Arc<str>, GroupError> {
         let instance_id = leaving.instance_id.as_deref();
         if leaving.member_id.is_empty() {
             return instance_id

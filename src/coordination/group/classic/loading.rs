@@ -1,7 +1,7 @@
-//! From the log: replaying records, beginning to serve, and records that could not be stored.
+//! Replays the records of a classic group, resumes it after loading, and rolls back failed appends.
 //!
-//! Called by `coordination::group::Group`. Invariant: a record that this coordinator planned completes what was
-//! planned; any other makes the group anew from what it says.
+//! Invariant: a record that this coordinator planned completes the pending [`Plan`]. Any other
+//! record replaces the whole group state.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use crate::messages::{Client, GroupError};
 use crate::{Now, Step};
 use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, ClassicMemberValue};
 
-/// Kafka's "as long as the session timeout", in records of its old versions.
+/// The rebalance timeout of old record versions, for which Kafka uses the session timeout.
 const NO_TIMEOUT: i32 = -1;
 
 impl ClassicGroup {
-    /// Takes what a record of this group says; `None` is its tombstone. Nobody may be parked here
-    /// when a record comes that was not planned here ([`Self::release_parked`]).
+    /// Applies a group record; `None` is a tombstone. No request may be parked when a record is
+    /// replayed that was not planned here (see [`Self::release_parked`]).
     pub fn replay(&mut self, value: Option<&ClassicGroupValue>) {
         let Some(value) = value else {
             *self = ClassicGroup::new(self.id.clone());
@@ -28,7 +28,7 @@ impl ClassicGroup {
         };
         match self.plan.take() {
             Some(Plan::Assignment) => self.become_stable(value),
-            // It may have subscribed to other topics since then.
+            // The replacement may have a different subscription.
             Some(Plan::Replacement { .. }) => {
                 self.subscribed_topics = subscription::topics(self);
             }
@@ -61,8 +61,8 @@ impl ClassicGroup {
         self.subscribed_topics = subscription::topics(self);
     }
 
-    /// After the last replay of a load, or of a change of protocol: sessions begin now. A group that
-    /// is larger than it may be by now rebalances.
+    /// Starts the members' sessions after loading or a downgrade. A group that now exceeds
+    /// `group.max.size` rebalances.
     pub fn handle_loaded(&mut self, now: Now, config: &GroupConfig) -> Step {
         let mut step = Step::none();
         for member_id in self.members.ids() {
@@ -74,8 +74,8 @@ impl ClassicGroup {
         step
     }
 
-    /// Gives a member that was loaded the protocols it is known to support from elsewhere, as after a
-    /// change of protocol; its record has the chosen one alone.
+    /// Restores a member's full protocol list after a downgrade. The record contains only the
+    /// selected protocol.
     pub fn recall_protocols(&mut self, member_id: &str, mut protocols: Vec<(Arc<str>, Bytes)>) {
         own_protocols(&mut protocols);
         let Some(member) = self.members.get(member_id) else {
@@ -86,35 +86,36 @@ impl ClassicGroup {
             .as_deref()
             .is_none_or(|chosen| protocols.iter().any(|(name, _)| **name == *chosen));
         if keeps_the_chosen {
-            let (rebalance, session) = (member.rebalance_timeout_ms, member.session_timeout_ms);
+            let rebalance = member.rebalance_timeout_ms;
+            let session = member.session_timeout_ms;
             self.members
                 .update(member_id, protocols, rebalance, session);
         }
     }
 
-    /// Makes all members join again, as after a change of protocol that left them with an assignment
-    /// that is not whole.
+    /// Starts a rebalance, for example after a downgrade that left the assignment incomplete.
     pub fn begin_rebalance(&mut self, now: Now) -> Step {
         let mut step = Step::none();
         self.rebalance_or_complete(now, &mut step);
         step
     }
 
-    /// The log refused the records of the last step, and the shell has answered its callers so.
+    /// Rolls back the pending [`Plan`] after a failed append. The actor has already failed that
+    /// step's replies.
     pub fn handle_append_failed(&mut self, now: Now) -> Step {
         match self.plan.take() {
             None => Step::none(),
-            // Nobody has heard of the group.
+            // No client has seen the group yet.
             Some(Plan::Founding) => {
                 let step = self.release_parked(&GroupError::CoordinatorNotAvailable);
                 *self = ClassicGroup::new(self.id.clone());
                 step
             }
-            // The generation has no assignment: another one has to be agreed upon.
+            // The generation has no assignment, so another rebalance is needed.
             Some(Plan::Assignment) => self.begin_rebalance(now),
-            // A new coordinator would find the last generation, and its members silent.
+            // A new coordinator would load the previous generation and expire its members.
             Some(Plan::Emptying) => Step::none(),
-            // The assignment of the next generation has the id, too.
+            // The next generation's assignment record will also contain the new id.
             Some(Plan::Renaming) => Step::none(),
             Some(Plan::Replacement {
                 old,

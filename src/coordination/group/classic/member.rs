@@ -1,6 +1,7 @@
 //! One member of a classic group (Kafka's `ClassicGroupMember`).
 //!
-//! Read by everybody in this module; changed through [`super::members::Members`], which counts.
+//! Members are modified only through [`super::members::Members`], which maintains the derived
+//! counts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,31 +14,28 @@ use crate::messages::Client;
 /// A member of a classic group.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Its id.
     pub id: Arc<str>,
     /// `group.instance.id`, if it is static.
     pub instance_id: Option<Arc<str>>,
-    /// Who it is.
     pub client: Client,
-    /// Milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// Milliseconds.
     pub session_timeout_ms: i32,
-    /// The protocols it supports with its metadata, in its order of preference; each name once. Of a
-    /// member that was loaded, only the one that had been chosen.
+    /// The supported protocols and their metadata, in order of preference and without duplicates. A
+    /// member loaded from the log has only the selected protocol.
     pub protocols: Vec<(Arc<str>, Bytes)>,
-    /// What the leader assigned to it; empty if nothing.
+    /// The assignment from the leader; may be empty.
     pub assignment: Bytes,
-    /// Its JoinGroup that waits for the others.
+    /// The parked JoinGroup request, waiting for the join phase to complete.
     pub(super) join: Option<Ticket>,
-    /// Its SyncGroup that waits for the leader's.
+    /// The parked SyncGroup request, waiting for the leader's assignment.
     pub(super) sync: Option<Ticket>,
-    /// Whether it never was in a generation: it may not know its id, so that nobody would miss it.
+    /// Whether the member has not been part of a generation yet. Its client may not know the member
+    /// id.
     pub(super) is_new: bool,
 }
 
 impl Member {
-    /// Its metadata for a protocol; `None` if it does not support it.
+    /// Returns the member's metadata for a protocol, or `None` if it does not support it.
     pub fn metadata(&self, protocol: &str) -> Option<&Bytes> {
         self.protocols
             .iter()
@@ -45,7 +43,7 @@ impl Member {
             .map(|(_, metadata)| metadata)
     }
 
-    /// Whether a request of its own is parked here, so that it needs no heartbeat.
+    /// Whether the member has a parked request and therefore need not send heartbeats.
     pub(super) fn is_waiting(&self) -> bool {
         self.join.is_some() || self.sync.is_some()
     }
@@ -59,7 +57,7 @@ impl Member {
     }
 }
 
-/// Milliseconds from the wire; negative ones are none.
+/// Converts a timeout from a request. Negative values become zero.
 pub(super) fn duration(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

@@ -1,7 +1,7 @@
-//! The members of a classic group, and what has to be counted of them.
+//! The member set of a classic group, with derived indexes and counts.
 //!
-//! Invariant: `statics`, `supported`, `joining` and `leader` are what a walk over all members would
-//! find; they are kept so that a join does not have to walk. The leader is a member, or there is none.
+//! Invariant: `statics`, `supported` and `joining` equal what a scan of all members would compute;
+//! they exist so that a join needs no scan. `leader` is a member or `None`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ pub(super) struct Members {
     by_id: BTreeMap<Arc<str>, Member>,
     /// Member ids by `group.instance.id`.
     statics: BTreeMap<Arc<str>, Arc<str>>,
-    /// How many members support a protocol.
+    /// The number of members that support each protocol.
     supported: BTreeMap<Arc<str>, usize>,
-    /// How many members have a join parked.
+    /// The number of members with a parked join.
     joining: usize,
     leader: Option<Arc<str>>,
 }
@@ -34,7 +34,7 @@ impl Members {
         self.by_id.is_empty()
     }
 
-    /// How many members have a join parked.
+    /// Returns the number of members with a parked join.
     pub(super) fn joining(&self) -> usize {
         self.joining
     }
@@ -51,12 +51,12 @@ impl Members {
         self.by_id.values()
     }
 
-    /// All ids, for a walk that changes members.
+    /// Copies the member ids, for loops that modify members.
     pub(super) fn ids(&self) -> Vec<Arc<str>> {
         self.by_id.keys().cloned().collect()
     }
 
-    /// The id of the member with this `group.instance.id`.
+    /// Returns the id of the member with this `group.instance.id`.
     pub(super) fn of_instance(&self, instance_id: &str) -> Option<&Arc<str>> {
         self.statics.get(instance_id)
     }
@@ -73,13 +73,15 @@ impl Members {
         self.leader = leader.filter(|leader| self.contains(leader));
     }
 
-    /// The longest rebalance timeout of all; zero without members.
+    /// Returns the longest rebalance timeout of all members, or zero if there are none.
     pub(super) fn rebalance_timeout(&self) -> Duration {
-        let longest = self.iter().map(Member::rebalance_timeout).max();
-        longest.unwrap_or_default()
+        self.iter()
+            .map(Member::rebalance_timeout)
+            .max()
+            .unwrap_or_default()
     }
 
-    /// Adds a member; the first becomes the leader. One of the same id would be replaced.
+    /// Adds a member, replacing one with the same id. The first member becomes the leader.
     pub(super) fn insert(&mut self, member: Member) {
         self.remove(&member.id);
         if let Some(instance_id) = &member.instance_id {
@@ -91,7 +93,7 @@ impl Members {
         self.by_id.insert(member.id.clone(), member);
     }
 
-    /// Takes a member out. If it led, any other leads.
+    /// Removes a member. If it was the leader, another member becomes the leader.
     pub(super) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let member = self.by_id.remove(member_id)?;
         self.uncount(&member.protocols);
@@ -107,7 +109,7 @@ impl Members {
         Some(member)
     }
 
-    /// Takes what a member says of itself in a join.
+    /// Updates a member's protocols and timeouts from a join request.
     pub(super) fn update(
         &mut self,
         member_id: &str,
@@ -127,7 +129,7 @@ impl Members {
         }
     }
 
-    /// Parks a join. Gives back the one that was parked before.
+    /// Parks a join and returns the previously parked one.
     pub(super) fn park_join(&mut self, member_id: &str, ticket: Ticket) -> Option<Ticket> {
         let member = self.by_id.get_mut(member_id)?;
         let before = member.join.replace(ticket);
@@ -141,7 +143,7 @@ impl Members {
         ticket
     }
 
-    /// Parks a sync. Gives back the one that was parked before.
+    /// Parks a sync and returns the previously parked one.
     pub(super) fn park_sync(&mut self, member_id: &str, ticket: Ticket) -> Option<Ticket> {
         self.by_id.get_mut(member_id)?.sync.replace(ticket)
     }
@@ -162,14 +164,15 @@ impl Members {
         }
     }
 
-    /// Notes that a member is in a generation now.
+    /// Marks a member as part of a generation.
     pub(super) fn settle(&mut self, member_id: &str) {
         if let Some(member) = self.by_id.get_mut(member_id) {
             member.is_new = false;
         }
     }
 
-    /// Keeps the leader if it joined; else any member that joined leads. False when nobody joined.
+    /// Keeps the leader if it has rejoined, and otherwise elects a member that has. Returns `false`
+    /// if no member has rejoined.
     pub(super) fn elect_joined_leader(&mut self) -> bool {
         let Some(leader) = self.leader.as_deref().and_then(|id| self.get(id)) else {
             return false;
@@ -187,18 +190,19 @@ impl Members {
         }
     }
 
-    /// Whether all members support a protocol; so it is of any protocol when there are none.
+    /// Whether all members support a protocol. Always true for an empty group.
     pub(super) fn all_support(&self, protocol: &str) -> bool {
         self.supported.get(protocol).copied().unwrap_or(0) == self.len()
     }
 
-    /// The protocol with the most votes: each member votes for the first of its own that all
-    /// support. Of equals, the first by name. `None` if there is no such protocol.
+    /// Selects the protocol with the most votes. Each member votes for its most preferred protocol
+    /// that all members support, and ties are broken by name. Returns `None` if there is no common
+    /// protocol.
     pub(super) fn select_protocol(&self) -> Option<Arc<str>> {
         let mut votes: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         for member in self.iter() {
-            let names = member.protocols.iter().map(|(name, _)| name);
-            if let Some(vote) = names.into_iter().find(|name| self.all_support(name)) {
+            let mut names = member.protocols.iter().map(|(name, _)| name);
+            if let Some(vote) = names.find(|name| self.all_support(name)) {
                 *votes.entry(vote).or_default() += 1;
             }
         }

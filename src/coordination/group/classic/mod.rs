@@ -1,11 +1,16 @@
-//! A classic group: its members agree on a generation by joining, and one of them, the leader, tells
-//! the others by syncing what each is to have (Kafka's `ClassicGroup`, KIP-62, 345, 394, 814).
+//! The classic rebalance protocol (Kafka's `ClassicGroup`; KIP-62, KIP-345, KIP-394, KIP-814).
+//! Members form a generation with JoinGroup, and the leader distributes the assignment with
+//! SyncGroup.
 //!
-//! Owned by `coordination::group::Group`, which hands it the classic requests. Hard is what the last
-//! `ClassicGroup` record says: the generation that was last completed, or that the group is empty.
-//! What is live is soft: ahead of it while a rebalance runs, and made from it by a new coordinator. Invariants: in `Stable` and in `Empty` the live state is what a replay
-//! of the last record makes; every member has a session deadline, or a join or sync parked here; a
-//! ticket is answered exactly once.
+//! [`crate::group::Group`] owns a [`ClassicGroup`] and dispatches classic requests to it. The hard
+//! state is the last `ClassicGroup` record: the last completed generation, or an empty group. The
+//! live state is soft. It runs ahead of the record during a rebalance, and a new coordinator
+//! rebuilds it from the record. A request is *parked* while its reply waits for other members.
+//!
+//! Invariants:
+//! - In `Stable` and `Empty`, the live state equals a replay of the last record.
+//! - Every member has a session deadline, a parked join or a parked sync.
+//! - Every ticket gets exactly one reply.
 
 mod commit;
 mod describe;
@@ -41,36 +46,36 @@ use members::Members;
 
 use super::decisions::{Decision, Who};
 
-/// The machine of one classic group. A group nobody knows yet is a new machine.
+/// The state machine of one classic group.
 #[derive(Debug)]
 pub struct ClassicGroup {
     id: Arc<str>,
-    /// Hard: what the last record of this group says.
+    /// Hard state: the value of the group's last record.
     stored: Option<Box<ClassicGroupValue>>,
-    /// What a record that is under way will change, once it is replayed.
+    /// The change that the record in flight makes once it is replayed.
     plan: Option<Plan>,
     state: State,
-    /// The state before; a rebalance that began with an empty group waits for latecomers.
+    /// The previous state. A rebalance that starts from `Empty` waits for more members.
     previous: State,
     state_since: Timestamp,
     generation: i32,
     protocol_type: Option<Arc<str>>,
-    /// The protocol that was chosen for the generation.
+    /// The protocol selected for this generation.
     protocol: Option<Arc<str>>,
     /// As of the last completed join phase.
     subscribed_topics: Option<BTreeSet<Arc<str>>>,
     members: Members,
-    /// Ids that were given out and not yet used (KIP-394).
+    /// Member ids returned with MEMBER_ID_REQUIRED that have not joined yet (KIP-394).
     pending: BTreeSet<Arc<str>>,
-    /// Members that were let into the generation and have not asked for their assignment.
+    /// Members of this generation that have not sent SyncGroup yet.
     pending_sync: BTreeSet<Arc<str>>,
     initial: Option<InitialRebalance>,
     deadlines: Timers<Deadline>,
-    /// What nobody has taken to remember.
+    /// Decisions not yet moved into the group's history.
     decided: Vec<Decision>,
 }
 
-/// Kafka's `ClassicGroupState`, without `Dead`: a dead group is forgotten by its shell.
+/// Kafka's `ClassicGroupState` without `Dead`, because a dead group is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Empty,
@@ -79,29 +84,30 @@ enum State {
     Stable,
 }
 
-/// What is due when.
+/// The timers of a classic group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Deadline {
-    /// The join phase ends, whoever is missing.
+    /// Ends the join phase even if members are missing.
     Join,
     /// Members that have not synced are removed.
     Sync,
-    /// The session of a member, or of an id that was given out.
+    /// The session of a member or of a pending member id.
     Session(Arc<str>),
 }
 
 /// A record that was planned and not yet replayed.
 #[derive(Debug)]
 enum Plan {
-    /// The first record of a new group. It changes nothing that is live.
+    /// The first record of a new group. Does not change the live state.
     Founding,
     /// The leader's assignment.
     Assignment,
     /// The group became empty.
     Emptying,
-    /// A static member of the last generation has another id in the rebalance. It changes nothing that is live.
+    /// A static member of the stored generation got a new id during a rebalance. Does not change
+    /// the live state.
     Renaming,
-    /// A static member came back under another id, which took the place of this one.
+    /// A static member of a stable group rejoined under a new id.
     Replacement {
         old: Box<Member>,
         new: Arc<str>,
@@ -109,21 +115,21 @@ enum Plan {
     },
 }
 
-/// How long a new group is waited for: it waits for `delay`, and again as long as members keep coming, up
-/// to the rebalance timeout in all (KIP-134).
+/// The delay of an empty group's first rebalance. It is extended while new members keep joining, up
+/// to the rebalance timeout in total (KIP-134).
 #[derive(Debug, Clone, Copy)]
 struct InitialRebalance {
     /// `group.initial.rebalance.delay.ms` as it was when the rebalance began.
     delay: Duration,
-    /// How long the pause lasts that is under way.
+    /// The length of the current delay period.
     pause: Duration,
-    /// How long the pauses after this one may last together.
+    /// The time available for further periods.
     remaining: Duration,
     has_new_member: bool,
 }
 
 impl ClassicGroup {
-    /// A group without members that is not in the log.
+    /// Creates an empty group that is not stored yet.
     pub fn new(id: Arc<str>) -> ClassicGroup {
         ClassicGroup {
             id,
@@ -145,12 +151,12 @@ impl ClassicGroup {
         }
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub fn next_timeout(&self) -> Option<Moment> {
         self.deadlines.next()
     }
 
-    /// The hard state as the record that would make it again; `None` if the log has none.
+    /// Returns the record that would rebuild the hard state, or `None` if the group is not stored.
     pub fn to_record(&self) -> Option<Record> {
         let value = self.stored.as_deref().cloned()?;
         Some(Record::ClassicGroup {
@@ -159,22 +165,22 @@ impl ClassicGroup {
         })
     }
 
-    /// Whether the log has a record of this group, which a tombstone would have to take away.
+    /// Whether the log has a record of this group, so that deleting it requires a tombstone.
     pub fn is_stored(&self) -> bool {
         self.stored.is_some()
     }
 
-    /// Whether there is anything to say about this group beyond its committed offsets.
+    /// Whether the group has any stored or live state, apart from committed offsets.
     pub fn is_known(&self) -> bool {
         self.is_stored() || !self.is_idle()
     }
 
-    /// Whether the group is in state `Empty`: nobody is a member and no rebalance runs.
+    /// Whether the group is in state `Empty`, with no members and no rebalance.
     pub fn is_empty(&self) -> bool {
         self.state == State::Empty
     }
 
-    /// Whether nothing is live here: no member, no id given out, no rebalance.
+    /// Whether the group is empty and has no pending member ids.
     pub fn is_idle(&self) -> bool {
         self.is_empty() && self.pending.is_empty()
     }
@@ -184,7 +190,6 @@ impl ClassicGroup {
         self.state == State::Stable
     }
 
-    /// The generation.
     pub fn generation(&self) -> i32 {
         self.generation
     }
@@ -199,23 +204,22 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(subscription::CONSUMER)
     }
 
-    /// The protocol that was chosen for the generation.
+    /// Returns the protocol selected for this generation.
     pub fn protocol(&self) -> Option<&Arc<str>> {
         self.protocol.as_ref()
     }
 
-    /// Since when the group is in its state; [`Timestamp::NONE`] if unknown.
+    /// Returns the time of the last state transition, or [`Timestamp::NONE`] if unknown.
     pub fn state_since(&self) -> Timestamp {
         self.state_since
     }
 
-    /// The members, in order of their ids.
+    /// Iterates over the members, ordered by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Member> {
         self.members.iter()
     }
 
-    /// Answers everybody whose join or sync is parked here with `error`: before the group becomes a
-    /// consumer group, or is given up.
+    /// Fails all parked joins and syncs with `error`, before the group is upgraded or dropped.
     pub fn release_parked(&mut self, error: &GroupError) -> Step {
         let mut step = Step::none();
         for member_id in self.members.ids() {
@@ -231,7 +235,6 @@ impl ClassicGroup {
         self.state_since = now.wall;
     }
 
-    /// Restarts the session of a member.
     fn restart_session(&mut self, member_id: &Arc<str>, now: Now) {
         if let Some(member) = self.members.get(member_id) {
             let deadline = now.moment + member.session_timeout();
@@ -244,7 +247,7 @@ impl ClassicGroup {
         self.deadlines.stop(&Deadline::Session(member_id.clone()));
     }
 
-    /// Notes what is decided about a member.
+    /// Records a decision about a member, if the member exists.
     fn note(&mut self, member_id: &str, decision: impl FnOnce(Who, &Member) -> Decision) {
         if let Some(member) = self.members.get(member_id) {
             let decision = decision(explain::who(member), member);
@@ -252,8 +255,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes a member or a pending id out, with its session. Whoever still waits in its name is
-    /// told to begin anew without an id.
+    /// Removes a member or a pending id, and its session. Its parked requests fail with
+    /// UNKNOWN_MEMBER_ID, so that the client rejoins without an id.
     fn remove_member(&mut self, member_id: &Arc<str>, step: &mut Step) {
         let unknown = GroupError::UnknownMemberId;
         self.refuse_parked_join(member_id, unknown.clone(), Arc::from(""), step);

@@ -1,7 +1,7 @@
-//! Members that join for the first time: ids are given out (KIP-394) and members added.
+//! First joins: assigns member ids (KIP-394) and adds members.
 //!
-//! Called by `join`. Invariant: an id that was given out is pending until it is used, its session
-//! ends, or it leaves; never both pending and a member's.
+//! Called by `join`. Invariant: an assigned id is pending until it joins, leaves or its session
+//! expires. An id is never both pending and a member.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use crate::messages::{GroupError, Join};
 use crate::{Now, Step, Ticket};
 use milena_wire::model::Uuid;
 
-/// How long a join of a new member may be parked. Its client has no id to send heartbeats with, and
-/// may have gone; one that is still there joins anew. Kafka's figure, no key.
+/// How long a new member's join may stay parked. Its client cannot send heartbeats yet and may be
+/// gone; a live client joins again. The value is Kafka's and is not configurable.
 pub(super) const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// How many ids one group gives out at once that are not used: each costs its asker one small request
-/// and this broker memory for a session timeout. They are no members, and take no place of one.
+/// The maximum number of pending member ids per group. Each costs the client one small request, but
+/// occupies broker memory for a session timeout. They do not count towards `group.max.size`.
 pub(super) const PENDING_MEMBERS_MAX: usize = 10_000;
 
 impl ClassicGroup {
-    /// A join without a member id, of a member whose protocols fit.
+    /// Handles a join without a member id. The protocols have been validated.
     pub(super) fn join_new(
         &mut self,
         now: Now,
@@ -37,7 +37,7 @@ impl ClassicGroup {
     ) {
         let member_id = new_member_id(&join);
         if self.members.contains(&member_id) || self.pending.contains(&member_id) {
-            // The randomness that was handed in repeats itself. The client will ask again.
+            // The random id collides with an existing one. The client will retry.
             refuse_join(ticket, GroupError::UnknownMemberId, Arc::from(""), step);
             return;
         }
@@ -48,13 +48,13 @@ impl ClassicGroup {
                 self.replace_static_member(now, &old, member_id, join, ticket, step);
             }
             None if instance_id.is_none() && join.requires_known_member_id => {
-                self.give_out(now, member_id, &join, ticket, step);
+                self.add_pending_member(now, member_id, &join, ticket, step);
             }
             None => self.add_member(now, config, member_id, join, ticket, step),
         }
     }
 
-    /// An id comes back that was given out.
+    /// Handles a join with a pending member id.
     pub(super) fn join_pending(
         &mut self,
         now: Now,
@@ -65,7 +65,7 @@ impl ClassicGroup {
     ) {
         let member_id = join.member_id.clone();
         if join.instance_id.is_some() {
-            let sentence = "this member id was given to a dynamic member, not to a static one";
+            let sentence = "a static member cannot join with a member id that was assigned to a dynamic member";
             let error = GroupError::InvalidRequest(sentence.to_owned());
             refuse_join(ticket, error, member_id, step);
             return;
@@ -73,9 +73,9 @@ impl ClassicGroup {
         self.add_member(now, config, member_id, join, ticket, step);
     }
 
-    /// Tells a dynamic member its id and to ask again with it, so that a client that gives up and
-    /// asks anew does not leave members behind.
-    fn give_out(
+    /// Replies with MEMBER_ID_REQUIRED and a new id, so that a client that times out and retries
+    /// does not leave orphaned members.
+    fn add_pending_member(
         &mut self,
         now: Now,
         member_id: Arc<str>,
@@ -136,7 +136,7 @@ impl ClassicGroup {
     }
 }
 
-/// `client.id-UUID`, of a static member `group.instance.id-UUID`.
+/// Generates `client.id-UUID`, or `group.instance.id-UUID` for a static member.
 fn new_member_id(join: &Join) -> Arc<str> {
     let prefix = join.instance_id.as_ref().unwrap_or(&join.client.id);
     let mut id = String::with_capacity(prefix.len() + 37);
@@ -146,7 +146,7 @@ fn new_member_id(join: &Join) -> Arc<str> {
     Arc::from(id)
 }
 
-/// The sixteen bytes as Java's `UUID.toString` writes them.
+/// Formats a UUID as Java's `UUID.toString` does.
 fn push_canonical(text: &mut String, Uuid(bytes): Uuid) {
     for (place, byte) in bytes.iter().enumerate() {
         if matches!(place, 4 | 6 | 8 | 10) {

@@ -1,7 +1,7 @@
-//! The rebalance: from the first join that calls for one to the generation everybody is told.
+//! The join phase of a rebalance, from its trigger to the JoinGroup responses.
 //!
-//! Called by the requests and deadlines that change who is a member. Invariant: the generation rises
-//! with every completed join phase, and with it everybody who waits is answered.
+//! Called by the requests and timeouts that change the membership. Invariant: every completed join
+//! phase increments the generation and replies to all parked joins.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use crate::group::decisions::{Decision, Late};
 use crate::messages::{GroupError, Reply};
 use crate::{Now, Step};
 
-/// The least time between two attempts to complete a join phase that nobody joined, lest a rebalance
-/// timeout of nothing becomes a loop.
-const ATTEMPT_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The minimum time between attempts to complete a join phase that no member has joined. Prevents a
+/// busy loop when the rebalance timeout is zero.
+const JOIN_RETRY_BACKOFF_MIN: Duration = Duration::from_secs(1);
 
 impl ClassicGroup {
-    /// The first member of an empty group: wait for others before the first generation.
+    /// Starts the first rebalance of an empty group, which waits `delay` for more members.
     pub(super) fn begin_initial_rebalance(&mut self, now: Now, delay: Duration) {
         let remaining = self.members.rebalance_timeout().saturating_sub(delay);
         self.initial = Some(InitialRebalance {
@@ -30,7 +30,7 @@ impl ClassicGroup {
         self.transition(State::PreparingRebalance, now);
     }
 
-    /// Begins a rebalance, or completes the one under way if that was all it waited for.
+    /// Starts a rebalance, or completes the current join phase if all members have joined.
     pub(super) fn rebalance_or_complete(&mut self, now: Now, step: &mut Step) {
         match self.state {
             State::CompletingRebalance | State::Stable => self.prepare_rebalance(now, step),
@@ -39,7 +39,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins a rebalance of a group with members: everybody is to join again.
+    /// Starts a rebalance of a non-empty group. All members must rejoin.
     pub(super) fn prepare_rebalance(&mut self, now: Now, step: &mut Step) {
         if self.state == State::CompletingRebalance {
             self.members.clear_assignments();
@@ -66,12 +66,13 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether nobody is missing: neither a member nor an id that was given out.
+    /// Whether every member has joined and no member id is pending.
     pub(super) fn all_joined(&self) -> bool {
         self.members.joining() == self.members.len() && self.pending.is_empty()
     }
 
-    /// Completes the join phase once nobody is missing; the first one of a group takes its time.
+    /// Completes the join phase if all members have joined. An initial rebalance waits out its
+    /// delay instead.
     pub(super) fn complete_join_if_all_joined(&mut self, now: Now, step: &mut Step) {
         let is_initial = self.previous == State::Empty;
         if self.state == State::PreparingRebalance && !is_initial && self.all_joined() {
@@ -79,7 +80,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The join phase of a new group has waited for a pause.
+    /// Ends one period of the initial delay, and starts another if new members joined during it.
     pub(super) fn end_pause(&mut self, now: Now, initial: InitialRebalance, step: &mut Step) {
         if !initial.has_new_member || initial.remaining.is_zero() {
             self.complete_join(now, step);
@@ -95,7 +96,8 @@ impl ClassicGroup {
         self.deadlines.set(Deadline::Join, now.moment + pause);
     }
 
-    /// Ends the join phase. Dynamic members that are missing are out; static ones stay.
+    /// Ends the join phase. Dynamic members that have not rejoined are removed; static members
+    /// stay.
     pub(super) fn complete_join(&mut self, now: Now, step: &mut Step) {
         self.initial = None;
         self.deadlines.stop(&Deadline::Join);
@@ -105,8 +107,8 @@ impl ClassicGroup {
             self.remove_member(&member_id, step);
         }
         if !self.members.elect_joined_leader() && !self.members.is_empty() {
-            // Only static members are left, and none has joined: their sessions will decide.
-            let pause = self.members.rebalance_timeout().max(ATTEMPT_PAUSE_MIN);
+            // Only static members remain and none has rejoined. Wait until they rejoin or expire.
+            let pause = self.members.rebalance_timeout().max(JOIN_RETRY_BACKOFF_MIN);
             self.deadlines.set(Deadline::Join, now.moment + pause);
             return;
         }
@@ -115,7 +117,7 @@ impl ClassicGroup {
             self.plan = Some(Plan::Emptying);
             step.records.push(self.record());
         } else {
-            self.answer_joins(now, step);
+            self.reply_to_joins(now, step);
         }
     }
 
@@ -128,7 +130,7 @@ impl ClassicGroup {
     }
 
     fn begin_generation(&mut self, now: Now) {
-        // Thirty-two bits of generations end after a rebalance a second for 68 years.
+        // At one rebalance per second, the generation overflows after 68 years.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.pending_sync.clear();
         self.protocol = self.members.select_protocol();
@@ -144,8 +146,8 @@ impl ClassicGroup {
             .push(Decision::Generation(self.generation, members));
     }
 
-    /// Everybody learns of the generation, and has the rebalance timeout to ask for its assignment.
-    fn answer_joins(&mut self, now: Now, step: &mut Step) {
+    /// Replies to all parked joins. Members then have the rebalance timeout to send SyncGroup.
+    fn reply_to_joins(&mut self, now: Now, step: &mut Step) {
         for member_id in self.members.ids() {
             let is_leader = self.members.is_leader(&member_id);
             if let Some(ticket) = self.members.take_join(&member_id) {

@@ -1,7 +1,7 @@
-//! Static members that come back without their id, as after a restart (KIP-345, KIP-814).
+//! Static members that rejoin without a member id, typically after a restart (KIP-345, KIP-814).
 //!
-//! Called by `new_member`. Invariant: one member per `group.instance.id`; the newest wins, and the one
-//! before is fenced.
+//! Called by `new_member`. Invariant: there is one member per `group.instance.id`. The newest wins
+//! and fences its predecessor.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::{Now, Step, Ticket};
 use milena_wire::protocol::consumer_offsets::Record;
 
 impl ClassicGroup {
-    /// Gives the place of the member `old` to `new`. A stable group whose protocol would be chosen
-    /// again needs no rebalance: the new id is written down and the member goes on.
+    /// Replaces member `old` with `new`. If the group is stable and the selected protocol stays the
+    /// same, the new id is persisted without a rebalance.
     pub(super) fn replace_static_member(
         &mut self,
         now: Now,
@@ -38,10 +38,10 @@ impl ClassicGroup {
                 self.restart_session(&new, now);
                 self.plan = Some(plan);
                 step.records.push(self.record());
-                let reply = self.kept_place(&new, leader, can_skip);
+                let reply = self.replacement_reply(&new, leader, can_skip);
                 step.replies.push((ticket, reply));
             }
-            // The leader may have been told the old id already: it has to assign anew.
+            // The leader may already have the old id, so it must compute a new assignment.
             _ => {
                 self.restart_session(&new, now);
                 self.rebalance_or_complete(now, step);
@@ -50,8 +50,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Writes the last generation down again with the new id of one of its members. The next coordinator would else know
-    /// the instance under the old one, and fence it.
+    /// Rewrites the stored generation with the member's new id. Otherwise the next coordinator
+    /// would load the old id and fence the member.
     fn rename_stored(&mut self, instance_id: Option<Arc<str>>, new: Arc<str>, step: &mut Step) {
         let Some(mut value) = self.stored.as_deref().cloned() else {
             return;
@@ -71,10 +71,10 @@ impl ClassicGroup {
         });
     }
 
-    /// What a static member is told that need not wait for a rebalance. A client that cannot skip
-    /// the assignment must not learn that it leads, or it would assign for a generation that has
-    /// its assignment: it is told the id that led before, which is its own old one.
-    fn kept_place(&self, member_id: &Arc<str>, leader: Arc<str>, can_skip: bool) -> Reply {
+    /// Builds the response for a static member that rejoins without a rebalance. A client that
+    /// cannot skip the assignment must not learn that it is the leader, or it would compute an
+    /// assignment that is ignored. It gets the previous leader id instead, which is its own old id.
+    fn replacement_reply(&self, member_id: &Arc<str>, leader: Arc<str>, can_skip: bool) -> Reply {
         let is_leader = can_skip && self.members.is_leader(member_id);
         let mut joined = self.joined(member_id, is_leader);
         joined.skip_assignment = is_leader;
@@ -84,7 +84,7 @@ impl ClassicGroup {
         Reply::Join(Ok(joined))
     }
 
-    /// Replaces the id of a member and nothing else; who waits under the old one is fenced.
+    /// Changes a member's id and fences the requests that are parked under the old id.
     fn swap(&mut self, now: Now, old: &Arc<str>, new: &Arc<str>, step: &mut Step) -> Option<Plan> {
         let fenced = GroupError::FencedInstanceId;
         self.refuse_parked_join(old, fenced.clone(), old.clone(), step);
@@ -110,7 +110,7 @@ impl ClassicGroup {
         })
     }
 
-    /// The record of a replacement was not stored: the member has its old id again.
+    /// Restores the member's old id after the replacement record failed to append.
     pub(super) fn undo_replacement(
         &mut self,
         now: Now,

@@ -1,7 +1,8 @@
-//! The topics in what consumers send as their metadata (`ConsumerProtocolSubscription.json`).
+//! Extracts the subscribed topics from consumer metadata (`ConsumerProtocolSubscription.json`).
 //!
-//! Only the beginning is read, which is the same in every version: the version, and the topics. The
-//! bytes are a client's: what is not as it should be makes the topics unknown, nothing more.
+//! Only the version and the topic list are parsed; they are the same in every version. The bytes
+//! come from clients, so malformed metadata is not an error and only makes the subscription
+//! unknown.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use super::ClassicGroup;
 /// The protocol type of consumers.
 pub(super) const CONSUMER: &str = "consumer";
 
-/// How many topics are remembered of a group: a few bytes of a subscription become many here.
+/// The maximum number of subscribed topics tracked per group. A parsed name takes far more memory
+/// than its encoding.
 const TOPICS_MAX: usize = 100_000;
 
-/// All topics of a group's members; `None` if they are no consumers, have no protocol yet, or one of
-/// them cannot be understood.
+/// Returns the topics of all members. `None` if they are not consumers, no protocol is selected
+/// yet, or some metadata cannot be parsed.
 pub(super) fn topics(group: &ClassicGroup) -> Option<BTreeSet<Arc<str>>> {
     if !group.uses_consumer_protocol() {
         return None;
@@ -28,7 +30,7 @@ pub(super) fn topics(group: &ClassicGroup) -> Option<BTreeSet<Arc<str>>> {
     Some(topics)
 }
 
-/// The topics in a consumer's metadata.
+/// Returns the topics in one consumer's metadata.
 pub(super) fn topics_of(metadata: &bytes::Bytes) -> Option<BTreeSet<Arc<str>>> {
     let mut topics = BTreeSet::new();
     add_topics(metadata, &mut topics)?;

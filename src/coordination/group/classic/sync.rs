@@ -1,7 +1,7 @@
-//! SyncGroup: the leader says what each member is to have, and everybody asks what it has.
+//! SyncGroup: the leader submits the assignment, and every member fetches its part.
 //!
-//! Called by `coordination::group::Group`. The leader's word is a record; the group is stable when it is replayed, and
-//! all syncs that were parked are answered in the step that plans it.
+//! The assignment is written as a record, and the group becomes stable when that is replayed. The
+//! step that plans the record also replies to all parked syncs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::{Now, Step, Ticket};
 use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, ClassicMemberValue, Record};
 
 impl ClassicGroup {
-    /// SyncGroup. The reply may come in a later step: when the leader has assigned.
+    /// Handles SyncGroup. The reply may come in a later step, when the leader submits the
+    /// assignment.
     pub fn handle_sync(&mut self, now: Now, sync: Sync, ticket: Ticket) -> Step {
         if let Err(error) = self.check_sync(&sync) {
             return Step::reply(ticket, Reply::Sync(Err(error)));
@@ -25,8 +26,10 @@ impl ClassicGroup {
             self.deadlines.stop(&Deadline::Sync);
         }
         if self.state == State::Stable {
-            let member = self.members.get(&member_id);
-            let assignment = member.map(|member| member.assignment.clone());
+            let assignment = self
+                .members
+                .get(&member_id)
+                .map(|member| member.assignment.clone());
             let reply = self.synced(assignment.unwrap_or_default());
             return Step::reply(ticket, reply);
         }
@@ -59,8 +62,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Plans the record of the generation and answers everybody who waits for it. Who was forgotten
-    /// by the leader has nothing; who is no member is ignored.
+    /// Plans the generation's record and replies to all parked syncs. Members that the leader
+    /// omitted get an empty assignment, and unknown member ids are ignored.
     fn plan_assignment(&mut self, now: Now, assignments: &[(Arc<str>, Bytes)], step: &mut Step) {
         let by_member: HashMap<&str, &Bytes> = assignments
             .iter()
@@ -69,7 +72,7 @@ impl ClassicGroup {
         let mut value = self.value();
         for member in &mut value.members {
             let assignment = by_member.get(&*member.member_id);
-            // Copied, lest each member keeps the leader's whole request in memory.
+            // Copy the bytes, so that members do not pin the leader's whole request in memory.
             member.assignment =
                 assignment.map_or_else(Bytes::new, |assignment| Bytes::copy_from_slice(assignment));
             if let Some(ticket) = self.members.take_sync(&member.member_id) {
@@ -85,7 +88,7 @@ impl ClassicGroup {
         });
     }
 
-    /// The record of the assignment was replayed.
+    /// Applies the replayed assignment record.
     pub(super) fn become_stable(&mut self, value: &ClassicGroupValue) {
         for member in &value.members {
             let assignment = member.assignment.clone();
@@ -103,7 +106,7 @@ impl ClassicGroup {
         }))
     }
 
-    /// The record of the group as it is.
+    /// Returns a record of the live state.
     pub(super) fn record(&self) -> Record {
         Record::ClassicGroup {
             group: self.id.clone(),
@@ -111,8 +114,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The group as it is, in the words of its record: of each member the metadata for the chosen
-    /// protocol alone.
+    /// Returns the live state as a record value, with member metadata for the selected protocol
+    /// only.
     pub(super) fn value(&self) -> ClassicGroupValue {
         let protocol = self.protocol.clone();
         let members = self.members.iter().map(|member| ClassicMemberValue {
@@ -139,7 +142,7 @@ impl ClassicGroup {
     }
 }
 
-/// Whether both are given and not the same.
-fn differ(asked: &Option<Arc<str>>, ours: &Option<Arc<str>>) -> bool {
-    matches!((asked, ours), (Some(asked), Some(ours)) if asked != ours)
+/// Whether both values are present and differ.
+fn differ(requested: &Option<Arc<str>>, ours: &Option<Arc<str>>) -> bool {
+    matches!((requested, ours), (Some(requested), Some(ours)) if requested != ours)
 }

@@ -1,9 +1,9 @@
-//! Members that speak the classic protocol in a consumer group (KIP-848, migration): they join, sync
-//! and beat as ever, and are answered from the target assignment.
+//! Classic-protocol members of a consumer group (KIP-848 migration). They send JoinGroup, SyncGroup
+//! and Heartbeat as usual, and are served from the target assignment.
 //!
-//! Kafka's `classicGroup…ToConsumerGroup`. A rebalance is announced to such a member by its heartbeat;
-//! it then joins, which reconciles it, and syncs, which tells it what it has. A join or a sync it
-//! owes is waited for as long as its rebalance timeout.
+//! Follows Kafka's `classicGroup…ToConsumerGroup` methods. A heartbeat response announces a
+//! rebalance, the following join reconciles the member, and the sync returns its assignment. The
+//! member has its rebalance timeout for each of the two requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 pub(super) const CONSUMER: &str = "consumer";
 
 impl ConsumerGroup {
-    /// JoinGroup, when the group has members.
+    /// Handles JoinGroup for a non-empty consumer group.
     pub fn handle_join(
         &mut self,
         now: Now,
@@ -86,7 +86,7 @@ impl ConsumerGroup {
         {
             return Err(GroupError::GroupMaxSizeReached);
         }
-        // One of its protocols must be every classic member's.
+        // The member must support a protocol that all classic members support.
         let is_common = |name: &Arc<str>| {
             state.classic_protocols.get(name).copied().unwrap_or(0) == state.classic_members
         };
@@ -111,7 +111,8 @@ impl ConsumerGroup {
         let outcome = plan.join(join, is_unknown, is_stale)?;
         let records = std::mem::take(&mut plan.records);
         let decided = std::mem::take(&mut plan.decided);
-        let (replaced, downgrade) = (plan.replaced.take(), plan.downgrade.take());
+        let replaced = plan.replaced.take();
+        let downgrade = plan.downgrade.take();
         self.decided.extend(decided);
         self.metadata_is_stale = false;
         if let Some(replaced) = replaced {
@@ -137,7 +138,7 @@ impl ConsumerGroup {
         Ok((records, joined))
     }
 
-    /// SyncGroup of a member that joined.
+    /// Handles SyncGroup from a classic member.
     pub fn handle_sync(
         &mut self,
         now: Now,
@@ -158,12 +159,11 @@ impl ConsumerGroup {
         topics: &dyn Topics,
     ) -> Result<Synced, GroupError> {
         let (id, member) = self.classic_member(&sync.identity)?;
-        let protocols = member
+        let protocol = member
             .value
             .classic
             .as_ref()
-            .map(|c| &c.supported_protocols);
-        let protocol = protocols.and_then(|protocols| protocols.first());
+            .and_then(|classic| classic.supported_protocols.first());
         let other_type = sync
             .protocol_type
             .as_ref()
@@ -172,8 +172,8 @@ impl ConsumerGroup {
         if other_type || sync.protocol_name.as_ref().is_some_and(other_name) {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        // One that is giving partitions up has joined already, and is told to join again by its
-        // heartbeats.
+        // A member that is revoking partitions has just joined. Its heartbeats trigger the next
+        // join.
         if self.state.target_epoch > member.epoch
             && member.state != MemberState::UnrevokedPartitions
         {
@@ -205,7 +205,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Heartbeat of the classic protocol.
+    /// Handles Heartbeat from a classic member.
     pub fn handle_classic_heartbeat(
         &mut self,
         now: Now,
@@ -226,8 +226,8 @@ impl ConsumerGroup {
         let (id, member) = self.classic_member(identity)?;
         let end = now.moment + session_timeout(config, &member);
         self.sessions.prolong(&id, end);
-        // Among classic members alone nobody's heartbeat would compute the target that the group
-        // epoch asks for (in Kafka nothing does): one of them has to join.
+        // If all members are classic, no heartbeat computes the target assignment for a new group
+        // epoch (nor does one in Kafka), so a member must rejoin to trigger that.
         let epoch = if self.state.classic_members == self.state.members.len() {
             self.state.epoch
         } else {
@@ -235,7 +235,8 @@ impl ConsumerGroup {
         };
         let must_join = member.epoch < epoch
             || member.state == MemberState::UnrevokedPartitions
-            || member.state == MemberState::UnreleasedPartitions && !self.still_waits(&id, &member);
+            || member.state == MemberState::UnreleasedPartitions
+                && !self.has_unreleased_partitions(&id, &member);
         if must_join {
             self.await_join(now, &id, &member);
             return Err(GroupError::RebalanceInProgress);
@@ -243,10 +244,9 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Whether a partition a member is to have is still with somebody else.
-    fn still_waits(&self, id: &Arc<str>, member: &Member) -> bool {
-        let target = self.state.targets.get(id);
-        target.is_some_and(|target| {
+    /// Whether another member still owns a partition of this member's target assignment.
+    fn has_unreleased_partitions(&self, id: &Arc<str>, member: &Member) -> bool {
+        self.state.targets.get(id).is_some_and(|target| {
             target.iter().any(|(topic, partitions)| {
                 partitions.iter().any(|partition| {
                     !member.assigned.contains(topic, *partition)
@@ -262,7 +262,7 @@ impl ConsumerGroup {
             .set_if_absent(Deadline::Join(Arc::clone(id)), at);
     }
 
-    /// The member a classic request speaks of, if it may speak so.
+    /// Looks up the classic member that a request names, and validates its generation.
     fn classic_member(&self, identity: &Identity) -> Result<(Arc<str>, Member), GroupError> {
         let id = self.find_member(&identity.member_id, identity.instance_id.as_ref())?;
         let member = &self.state.members[&id];
@@ -275,7 +275,7 @@ impl ConsumerGroup {
         Ok((id, member.clone()))
     }
 
-    /// The id of a member, given by its id or, of a static one, by both.
+    /// Looks up a member by member id and, for a static member, by instance id.
     fn find_member(
         &self,
         member_id: &Arc<str>,
@@ -298,7 +298,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// LeaveGroup: of members of either protocol, by their own request or an admin's.
+    /// Handles LeaveGroup, which can remove members of either protocol.
     pub fn handle_leave(
         &mut self,
         now: Now,
@@ -314,7 +314,7 @@ impl ConsumerGroup {
                 .instance_id
                 .as_ref()
                 .and_then(|i| self.state.instances.get(i));
-            // An admin names the instance alone.
+            // An admin client may specify only the instance id.
             let member_id = match owner {
                 Some(owner) if one.member_id.is_empty() => owner,
                 _ => &one.member_id,
@@ -342,8 +342,10 @@ impl Plan<'_> {
         let subscription =
             Subscription::parse(metadata).map_err(|_| GroupError::InconsistentGroupProtocol)?;
         let arrival = match &join.instance_id {
-            None => self.arrive_to_join(&join.member_id),
-            Some(instance) => self.arrive_static_to_join(&join.member_id, instance, is_unknown)?,
+            None => self.find_or_create_classic_member(&join.member_id),
+            Some(instance) => {
+                self.find_or_create_static_classic_member(&join.member_id, instance, is_unknown)?
+            }
         };
         let is_downgrade = join
             .instance_id
@@ -359,7 +361,7 @@ impl Plan<'_> {
             value,
             metadata_is_stale,
         )?;
-        let owned = self.named_partitions(&subscription);
+        let owned = self.owned_partitions(&subscription);
         let progress = Progress {
             subscription_changed,
             owned: Some(&owned),
@@ -377,7 +379,7 @@ impl Plan<'_> {
         })
     }
 
-    fn arrive_to_join(&self, id: &Arc<str>) -> Arrival {
+    fn find_or_create_classic_member(&self, id: &Arc<str>) -> Arrival {
         match self.context.state.members.get(id) {
             Some(member) => Arrival {
                 member: member.clone(),
@@ -390,27 +392,29 @@ impl Plan<'_> {
         }
     }
 
-    fn arrive_static_to_join(
+    fn find_or_create_static_classic_member(
         &mut self,
         id: &Arc<str>,
         instance: &Arc<str>,
         is_unknown: bool,
     ) -> Result<Arrival, GroupError> {
         let state = self.context.state;
-        let known = state.instances.get(instance);
-        let known = known.and_then(|owner| Some((owner, state.members.get(owner)?)));
+        let known = state
+            .instances
+            .get(instance)
+            .and_then(|owner| Some((owner, state.members.get(owner)?)));
         match known {
-            None if is_unknown => Ok(self.arrive_to_join(id)),
+            None if is_unknown => Ok(self.find_or_create_classic_member(id)),
             None => Err(GroupError::UnknownMemberId),
-            // A client that was restarted does not know its id: it takes its own place.
+            // A restarted client has no member id and replaces its previous incarnation.
             Some((owner, member)) if is_unknown => Ok(self.replace_member(owner, member, id)),
             Some((owner, _)) if owner != id => Err(GroupError::FencedInstanceId),
-            Some(_) => Ok(self.arrive_to_join(id)),
+            Some(_) => Ok(self.find_or_create_classic_member(id)),
         }
     }
 
-    /// What a member reports to have, as far as the topics exist.
-    fn named_partitions(&mut self, subscription: &Subscription) -> Assignment {
+    /// Converts the partitions that a member reports as owned, skipping unknown topics.
+    fn owned_partitions(&mut self, subscription: &Subscription) -> Assignment {
         let mut owned = Assignment::new();
         for (name, partitions) in &subscription.owned {
             let context = &mut self.context;
@@ -422,7 +426,7 @@ impl Plan<'_> {
     }
 }
 
-/// A member's metadata as its join gives it.
+/// Builds a member's metadata from its JoinGroup request.
 fn joining_value(known: &MemberValue, join: &Join, subscription: &Subscription) -> MemberValue {
     let mut topics = subscription.topics.clone();
     topics.sort_unstable();
@@ -450,8 +454,8 @@ fn joining_value(known: &MemberValue, join: &Join, subscription: &Subscription) 
     }
 }
 
-/// An assignment in the words of classic consumers, in the version of a member's own metadata.
-/// Topics that are gone are left out.
+/// Encodes an assignment for a classic consumer, in the same version as its subscription metadata.
+/// Deleted topics are omitted.
 pub(super) fn write_assignment(
     assignment: &Assignment,
     metadata: &[u8],
@@ -466,6 +470,6 @@ pub(super) fn write_assignment(
         partitions: named.collect(),
         user_data: None,
     };
-    // Only a name of more than 32,767 bytes could not be written, and no topic has one.
+    // Encoding fails only for a topic name longer than 32,767 bytes, which cannot exist.
     written.encode().unwrap_or_default()
 }

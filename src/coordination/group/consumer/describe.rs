@@ -1,4 +1,4 @@
-//! What a consumer group shows of itself, and what it lets members do with offsets.
+//! Read-only views of a consumer group, and the validation of offset commits and fetches.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use crate::messages::{
 };
 use milena_wire::protocol::consumer_offsets::{Assignment, Record};
 
-/// The first version of OffsetCommit that knows member epochs.
+/// The first version of OffsetCommit that supports member epochs.
 const COMMIT_VERSION_WITH_EPOCHS: i16 = 9;
-/// The first version of TxnOffsetCommit that can say STALE_MEMBER_EPOCH (KIP-1319).
+/// The first version of TxnOffsetCommit that can return STALE_MEMBER_EPOCH (KIP-1319).
 const STALE_MEMBER_EPOCH_IN_TRANSACTION_SINCE: i16 = 6;
 
 impl ConsumerGroup {
@@ -34,9 +34,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// For ConsumerGroupDescribe.
+    /// Handles ConsumerGroupDescribe.
     pub fn describe(&self, config: &GroupConfig) -> ConsumerDescription {
-        let members = self.state.members.iter();
         ConsumerDescription {
             state: self.state_name(),
             epoch: self.state.epoch,
@@ -44,14 +43,17 @@ impl ConsumerGroup {
             assignor: preferred_assignor(config, &self.state.votes)
                 .cloned()
                 .unwrap_or_else(|| Arc::from("uniform")),
-            members: members
+            members: self
+                .state
+                .members
+                .iter()
                 .map(|(id, member)| self.describe_member(id, member))
                 .collect(),
         }
     }
 
     fn describe_member(&self, id: &Arc<str>, member: &Member) -> ConsumerMemberDescription {
-        // What it must still give up it still has.
+        // Partitions pending revocation are still owned by the member.
         let mut assigned = member.assigned.clone();
         assigned.add(&member.pending_revocation);
         let target = self.state.targets.get(id);
@@ -73,7 +75,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// For ListGroups.
+    /// Returns the group's ListGroups entry.
     pub fn summary(&self) -> Summary {
         Summary {
             group_id: Arc::clone(&self.id),
@@ -83,29 +85,28 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether it has no members.
     pub fn is_empty(&self) -> bool {
         self.state.members.is_empty()
     }
 
-    /// Whether nothing is recorded of it.
+    /// Whether the log has no records of the group.
     pub fn is_gone(&self) -> bool {
         self.state.is_gone()
     }
 
-    /// The topics its members are subscribed to.
     pub fn subscribed_topics(&self) -> BTreeSet<Arc<str>> {
         self.state.topics.keys().cloned().collect()
     }
 
-    /// Whether a member is subscribed to the topic.
+    /// Whether any member subscribes to the topic.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.state.topics.contains_key(topic)
     }
 
-    /// Whether these offsets may be committed (Kafka's `ConsumerGroup.validateOffsetCommit`).
+    /// Validates an offset commit (Kafka's `ConsumerGroup.validateOffsetCommit`).
     ///
-    /// An epoch behind the member's is good enough for partitions it has had since then (KIP-1251).
+    /// An older member epoch is accepted for partitions that the member has owned since that epoch
+    /// (KIP-1251).
     pub fn check_commit(&self, commit: &CommitOffsets) -> Result<(), GroupError> {
         let identity = &commit.identity;
         if identity.generation < 0 && self.is_empty() {
@@ -116,7 +117,7 @@ impl ConsumerGroup {
             && identity.member_id.is_empty()
             && identity.instance_id.is_none();
         if in_transaction && is_anonymous {
-            // Producers need not tell for which member they commit.
+            // A transactional producer may omit the member id and epoch.
             return Ok(());
         }
         let member = self.member(&identity.member_id)?;
@@ -125,22 +126,24 @@ impl ConsumerGroup {
                 "OffsetCommit version 9 or above must be used by members using the consumer group protocol".to_owned(),
             ));
         }
-        let is_since = |offset: &CommitOffset| {
-            let assigned = member.assigned.epoch_of(&offset.topic_id, offset.partition);
-            assigned
+        let owned_since_epoch = |offset: &CommitOffset| {
+            member
+                .assigned
+                .epoch_of(&offset.topic_id, offset.partition)
                 .or_else(|| {
-                    let pending = &member.pending_revocation;
-                    pending.epoch_of(&offset.topic_id, offset.partition)
+                    member
+                        .pending_revocation
+                        .epoch_of(&offset.topic_id, offset.partition)
                 })
                 .is_some_and(|epoch| identity.generation >= epoch)
         };
         if identity.generation == member.epoch
-            || identity.generation < member.epoch && commit.offsets.iter().all(is_since)
+            || identity.generation < member.epoch && commit.offsets.iter().all(owned_since_epoch)
         {
             return Ok(());
         }
         Err(match wrong_epoch(member) {
-            // What producers of older versions do not know.
+            // Older producers do not know this error code.
             GroupError::StaleMemberEpoch
                 if in_transaction && commit.version < STALE_MEMBER_EPOCH_IN_TRANSACTION_SINCE =>
             {
@@ -150,7 +153,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// Whether a member may fetch offsets, having named itself (Kafka's `validateOffsetFetch`).
+    /// Validates the member id and epoch of an OffsetFetch (Kafka's `validateOffsetFetch`).
     pub fn check_fetch(&self, member_id: &str, member_epoch: i32) -> Result<(), GroupError> {
         let member = self.member(member_id)?;
         if member.epoch == member_epoch {
@@ -161,11 +164,13 @@ impl ConsumerGroup {
     }
 
     fn member(&self, id: &str) -> Result<&Member, GroupError> {
-        let member = self.state.members.get(id);
-        member.ok_or(GroupError::UnknownMemberId)
+        self.state
+            .members
+            .get(id)
+            .ok_or(GroupError::UnknownMemberId)
     }
 
-    /// Tombstones of everything that is recorded of the group, in the order Kafka's replay insists on.
+    /// Returns tombstones for all records of the group, in the order that Kafka's replay requires.
     pub fn tombstones(&self) -> Vec<Record> {
         self.state.tombstones(&self.id)
     }

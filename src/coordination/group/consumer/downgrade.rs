@@ -1,7 +1,7 @@
-//! From a consumer group to a classic group: when the last member that spoke the consumer protocol
-//! has gone, the others go on among themselves (Kafka's `convertToClassicGroup`).
+//! Downgrades a consumer group to a classic group once its last consumer-protocol member is gone
+//! (Kafka's `convertToClassicGroup`).
 //!
-//! Planned here as records; what the new group needs beside its record is handed to
+//! This module plans the records. The soft state of the new group goes to
 //! [`crate::group::migration`] as a [`Downgrade`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,21 +21,20 @@ use milena_wire::protocol::consumer_offsets::{
     Assignment, ClassicGroupValue, ClassicMemberValue, Record,
 };
 
-/// Protocols with a member's metadata for each.
+/// A member's protocol names and metadata.
 pub type Protocols = Vec<(Arc<str>, Bytes)>;
 
-/// What the classic group is to be given once its record is replayed.
+/// The soft state to give the classic group once its record is replayed.
 #[derive(Debug)]
 pub struct Downgrade {
-    /// When it was planned.
+    /// When the downgrade was planned.
     pub now: Now,
-    /// All protocols of each member: the record has the chosen one alone.
+    /// The full protocol list of each member. The record contains only the selected protocol.
     pub protocols: Vec<(Arc<str>, Protocols)>,
-    /// Whether the members must agree anew.
     pub must_rebalance: bool,
 }
 
-/// A member that stays.
+/// A member of the future classic group.
 struct Remaining<'a> {
     id: &'a Arc<str>,
     member: &'a Member,
@@ -43,7 +42,7 @@ struct Remaining<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Whether the group turns classic when `existing` is replaced by a classic member.
+    /// Whether replacing `existing` with a classic member downgrades the group.
     pub(super) fn may_downgrade_by_replacing(&self, existing: &Arc<str>) -> bool {
         let state = self.context.state;
         let config = self.context.config;
@@ -56,8 +55,8 @@ impl<'a> Plan<'a> {
             && state.members.len() <= config.members_max
     }
 
-    /// The last member of the consumer protocol was replaced by a classic one: plans the change.
-    /// Gives the joining member as it is in the end.
+    /// Plans a downgrade in which a classic member replaces the last consumer-protocol member.
+    /// Returns the final state of the joining member.
     pub(super) fn downgrade_with(
         &mut self,
         id: &Arc<str>,
@@ -90,7 +89,7 @@ impl<'a> Plan<'a> {
         Ok((member, false))
     }
 
-    /// Plans the change if all members but `leaving` are classic. Gives whether it did.
+    /// Plans a downgrade if all members except `leaving` are classic. Returns whether it did.
     pub(super) fn downgrade_without(&mut self, leaving: &BTreeSet<Arc<str>>) -> bool {
         let config = self.context.config;
         let remaining = self.remaining(leaving);
@@ -103,8 +102,9 @@ impl<'a> Plan<'a> {
 
     fn remaining(&self, leaving: &BTreeSet<Arc<str>>) -> Vec<Remaining<'a>> {
         let state = self.context.state;
-        let members = state.members.iter();
-        members
+        state
+            .members
+            .iter()
             .filter(|(id, _)| !leaving.contains(*id))
             .map(|(id, member)| Remaining {
                 id,
@@ -122,7 +122,7 @@ impl<'a> Plan<'a> {
             .iter()
             .map(|one| self.classic_value(one, &protocol))
             .collect();
-        // What was planned so far concerned the group that is given up here.
+        // Discard the records planned so far, because they belong to the consumer group.
         self.records = self.context.state.tombstones(self.context.group);
         self.records.push(Record::ClassicGroup {
             group: self.group(),
@@ -148,9 +148,9 @@ impl<'a> Plan<'a> {
     }
 
     fn classic_value(&mut self, one: &Remaining<'_>, protocol: &Arc<str>) -> ClassicMemberValue {
-        let protocols = protocols_of(one.member);
-        let metadata = protocols.iter().find(|(name, _)| name == protocol);
-        let metadata = metadata
+        let metadata = protocols_of(one.member)
+            .iter()
+            .find(|(name, _)| name == protocol)
             .map(|(_, metadata)| metadata.clone())
             .unwrap_or_default();
         let target = one.target.clone().unwrap_or_default();
@@ -176,11 +176,14 @@ impl<'a> Plan<'a> {
 }
 
 fn protocols_of(member: &Member) -> &[(Arc<str>, Bytes)] {
-    let classic = member.value.classic.as_ref();
-    classic.map_or(&[][..], |classic| &classic.supported_protocols)
+    member
+        .value
+        .classic
+        .as_ref()
+        .map_or(&[][..], |classic| &classic.supported_protocols)
 }
 
-/// The protocol most members would take of those that all have.
+/// Selects the protocol that most members prefer among those that all support.
 fn select_protocol(remaining: &[Remaining<'_>]) -> Option<Arc<str>> {
     let mut supporters: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
     for (name, _) in remaining.iter().flat_map(|one| protocols_of(one.member)) {
@@ -189,11 +192,13 @@ fn select_protocol(remaining: &[Remaining<'_>]) -> Option<Arc<str>> {
     let is_common = |name: &Arc<str>| supporters.get(name) == Some(&remaining.len());
     let mut votes: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
     for one in remaining {
-        let names = protocols_of(one.member).iter().map(|(name, _)| name);
-        if let Some(vote) = names.into_iter().find(|name| is_common(name)) {
+        let mut names = protocols_of(one.member).iter().map(|(name, _)| name);
+        if let Some(vote) = names.find(|name| is_common(name)) {
             *votes.entry(vote).or_default() += 1;
         }
     }
-    let most = votes.into_iter().max_by_key(|(_, votes)| *votes);
-    most.map(|(name, _)| Arc::clone(name))
+    votes
+        .into_iter()
+        .max_by_key(|(_, votes)| *votes)
+        .map(|(name, _)| Arc::clone(name))
 }

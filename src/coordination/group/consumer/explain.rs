@@ -1,6 +1,5 @@
-//! How a group of the consumer protocol is, in a sentence, and what it remembers of its members.
-//!
-//! Called by [`crate::group::Group::explain`], and where members come and go.
+//! Records the membership events of a consumer group and describes its current state for
+//! `milena why group`.
 
 use std::sync::Arc;
 
@@ -14,12 +13,12 @@ use crate::messages::Client;
 use milena_wire::protocol::consumer_offsets::{MemberState, MemberValue};
 
 impl ConsumerGroup {
-    /// What was decided since this was asked last.
+    /// Returns the decisions made since the last call.
     pub(in crate::group) fn take_decided(&mut self) -> Vec<Decision> {
         std::mem::take(&mut self.decided)
     }
 
-    /// Notes what is decided about a member.
+    /// Records a decision about a member, if the member exists.
     pub(super) fn note(&mut self, id: &Arc<str>, decision: impl FnOnce(Who) -> Decision) {
         if let Some(member) = self.state.members.get(id) {
             let decision = decision(who(id, &member.value));
@@ -27,7 +26,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Notes that a member is out, because a deadline has passed.
+    /// Records that a member is removed because `deadline` expired.
     pub(super) fn note_late(&mut self, config: &GroupConfig, deadline: &Deadline, id: &Arc<str>) {
         let Some(member) = self.state.members.get(id) else {
             return;
@@ -44,7 +43,7 @@ impl ConsumerGroup {
         self.note(id, |who| Decision::Out(who, late, time));
     }
 
-    /// How it is now, and what helps.
+    /// Returns a description of the current state, and advice if there is any.
     pub(in crate::group) fn explain(&self) -> Present {
         let state = &self.state;
         let revoking = |member: &Member| member.state == MemberState::UnrevokedPartitions;
@@ -52,23 +51,23 @@ impl ConsumerGroup {
             return ("no members".to_owned(), None);
         }
         if state.epoch > state.target_epoch {
-            let sentence = "rebalancing: partitions are assigned anew at a member's next heartbeat";
+            let sentence = "rebalancing: a new assignment is computed at the next heartbeat";
             return (sentence.to_owned(), None);
         }
         if state.members.values().any(revoking) {
             let members = self.members(revoking);
             let sentence = format!(
-                "rebalancing: others wait for partitions of {:#}",
+                "rebalancing: waiting for {:#} to revoke partitions",
                 members.names()
             );
-            let advice = "a consumer gives partitions up at its next poll(): lower max.poll.records if that takes long";
+            let advice = "a consumer revokes partitions on its next poll(); lower max.poll.records if polls are far apart";
             return (sentence, Some(advice));
         }
         let is_behind = |member: &Member| !member.is_reconciled_to(state.target_epoch);
         if state.members.values().any(is_behind) {
             let members = self.members(is_behind);
             let sentence = format!(
-                "rebalancing: waits for the next heartbeat of {:#}",
+                "rebalancing: waiting for the next heartbeat from {:#}",
                 members.names()
             );
             return (sentence, None);
@@ -76,15 +75,19 @@ impl ConsumerGroup {
         (format!("stable with {:#}", self.members(|_| true)), None)
     }
 
-    fn members(&self, are_meant: impl Fn(&Member) -> bool) -> Members {
-        let members = self.state.members.iter();
-        let members = members.filter(|(_, member)| are_meant(member));
-        let members: Vec<Who> = members.map(|(id, one)| who(id, &one.value)).collect();
+    fn members(&self, include: impl Fn(&Member) -> bool) -> Members {
+        let members: Vec<Who> = self
+            .state
+            .members
+            .iter()
+            .filter(|(_, member)| include(member))
+            .map(|(id, member)| who(id, &member.value))
+            .collect();
         Members::of(members.into_iter())
     }
 }
 
-/// A member as it is remembered.
+/// Returns the label of a member for the history.
 pub(super) fn who(id: &Arc<str>, value: &MemberValue) -> Who {
     let client = Client {
         id: Arc::clone(&value.client_id),

@@ -1,8 +1,8 @@
-//! Subscriptions by regular expression: their limits, and which topics match.
+//! Validates regex subscriptions and resolves them to topic names.
 //!
-//! An expression is a [`TopicPattern`] and must match the whole name. Kafka does not bound their number;
-//! we do, because each expression is tried on every topic of the cluster. Internal topics are never
-//! matched: a consumer of all topics would else read its own commits for ever.
+//! A regex is a [`TopicPattern`] and must match the whole name. Unlike Kafka, Milena limits the
+//! number per group, because each one is matched against every topic in the cluster. Internal
+//! topics never match; otherwise a consumer of all topics would read its own commits forever.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use milena_wire::model::topic_pattern::TopicPattern;
 use milena_wire::model::{Timestamp, is_internal, shown};
 use milena_wire::protocol::consumer_offsets::RegularExpressionValue;
 
-/// How many different expressions a group may have.
+/// The maximum number of distinct regexes per group.
 pub(super) const EXPRESSIONS_MAX: usize = 128;
-/// The least time between two resolutions in one group, milliseconds (Kafka's
+/// The minimum time between two resolutions in one group (Kafka's
 /// `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`).
 pub(super) const RESOLUTION_INTERVAL_MS_MIN: i64 = 10_000;
 
-/// Refuses what is no expression, or too large a one, in Kafka's words.
+/// Rejects an invalid or oversized regex with Kafka's error message.
 pub(super) fn validate(expression: &str) -> Result<(), GroupError> {
     let Err(why) = TopicPattern::new(expression) else {
         return Ok(());
@@ -30,7 +30,7 @@ pub(super) fn validate(expression: &str) -> Result<(), GroupError> {
     )))
 }
 
-/// Resolves expressions against the topics there are.
+/// Matches each regex against the current topics.
 pub(super) fn resolve<'a>(
     group: &str,
     expressions: impl Iterator<Item = &'a Arc<str>>,
@@ -45,28 +45,30 @@ pub(super) fn resolve<'a>(
     });
     names.sort_unstable();
     let version = topics.version();
-    let resolved = expressions.map(|expression| {
-        let value = RegularExpressionValue {
-            topics: matching(group, expression, &names),
-            version,
-            resolved: now,
-        };
-        (Arc::clone(expression), Arc::new(value))
-    });
-    resolved.collect()
+    expressions
+        .map(|expression| {
+            let value = RegularExpressionValue {
+                topics: matching(group, expression, &names),
+                version,
+                resolved: now,
+            };
+            (Arc::clone(expression), Arc::new(value))
+        })
+        .collect()
 }
 
-/// Those of the names that an expression matches.
+/// Returns the names that match a regex.
 fn matching(group: &str, expression: &str, names: &[Arc<str>]) -> Vec<Arc<str>> {
     match TopicPattern::new(expression) {
-        Ok(pattern) => {
-            let matched = names.iter().filter(|name| pattern.matches(name));
-            matched.cloned().collect()
-        }
-        // Another version let its member in.
+        Ok(pattern) => names
+            .iter()
+            .filter(|name| pattern.matches(name))
+            .cloned()
+            .collect(),
+        // A different broker version accepted this regex.
         Err(why) => {
             log::warn!(
-                "group {} subscribes by {}, which matches no topic: {why}; correct the expression in its consumers",
+                "group {}: subscription regex {} is invalid and matches no topic: {why}; correct it in the group's consumers",
                 shown(group),
                 shown(expression)
             );
@@ -75,7 +77,7 @@ fn matching(group: &str, expression: &str, names: &[Arc<str>]) -> Vec<Arc<str>> 
     }
 }
 
-/// When the expressions were last resolved; they are resolved all at once.
+/// Returns the time of the last resolution. All regexes of a group are resolved together.
 pub(super) fn last_resolved(expressions: &Expressions) -> Option<Timestamp> {
     expressions.values().map(|value| value.resolved).max()
 }

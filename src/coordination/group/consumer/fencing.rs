@@ -1,5 +1,5 @@
-//! Members that go: by their own request, because they were silent, or because they would not give up what
-//! they had to (Kafka's `consumerGroupFenceMembers`).
+//! Removes members that left, timed out, or failed to revoke partitions (Kafka's
+//! `consumerGroupFenceMembers`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use milena_wire::model::Timestamp;
 use milena_wire::protocol::consumer_offsets::{Record, TargetEpochValue};
 
 impl Plan<'_> {
-    /// Takes members out of the group: one new epoch for all of them, or the end of the group as
-    /// one of the consumer protocol.
+    /// Removes members with a single group epoch bump, or downgrades the group if only classic
+    /// members remain.
     pub(super) fn fence_members(&mut self, ids: &BTreeSet<Arc<str>>) {
         let state = self.context.state;
         let gone: Vec<&Member> = ids.iter().filter_map(|id| state.members.get(id)).collect();
@@ -39,13 +39,13 @@ impl Plan<'_> {
         let hash = self.metadata_hash_without(&gone);
         self.bump_epoch(hash);
         if gone.len() == state.members.len() {
-            self.let_next_member_be_assigned_at_once();
+            self.reset_target_epoch();
         }
     }
 
-    /// An empty group has nothing left to assign, so that its target is that of this epoch. It was
-    /// computed at no time: whoever comes next need not wait for the interval between assignments.
-    fn let_next_member_be_assigned_at_once(&mut self) {
+    /// Advances the target epoch of an empty group, which has nothing to assign. The zero timestamp
+    /// exempts the next member from the assignment interval.
+    fn reset_target_epoch(&mut self) {
         self.records.push(Record::TargetEpoch {
             group: self.group(),
             value: Some(TargetEpochValue {
@@ -55,7 +55,7 @@ impl Plan<'_> {
         });
     }
 
-    /// Tombstones of a member. The order is Kafka's, whose replay insists on it.
+    /// Adds a member's tombstones, in the order that Kafka's replay requires.
     pub(super) fn remove_member(&mut self, id: &Arc<str>) {
         let group = self.group();
         self.records.extend([

@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat: joining, staying, leaving (Kafka's `consumerGroupHeartbeat` and
-//! `consumerGroupLeave` of `GroupMetadataManager`).
+//! ConsumerGroupHeartbeat: joins, regular heartbeats and leaves (`consumerGroupHeartbeat` and
+//! `consumerGroupLeave` in Kafka's `GroupMetadataManager`).
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use crate::messages::{ConsumerHeartbeat, ConsumerHeartbeatReply, GroupError};
 use milena_wire::model::TopicId;
 use milena_wire::protocol::consumer_offsets::{Assignment, MemberState, MemberValue, Record};
 
-/// The epoch of a member that wants to join.
+/// The member epoch of a join.
 pub(super) const JOINING: i32 = 0;
-/// The epoch of a member that leaves.
+/// The member epoch of a leave.
 pub(super) const LEAVING: i32 = -1;
-/// The epoch of a static member that leaves and will be back.
+/// The member epoch of a static member that leaves temporarily.
 pub(super) const AWAY: i32 = -2;
 
-/// Refuses what no group could be asked (Kafka's `throwIfConsumerGroupHeartbeatRequestIsInvalid`).
+/// Validates the request fields (Kafka's `throwIfConsumerGroupHeartbeatRequestIsInvalid`).
 pub(super) fn validate(
     request: &ConsumerHeartbeat,
     assignors: &[Arc<str>],
@@ -66,35 +66,34 @@ pub(super) fn validate(
     }
 }
 
-/// What a member has after the step, for its answer and its timers.
+/// The result of a member's heartbeat or join, used for its response and its timers.
 pub(super) struct Outcome {
-    /// The member's id.
     pub(super) id: Arc<str>,
-    /// The member as it will be.
+    /// The member's state once the step is replayed.
     pub(super) member: Member,
-    /// Whether where it stands was recorded.
+    /// Whether the step wrote a new current assignment for the member.
     pub(super) is_reconciled: bool,
-    /// Whether its partitions are news to it.
+    /// Whether the response must include the assignment.
     pub(super) has_news: bool,
 }
 
-/// Where a member comes from, before its metadata is looked at.
+/// The member that a request refers to, before the request's metadata is applied.
 pub(super) struct Arrival {
-    /// As it is now, or as it starts.
+    /// Its current state, or the initial state of a new member.
     pub(super) member: Member,
-    /// The metadata the group counts for it so far; `None` if it is new.
+    /// The metadata that the group's counts include. `None` for a new member.
     pub(super) known: Option<Arc<MemberValue>>,
 }
 
-/// What of a heartbeat or a join concerns where the member stands.
+/// The inputs to reconciliation from a heartbeat or a join.
 pub(super) struct Progress<'a> {
     pub(super) subscription_changed: bool,
     pub(super) owned: Option<&'a Assignment>,
 }
 
 impl Plan<'_> {
-    /// A heartbeat of a member that stays or joins. `metadata_is_stale`: the subscribed topics may
-    /// have changed since their hash was recorded.
+    /// Plans a join or a regular heartbeat. `metadata_is_stale` means that the subscribed topics
+    /// may have changed since their hash was stored.
     pub(super) fn heartbeat(
         &mut self,
         request: &ConsumerHeartbeat,
@@ -106,8 +105,8 @@ impl Plan<'_> {
         };
         self.check_group(request, &id)?;
         let arrival = match &request.instance_id {
-            Some(instance) => self.arrive_static(request, &id, instance)?,
-            None => self.arrive(request, &id)?,
+            Some(instance) => self.find_or_create_static_member(request, &id, instance)?,
+            None => self.find_or_create_member(request, &id)?,
         };
         let mut member = arrival.member.clone();
         let value = updated(&member.value, request);
@@ -142,7 +141,11 @@ impl Plan<'_> {
         Ok(())
     }
 
-    fn arrive(&self, request: &ConsumerHeartbeat, id: &Arc<str>) -> Result<Arrival, GroupError> {
+    fn find_or_create_member(
+        &self,
+        request: &ConsumerHeartbeat,
+        id: &Arc<str>,
+    ) -> Result<Arrival, GroupError> {
         let Some(member) = self.context.state.members.get(id) else {
             if request.member_epoch != JOINING {
                 return Err(GroupError::UnknownMemberId);
@@ -159,7 +162,7 @@ impl Plan<'_> {
         })
     }
 
-    fn arrive_static(
+    fn find_or_create_static_member(
         &mut self,
         request: &ConsumerHeartbeat,
         id: &Arc<str>,
@@ -174,7 +177,7 @@ impl Plan<'_> {
             if request.member_epoch != JOINING {
                 return Err(GroupError::UnknownMemberId);
             }
-            return self.arrive(request, id);
+            return self.find_or_create_member(request, id);
         };
         if request.member_epoch != JOINING {
             if owner != id {
@@ -187,11 +190,12 @@ impl Plan<'_> {
             }
             return Ok(self.replace_member(owner, member, id));
         }
-        // The same client once more, having given up all it had: its answer was lost, or it was
-        // fenced. Kafka answers UNRELEASED_INSTANCE_ID here, which ends such a client.
+        // The same client rejoins without partitions, because it lost a response or was fenced.
+        // Kafka returns UNRELEASED_INSTANCE_ID here, which is fatal for the client.
         let mut member = member.clone();
         if member.epoch == AWAY {
-            (member.epoch, member.previous_epoch) = (0, 0);
+            member.epoch = 0;
+            member.previous_epoch = 0;
         }
         Ok(Arrival {
             known: Some(Arc::clone(&member.value)),
@@ -199,15 +203,19 @@ impl Plan<'_> {
         })
     }
 
-    /// A static member comes back under another id: it takes over all the old one had.
+    /// Moves a static member's metadata and assignments to its new member id.
     pub(super) fn replace_member(
         &mut self,
         owner: &Arc<str>,
         member: &Member,
         id: &Arc<str>,
     ) -> Arrival {
-        let target = self.context.state.targets.get(owner);
-        let target = target.map(|target| Assignment::clone(target));
+        let target = self
+            .context
+            .state
+            .targets
+            .get(owner)
+            .map(|target| Assignment::clone(target));
         let taking_over = Member {
             epoch: 0,
             previous_epoch: 0,
@@ -235,8 +243,8 @@ impl Plan<'_> {
         }
     }
 
-    /// Gives a member new metadata, and the group a new epoch if that changes what it is subscribed
-    /// to. Gives whether the member's subscription changed.
+    /// Updates a member's metadata, and bumps the group epoch if the subscribed topics change.
+    /// Returns whether the member's subscription changed.
     pub(super) fn change_metadata(
         &mut self,
         id: &Arc<str>,
@@ -261,7 +269,9 @@ impl Plan<'_> {
         }
         let resolved = self.change_expression(known, &value)?;
         let bump = names_changed || resolved;
-        if let Some(decision) = changed_by(id, known, &value, names_changed || expression_changed) {
+        if let Some(decision) =
+            history_entry(id, known, &value, names_changed || expression_changed)
+        {
             self.decided.push(decision);
         }
         if bump || metadata_is_stale {
@@ -276,8 +286,8 @@ impl Plan<'_> {
         Ok(names_changed || expression_changed)
     }
 
-    /// Brings a member towards its target. Gives the member as it will be, and whether that was
-    /// recorded.
+    /// Reconciles a member with its target assignment. Returns its next state, and whether a record
+    /// was planned for it.
     pub(super) fn advance_member(
         &mut self,
         id: &Arc<str>,
@@ -288,7 +298,7 @@ impl Plan<'_> {
         self.reconcile(id, member, &target, progress)
     }
 
-    /// See [`Plan::advance_member`], towards a target that is known.
+    /// Like [`Plan::advance_member`], for a given target.
     pub(super) fn reconcile(
         &mut self,
         id: &Arc<str>,
@@ -303,7 +313,8 @@ impl Plan<'_> {
             .copied()
             .collect();
         let subscribed = self.subscription_of(id, &member.value, topics.into_iter());
-        let (state, replaced) = (self.context.state, self.replaced.as_ref());
+        let state = self.context.state;
+        let replaced = self.replaced.as_ref();
         let next = Reconciliation {
             member: &member,
             target_epoch: target.epoch,
@@ -314,8 +325,9 @@ impl Plan<'_> {
         .next(
             &mut |topic| subscribed.get(topic).copied().unwrap_or(false),
             &|topic, partition| {
-                let owner = state.owner(topic, partition);
-                owner.is_some_and(|owner| owner != id && Some(owner) != replaced)
+                state
+                    .owner(topic, partition)
+                    .is_some_and(|owner| owner != id && Some(owner) != replaced)
             },
         )?;
         Ok(match next {
@@ -335,7 +347,7 @@ impl Plan<'_> {
         });
     }
 
-    /// A member that leaves. Gives its id, and whether it is only away.
+    /// Validates a leave and returns the member's id.
     pub(super) fn find_leaving(&self, request: &ConsumerHeartbeat) -> Result<Arc<str>, GroupError> {
         let state = self.context.state;
         if state.is_gone() {
@@ -352,8 +364,8 @@ impl Plan<'_> {
         Ok(Arc::clone(owner))
     }
 
-    /// A static member goes away for a while: it keeps what it has, at epoch zero, so that who
-    /// comes back in its place may commit for it.
+    /// Plans the temporary leave of a static member. It keeps its partitions at assignment epoch
+    /// zero, so that its replacement may commit offsets for them.
     pub(super) fn go_away(&mut self, id: &Arc<str>) {
         if let Some(member) = self.context.state.members.get(id) {
             let away = Member {
@@ -367,8 +379,8 @@ impl Plan<'_> {
     }
 }
 
-/// What a member does to the group with what it says of itself.
-fn changed_by(
+/// Returns the history entry for a member's metadata update, if any.
+fn history_entry(
     id: &Arc<str>,
     known: Option<&MemberValue>,
     value: &MemberValue,
@@ -384,13 +396,15 @@ fn group_not_found(group: &str) -> GroupError {
     GroupError::GroupIdNotFound(format!("Consumer group {group} not found."))
 }
 
-/// Refuses an epoch that is neither the member's nor, from a member that missed an answer, the one
-/// before.
+/// Validates the member epoch. The previous epoch is accepted from a member that missed a response.
 fn check_epoch(member: &Member, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let received = request.member_epoch;
-    let missed_an_answer = || {
-        let owned = request.owned.as_ref();
-        received == member.previous_epoch && owned.is_some_and(|o| member.assigned.includes(o))
+    let missed_a_response = || {
+        received == member.previous_epoch
+            && request
+                .owned
+                .as_ref()
+                .is_some_and(|owned| member.assigned.includes(owned))
     };
     if received == JOINING || received == member.epoch {
         return Ok(());
@@ -400,7 +414,7 @@ fn check_epoch(member: &Member, request: &ConsumerHeartbeat) -> Result<(), Group
     } else {
         "smaller"
     };
-    if received < member.epoch && missed_an_answer() {
+    if received < member.epoch && missed_a_response() {
         return Ok(());
     }
     Err(GroupError::FencedMemberEpoch(format!(
@@ -409,7 +423,7 @@ fn check_epoch(member: &Member, request: &ConsumerHeartbeat) -> Result<(), Group
     )))
 }
 
-/// A member's metadata with what a heartbeat changes of it.
+/// Applies the fields of a heartbeat to a member's metadata.
 fn updated(known: &MemberValue, request: &ConsumerHeartbeat) -> MemberValue {
     let topics = request.subscribed_topics.as_ref().map(|topics| {
         let mut topics = topics.clone();
@@ -439,15 +453,16 @@ fn updated(known: &MemberValue, request: &ConsumerHeartbeat) -> MemberValue {
     }
 }
 
-/// Whether a heartbeat says all there is to say, as after an answer that was lost: it is told all, too.
+/// Whether this is a full heartbeat, as sent after a lost response. Its response includes the
+/// assignment.
 fn is_full(request: &ConsumerHeartbeat) -> bool {
     request.rebalance_timeout_ms.is_some()
         && (request.subscribed_topics.is_some() || request.subscribed_regex.is_some())
         && request.owned.is_some()
 }
 
-/// Whether a heartbeat of this member would change nothing and has nothing to be told, so that it can
-/// be answered at once.
+/// Whether the heartbeat changes nothing and needs no assignment, so that it can take the fast
+/// path.
 pub(super) fn is_without_change(
     member: &Member,
     request: &ConsumerHeartbeat,
@@ -473,7 +488,7 @@ pub(super) fn is_without_change(
         && expression.is_none_or(|e| value.subscribed_regex.as_ref() == Some(e))
 }
 
-/// The answer to a heartbeat.
+/// Builds the heartbeat response.
 pub(super) fn answer(outcome: &Outcome, heartbeat_interval_ms: i32) -> ConsumerHeartbeatReply {
     ConsumerHeartbeatReply {
         member_id: Arc::clone(&outcome.id),

@@ -1,7 +1,7 @@
-//! The topics a group is concerned with, as the cluster has them now.
+//! A per-group cache of topic metadata.
 //!
-//! A cache in front of [`Topics`]: emptied when the metadata's version changes, so that a thousand
-//! heartbeats of one rebalance do not ask for the same facts a thousand times.
+//! It is cleared when the version of [`Topics`] changes. It saves the many heartbeats of one
+//! rebalance from repeating the same lookups.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use std::sync::Arc;
 use crate::topics::{TopicFacts, Topics};
 use milena_wire::model::TopicId;
 
-/// What a group needs of a topic.
+/// The cached metadata of a topic.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct KnownTopic {
     pub(super) id: TopicId,
     pub(super) name: Arc<str>,
     pub(super) partitions: i32,
-    /// Of its id, name, partitions and their racks.
+    /// A hash of the id, name, partition count and racks.
     hash: u64,
 }
 
-/// The cache.
+/// Caches lookups by name and by id, including misses.
 #[derive(Debug, Default)]
 pub(super) struct KnownTopics {
     version: Option<i64>,
@@ -28,7 +28,7 @@ pub(super) struct KnownTopics {
 }
 
 impl KnownTopics {
-    /// Forgets what may be outdated.
+    /// Clears the cache if the metadata has changed.
     pub(super) fn refresh(&mut self, topics: &dyn Topics) {
         let version = Some(topics.version());
         if self.version != version {
@@ -61,8 +61,8 @@ impl KnownTopics {
         known
     }
 
-    /// A hash of all these topics that exist; 0 when none does. It is compared with the one that was
-    /// recorded, so it must stay the same from version to version of Milena.
+    /// Hashes the named topics that exist; 0 if none does. The hash is persisted, so it must be
+    /// stable across Milena versions.
     pub(super) fn hash<'a>(
         &mut self,
         topics: &dyn Topics,
@@ -108,7 +108,7 @@ fn hash_of(facts: &TopicFacts) -> u64 {
     hash.0
 }
 
-/// FNV-1a with 64 bits: short, and fixed for all time.
+/// 64-bit FNV-1a, chosen because it is short and its output never changes.
 struct Fnv(u64);
 
 impl Fnv {

@@ -1,9 +1,11 @@
-//! A group of the consumer protocol (KIP-848): the broker assigns, members follow.
+//! The consumer rebalance protocol (KIP-848), in which the coordinator computes the assignment.
 //!
-//! [`ConsumerGroup`] is called by [`super::Group`]. A heartbeat changes a member's metadata, which may
-//! raise the group epoch; when the epoch is ahead of the target assignment that is computed anew; and
-//! each member is brought towards its target at its own heartbeats. Invariant: the hard state
-//! ([`state`]) changes in [`ConsumerGroup::replay`] alone, and a partition is with one member at most.
+//! [`super::Group`] owns a [`ConsumerGroup`]. A heartbeat updates a member's metadata, which may
+//! bump the group epoch. When the group epoch is ahead of the target assignment, a new target is
+//! computed. Each member is then reconciled with its target during its own heartbeats.
+//!
+//! Invariants: the hard state ([`state`]) changes only in [`ConsumerGroup::replay`], and a
+//! partition has at most one owner.
 
 mod classic_members;
 mod describe;
@@ -46,7 +48,7 @@ use super::decisions::Decision;
 use milena_wire::model::Moment;
 use milena_wire::protocol::consumer_offsets::{MemberState, Record};
 
-/// The machine of a consumer group.
+/// The state machine of one consumer group.
 #[derive(Debug)]
 pub struct ConsumerGroup {
     id: Arc<str>,
@@ -54,23 +56,23 @@ pub struct ConsumerGroup {
     sessions: Sessions,
     known: KnownTopics,
     permissions: Permissions,
-    /// Whether the subscribed topics may have changed since their hash was recorded.
+    /// Whether the subscribed topics may have changed since their hash was stored.
     metadata_is_stale: bool,
-    /// What follows when the records that are under way turn the group classic.
+    /// Set if the last step planned a downgrade to the classic protocol.
     downgrade: Option<Downgrade>,
-    /// What nobody has taken to remember.
+    /// Decisions not yet moved into the group's history.
     decided: Vec<Decision>,
 }
 
-/// How many members are put out in one step at most, so that its records fit in a batch.
+/// The maximum number of members fenced in one step, so that its records fit in a batch.
 const FENCED_MAX: usize = 1_000;
-/// What a member's tombstone takes beside the names of group and member, at most.
+/// An upper bound on the size of a member tombstone, excluding the group and member ids.
 const TOMBSTONE_BYTES: usize = 48;
-/// How long expressions are left alone whose resolution could not be stored.
+/// The backoff for regex resolution after a failed append.
 const RESOLUTION_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 impl ConsumerGroup {
-    /// A group nothing is known of.
+    /// Creates a group without any state.
     pub fn new(id: Arc<str>) -> ConsumerGroup {
         ConsumerGroup {
             id,
@@ -84,18 +86,18 @@ impl ConsumerGroup {
         }
     }
 
-    /// Takes a record in: the only way the hard state changes.
+    /// Applies a record. This is the only way the hard state changes.
     pub fn replay(&mut self, record: &Record) {
         self.state.replay(record);
     }
 
-    /// The hard state, to be compared.
+    /// Returns a snapshot of the hard state for comparison.
     #[cfg(test)]
     pub(super) fn hard_state(&self) -> impl PartialEq + std::fmt::Debug + use<> {
         self.state.clone()
     }
 
-    /// ConsumerGroupHeartbeat.
+    /// Handles ConsumerGroupHeartbeat.
     pub fn handle_heartbeat(
         &mut self,
         now: Now,
@@ -124,7 +126,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The heartbeat of a member that has all it is to have and wants nothing else: most of them.
+    /// The fast path for the common case: a reconciled member whose heartbeat changes nothing.
     fn heartbeat_without_change(
         &mut self,
         now: Now,
@@ -166,7 +168,8 @@ impl ConsumerGroup {
         let is_stale = self.metadata_is_stale;
         let mut plan = self.plan(now, config, topics);
         let outcome = plan.heartbeat(request, is_stale)?;
-        let (records, replaced) = (std::mem::take(&mut plan.records), plan.replaced.take());
+        let records = std::mem::take(&mut plan.records);
+        let replaced = plan.replaced.take();
         let expressions = plan.expressions_deadline(&outcome);
         let decided = std::mem::take(&mut plan.decided);
         self.decided.extend(decided);
@@ -182,7 +185,7 @@ impl ConsumerGroup {
         Ok((records, heartbeat::answer(&outcome, interval_ms(config))))
     }
 
-    /// Starts or stops what is waited for after a member's step.
+    /// Updates a member's timers after its heartbeat or join.
     fn time_member(&mut self, now: Now, config: &GroupConfig, outcome: &Outcome) {
         if !outcome.member.is_classic() {
             // It may have been a classic member until now.
@@ -199,7 +202,7 @@ impl ConsumerGroup {
 
     fn time_revocation(&mut self, now: Now, id: &Arc<str>, member: &Member) {
         let deadline = Deadline::Revocation(Arc::clone(id));
-        // Members of the classic protocol are waited for in joins and syncs instead.
+        // Classic members have join and sync deadlines instead.
         if member.state == MemberState::UnrevokedPartitions && !member.is_classic() {
             let at = now.moment + milliseconds(member.value.rebalance_timeout_ms);
             self.sessions.set(deadline, at);
@@ -238,11 +241,11 @@ impl ConsumerGroup {
         Ok((records, reply))
     }
 
-    /// What is due: silent members go, expressions are resolved anew.
+    /// Handles expired deadlines: fences members that timed out, or refreshes regex subscriptions.
     pub fn handle_timeout(&mut self, now: Now, config: &GroupConfig, topics: &dyn Topics) -> Step {
         let mut fenced = BTreeSet::new();
         let mut resolve = false;
-        // Half a batch of tombstones: the rest is for what else the step says.
+        // Tombstones get half a batch; the rest is reserved for the step's other records.
         let mut bytes_left = config.batch_bytes_max / 2;
         while fenced.len() < FENCED_MAX
             && bytes_left > 0
@@ -264,18 +267,18 @@ impl ConsumerGroup {
         }
         if !fenced.is_empty() {
             if resolve {
-                // Both would raise the epoch; one after the other.
+                // Both may bump the group epoch, so resolve in the next step.
                 self.sessions.set(Deadline::Expressions, now.moment);
             }
             return self.fence(now, config, &fenced, topics);
         }
         if resolve {
-            return self.follow_topics(now, config, topics);
+            return self.refresh_topic_metadata(now, config, topics);
         }
         Step::none()
     }
 
-    /// Puts members out.
+    /// Removes members and their timers.
     fn fence(
         &mut self,
         now: Now,
@@ -295,12 +298,12 @@ impl ConsumerGroup {
         step
     }
 
-    /// What follows if the last step turns the group classic.
+    /// Returns the downgrade that the last step planned, if any.
     pub fn take_downgrade(&mut self) -> Option<Downgrade> {
         self.downgrade.take()
     }
 
-    /// Topics were created, grown or deleted: a new epoch if the group is concerned.
+    /// Bumps the group epoch if a subscribed topic was created, expanded or deleted.
     pub fn handle_topics_changed(
         &mut self,
         now: Now,
@@ -311,16 +314,22 @@ impl ConsumerGroup {
             self.metadata_is_stale = true;
             return Step::none();
         }
-        self.follow_topics(now, config, topics)
+        self.refresh_topic_metadata(now, config, topics)
     }
 
-    /// Resolves the expressions anew if they may be, and compares the topics with what was recorded.
-    fn follow_topics(&mut self, now: Now, config: &GroupConfig, topics: &dyn Topics) -> Step {
+    /// Resolves the regexes if that is allowed yet, and compares the subscribed topics with the
+    /// stored hash.
+    fn refresh_topic_metadata(
+        &mut self,
+        now: Now,
+        config: &GroupConfig,
+        topics: &dyn Topics,
+    ) -> Step {
         let mut plan = self.plan(now, config, topics);
         let members = &plan.context.state.expression_members;
         let next_resolution = plan.next_resolution();
         let wait = if next_resolution > now.wall {
-            // Not yet: what changed is looked at then.
+            // Too early to resolve; check again when it is allowed.
             until(now, next_resolution.0)
         } else {
             config.consumer_regex_refresh_interval
@@ -344,8 +353,8 @@ impl ConsumerGroup {
         step
     }
 
-    /// The group has been loaded: sessions start now, so that nobody is given up for what happened
-    /// while nobody listened.
+    /// Starts all sessions after loading, so that the time without a coordinator does not count
+    /// against the members.
     pub fn handle_loaded(&mut self, now: Now, config: &GroupConfig) -> Step {
         self.sessions.clear();
         self.permissions = Permissions::default();
@@ -368,18 +377,18 @@ impl ConsumerGroup {
         Step::none()
     }
 
-    /// The records of the last step were refused: what was begun for them is begun anew.
+    /// Rebuilds the soft state from the hard state after a failed append.
     pub fn handle_append_failed(&mut self, now: Now, config: &GroupConfig) -> Step {
         let step = self.handle_loaded(now, config);
         if !self.state.expression_members.is_empty() {
-            // A log that refuses what was resolved would refuse it again, and at once for ever.
+            // Back off, or a log that keeps rejecting the resolution would cause a busy loop.
             let at = now.moment + RESOLUTION_RETRY_AFTER;
             self.sessions.set(Deadline::Expressions, at);
         }
         step
     }
 
-    /// When [`ConsumerGroup::handle_timeout`] is to be called; it may turn out to be too early.
+    /// Returns when to call [`ConsumerGroup::handle_timeout`]. Nothing may turn out to be due then.
     pub fn next_timeout(&self) -> Option<Moment> {
         self.sessions.next()
     }
@@ -420,7 +429,7 @@ fn interval_ms(config: &GroupConfig) -> i32 {
     i32::try_from(config.consumer_heartbeat_interval.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// How long it is until a time on the wall.
+/// Returns the time remaining until a wall-clock timestamp.
 fn until(now: Now, wall_ms: i64) -> Duration {
     let wait = wall_ms.saturating_sub(now.wall.0);
     Duration::from_millis(u64::try_from(wait).unwrap_or(0))

@@ -1,6 +1,6 @@
-//! The partitions a member answers for, each with the epoch at which it got it (KIP-1251).
+//! The partitions that a member owns, each with the epoch at which it was assigned (KIP-1251).
 //!
-//! Part of [`super::state`]; what is written of it is
+//! Part of [`super::state`], and persisted in
 //! [`milena_wire::protocol::consumer_offsets::CurrentMemberValue`].
 
 use std::collections::BTreeMap;
@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use milena_wire::model::TopicId;
 use milena_wire::protocol::consumer_offsets::Assignment;
 
-/// Partitions by topic, with the epoch of each.
+/// Assignment epochs by topic and partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct OwnedPartitions(BTreeMap<TopicId, BTreeMap<i32, i32>>);
 
 impl OwnedPartitions {
-    /// Reads what was recorded. Where epochs are missing (written before Kafka 4.3) the member's
-    /// counts, though never a negative one, which only says that a static member is away.
+    /// Builds the set from record fields. Records written before Kafka 4.3 have no assignment
+    /// epochs, so the member epoch is used, or 0 if that is negative (a static member that left
+    /// temporarily).
     pub(super) fn read(partitions: &Assignment, epochs: &Assignment, member_epoch: i32) -> Self {
         let default = member_epoch.max(0);
         let topics = partitions.iter().map(|(id, partitions)| {
@@ -28,23 +29,23 @@ impl OwnedPartitions {
         OwnedPartitions(topics.collect())
     }
 
-    /// All partitions of an assignment, got at one epoch.
+    /// Builds a set in which all partitions have the same assignment epoch.
     pub(super) fn at_epoch(partitions: &Assignment, epoch: i32) -> Self {
         OwnedPartitions::read(partitions, &Assignment::new(), epoch)
     }
 
-    /// The partitions alone.
+    /// Returns the partitions without their epochs.
     pub(super) fn partitions(&self) -> Assignment {
-        let topics = self.0.iter();
-        topics
+        self.0
+            .iter()
             .map(|(id, owned)| (*id, owned.keys().copied().collect()))
             .collect()
     }
 
-    /// The epochs alone, in the order of [`OwnedPartitions::partitions`].
+    /// Returns the epochs, in the order of [`OwnedPartitions::partitions`].
     pub(super) fn epochs(&self) -> Assignment {
-        let topics = self.0.iter();
-        topics
+        self.0
+            .iter()
             .map(|(id, owned)| (*id, owned.values().copied().collect()))
             .collect()
     }
@@ -53,7 +54,7 @@ impl OwnedPartitions {
         self.0.is_empty()
     }
 
-    /// The epoch at which a partition was got.
+    /// Returns the epoch at which a partition was assigned.
     pub(super) fn epoch_of(&self, topic: &TopicId, partition: i32) -> Option<i32> {
         self.0.get(topic)?.get(&partition).copied()
     }
@@ -62,12 +63,12 @@ impl OwnedPartitions {
         self.epoch_of(topic, partition).is_some()
     }
 
-    /// Whether any of these partitions is among `assignment`.
+    /// Whether any of these partitions is in `assignment`.
     pub(super) fn intersects(&self, assignment: &Assignment) -> bool {
         self.contains_where(assignment, |found| found)
     }
 
-    /// Whether all of `assignment` is among these partitions.
+    /// Whether `assignment` is a subset of these partitions.
     pub(super) fn includes(&self, assignment: &Assignment) -> bool {
         !self.contains_where(assignment, |found| !found)
     }
@@ -97,19 +98,20 @@ impl OwnedPartitions {
         self.0.entry(topic).or_default().insert(partition, epoch);
     }
 
-    /// Adds what another has.
+    /// Adds all partitions of `other`.
     pub(super) fn add(&mut self, other: &OwnedPartitions) {
         for (topic, partition, epoch) in other.iter() {
             self.insert(topic, partition, epoch);
         }
     }
 
-    /// Parts these into those that stay and those that go.
+    /// Splits the set into the partitions that satisfy `stays` and the rest.
     pub(super) fn split(
         &self,
         mut stays: impl FnMut(&TopicId, i32) -> bool,
     ) -> (OwnedPartitions, OwnedPartitions) {
-        let (mut kept, mut gone) = (OwnedPartitions::default(), OwnedPartitions::default());
+        let mut kept = OwnedPartitions::default();
+        let mut gone = OwnedPartitions::default();
         for (topic, partition, epoch) in self.iter() {
             let side = if stays(&topic, partition) {
                 &mut kept
@@ -121,7 +123,8 @@ impl OwnedPartitions {
         (kept, gone)
     }
 
-    /// Sets all epochs to zero, so that whoever takes over a static member may commit for them.
+    /// Resets all epochs to zero, so that a static member's replacement may commit offsets for
+    /// them.
     pub(super) fn with_epochs_zero(&self) -> OwnedPartitions {
         OwnedPartitions::at_epoch(&self.partitions(), 0)
     }

@@ -1,4 +1,4 @@
-//! The topics that match a member's expression but that the member may not describe.
+//! Tracks the topics that match a member's regex but that the member may not describe.
 //!
 //! Such hidden topics are left out of the member's subscription, so their partitions go to members that may
 //! describe them. A heartbeat that finds a change raises the group epoch. This is soft state: a new coordinator
@@ -18,7 +18,7 @@ use milena_wire::protocol::consumer_offsets::MemberValue;
 /// Sorted topic names.
 pub(super) type Hidden = Arc<[Arc<str>]>;
 
-/// The permissions of the members that subscribe by an expression.
+/// The permissions of the members that subscribe by regex.
 #[derive(Debug, Default)]
 pub(super) struct Permissions {
     members: BTreeMap<Arc<str>, Checked>,
@@ -88,8 +88,9 @@ impl Permissions {
         let access = &checked.or_else(|| self.members.values().next())?.access;
         // Read first, so that a change during the check is noticed by the next one.
         let inputs = Inputs::of(access, expression, resolved);
-        let matched = resolved.get(expression).into_iter();
-        let hidden: Hidden = matched
+        let hidden: Hidden = resolved
+            .get(expression)
+            .into_iter()
             .flat_map(|resolution| &resolution.topics)
             .filter(|topic| !access.0.may_describe(topic))
             .cloned()
@@ -111,7 +112,6 @@ impl Permissions {
         hidden
     }
 
-    /// Forgets a member.
     pub(super) fn forget(&mut self, id: &str) {
         self.members.remove(id);
     }

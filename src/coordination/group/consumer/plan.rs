@@ -1,7 +1,7 @@
-//! One step being planned: the records so far, and what the group will be once they are replayed.
+//! A step under construction: its records so far, and the state they will produce.
 //!
-//! Made by [`super::ConsumerGroup`] for one input and thrown away after it. Invariant: a plan only
-//! reads the hard state; what it decides lies beside it until the records come back.
+//! [`super::ConsumerGroup`] creates a [`Plan`] for one input and drops it afterwards. Invariant: a
+//! plan only reads the hard state, and keeps its own changes separately.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use milena_wire::protocol::consumer_offsets::{
     ConsumerGroupValue, MemberValue, Record, RegularExpressionValue,
 };
 
-/// What a step sees.
+/// The inputs of a step.
 pub(super) struct Context<'a> {
     pub(super) group: &'a Arc<str>,
     pub(super) config: &'a GroupConfig,
@@ -33,21 +33,21 @@ pub(super) struct Context<'a> {
     pub(super) topics: &'a dyn Topics,
 }
 
-/// See the module.
+/// The records and pending changes of one step.
 pub(super) struct Plan<'a> {
     pub(super) context: Context<'a>,
     pub(super) records: Vec<Record>,
-    /// The group epoch to be.
+    /// The group epoch after this step.
     pub(super) epoch: i32,
-    /// The expressions to be, where they differ from the state's.
+    /// The resolved regexes after this step, if it changes them.
     pub(super) expressions: Option<Expressions>,
-    /// Whether that is because they were resolved just now.
+    /// Whether this step resolved the regexes.
     is_resolved: bool,
-    /// The static member that is replaced.
+    /// The previous id of a static member that this step replaces.
     pub(super) replaced: Option<Arc<str>>,
-    /// What follows when the group turns classic.
+    /// Set if this step downgrades the group.
     pub(super) downgrade: Option<Downgrade>,
-    /// To be remembered.
+    /// Entries for the group's history.
     pub(super) decided: Vec<Decision>,
 }
 
@@ -70,14 +70,14 @@ impl<'a> Plan<'a> {
         Arc::clone(self.context.group)
     }
 
-    /// The expressions to be.
+    /// Returns the resolved regexes after this step.
     pub(super) fn expressions(&self) -> &Expressions {
         self.expressions
             .as_ref()
             .unwrap_or(&self.context.state.expressions)
     }
 
-    /// Takes an expression away that nobody subscribes by any more.
+    /// Removes a regex that no member subscribes to any more.
     pub(super) fn drop_expression(&mut self, expression: &Arc<str>) {
         let mut expressions = self.expressions().clone();
         expressions.remove(expression);
@@ -89,15 +89,16 @@ impl<'a> Plan<'a> {
         });
     }
 
-    /// Follows a member's change of expression. Gives whether what the member is subscribed to
-    /// changes now, so that the group epoch is to be bumped; a new expression that cannot be
-    /// resolved yet does that later, in [`Plan::resolve_expressions`] of the timer.
+    /// Applies a change of a member's regex. Returns whether its subscribed topics change now,
+    /// which requires a group epoch bump. If a new regex cannot be resolved yet, the timer does
+    /// that later through [`Plan::resolve_expressions`].
     pub(super) fn change_expression(
         &mut self,
         old: Option<&MemberValue>,
         new: &MemberValue,
     ) -> Result<bool, GroupError> {
-        let (old, new) = (old.and_then(expression_of), expression_of(new));
+        let old = old.and_then(expression_of);
+        let new = expression_of(new);
         if old == new {
             return Ok(false);
         }
@@ -115,7 +116,7 @@ impl<'a> Plan<'a> {
                 expressions::validate(new)?;
                 if members.len() >= EXPRESSIONS_MAX {
                     return Err(GroupError::InvalidRegularExpression(format!(
-                        "The group subscribes by {EXPRESSIONS_MAX} regular expressions already."
+                        "The group already has the maximum of {EXPRESSIONS_MAX} regular expressions."
                     )));
                 }
             }
@@ -125,8 +126,8 @@ impl<'a> Plan<'a> {
         Ok(changed)
     }
 
-    /// Resolves all expressions anew, unless that was done just now. Gives whether a topic came
-    /// or went.
+    /// Resolves all regexes, unless the last resolution is too recent. Returns whether the matching
+    /// topics changed.
     pub(super) fn resolve_expressions(&mut self, members: &Counts) -> bool {
         if members.is_empty() || self.context.now.wall < self.next_resolution() {
             return false;
@@ -149,8 +150,8 @@ impl<'a> Plan<'a> {
         changed
     }
 
-    /// From when on the expressions may be resolved again. What was resolved in the future was
-    /// resolved by a clock that has been set back.
+    /// Returns the earliest time for the next resolution. A resolution in the future means that the
+    /// clock was set back, and is ignored.
     pub(super) fn next_resolution(&self) -> Timestamp {
         match expressions::last_resolved(&self.context.state.expressions) {
             Some(last) if last <= self.context.now.wall => {
@@ -160,7 +161,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The topics the group is subscribed to once a member's metadata went from `old` to `new`.
+    /// Returns the group's subscribed topics after a member's metadata changes from `old` to `new`.
     fn subscribed_topics(&self, old: Option<&MemberValue>, new: Option<&MemberValue>) -> Counts {
         let mut topics = self.context.state.topics.clone();
         self.move_expressions(&mut topics);
@@ -187,8 +188,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The hash of the topics the group is subscribed to once a member's metadata went from `old`
-    /// to `new`.
+    /// Returns the hash of the subscribed topics after a member's metadata changes from `old` to
+    /// `new`.
     pub(super) fn metadata_hash(
         &mut self,
         old: Option<&MemberValue>,
@@ -199,7 +200,7 @@ impl<'a> Plan<'a> {
         context.known.hash(context.topics, topics.keys())
     }
 
-    /// The hash once all these members are gone.
+    /// Returns the hash of the subscribed topics after the members in `gone` are removed.
     pub(super) fn metadata_hash_without(&mut self, gone: &[&Member]) -> i64 {
         let mut topics = self.context.state.topics.clone();
         self.move_expressions(&mut topics);
@@ -213,7 +214,7 @@ impl<'a> Plan<'a> {
         context.known.hash(context.topics, topics.keys())
     }
 
-    /// Raises the group epoch.
+    /// Increments the group epoch.
     pub(super) fn bump_epoch(&mut self, metadata_hash: i64) {
         self.epoch = self.context.state.epoch.saturating_add(1);
         self.records.push(Record::ConsumerGroup {
@@ -225,7 +226,7 @@ impl<'a> Plan<'a> {
         });
     }
 
-    /// Whether a member with this metadata is subscribed to each of the topics, by id.
+    /// Returns, for each topic id, whether the member subscribes to it.
     pub(super) fn subscription_of(
         &mut self,
         member: &str,
@@ -251,13 +252,15 @@ impl<'a> Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// When the timer of the expressions is to fire after a member's step; `None` to leave it.
+    /// Returns the regex timer's new deadline after a member's step, or `None` to leave it
+    /// unchanged.
     pub(super) fn expressions_deadline(
         &self,
         outcome: &super::heartbeat::Outcome,
     ) -> Option<Moment> {
         let expression = expression_of(&outcome.member.value)?;
-        let (now, config) = (self.context.now, self.context.config);
+        let now = self.context.now;
+        let config = self.context.config;
         if self.is_resolved {
             return Some(now.moment + config.consumer_regex_refresh_interval);
         }

@@ -1,8 +1,10 @@
-//! How a member gets from what it has to what it is to have (Kafka's `CurrentAssignmentBuilder`).
+//! Moves a member from its current assignment to its target assignment (Kafka's
+//! `CurrentAssignmentBuilder`).
 //!
-//! A member first gives up what is not its any more and stays in its epoch until it reports that it
-//! has; only then it comes into the target's epoch and gets what is free. Invariant: a partition is
-//! handed out only when nobody has it nor must still give it up, so it never has two owners.
+//! A member first revokes the partitions that are not in its target, and keeps its epoch until it
+//! reports that it has. It then moves to the target epoch and receives the partitions that are
+//! free. Invariant: a partition is assigned only when no member owns it or is still revoking it, so
+//! it never has two owners.
 
 use super::owned::OwnedPartitions;
 use super::state::Member;
@@ -10,24 +12,24 @@ use crate::messages::GroupError;
 use milena_wire::model::TopicId;
 use milena_wire::protocol::consumer_offsets::{Assignment, MemberState};
 
-/// One look at a member.
+/// The inputs for one reconciliation step of a member.
 pub(super) struct Reconciliation<'a> {
-    /// The member as it is.
+    /// The member's current state.
     pub(super) member: &'a Member,
     /// The epoch of the target assignment.
     pub(super) target_epoch: i32,
-    /// What the member is to have.
+    /// The member's target assignment.
     pub(super) target: &'a Assignment,
-    /// Whether it changed its subscription just now: what it no longer subscribes to is taken
-    /// from it even if the target still has it.
+    /// Whether the subscription has just changed. Unsubscribed topics are then revoked even if the
+    /// target still contains them.
     pub(super) subscription_changed: bool,
-    /// What the member reports to have; `None` if it said nothing.
+    /// The partitions that the member reports as owned, if the request includes them.
     pub(super) owned: Option<&'a Assignment>,
 }
 
 impl Reconciliation<'_> {
-    /// The member's next state; `None` if nothing changes. `is_taken` tells whether another member
-    /// has a partition or must still give it up.
+    /// Returns the member's next state, or `None` if it is unchanged. `is_taken` returns whether
+    /// another member owns a partition or is still revoking it.
     pub(super) fn next(
         &self,
         is_subscribed: &mut dyn FnMut(&TopicId) -> bool,
@@ -41,7 +43,7 @@ impl Reconciliation<'_> {
             MemberState::Stable if member.epoch == self.target_epoch => {
                 self.drop_unsubscribed(is_subscribed)
             }
-            MemberState::UnrevokedPartitions if self.still_has(&member.pending_revocation) => {
+            MemberState::UnrevokedPartitions if self.may_still_own(&member.pending_revocation) => {
                 if self.subscription_changed {
                     self.drop_unsubscribed(is_subscribed)
                 } else {
@@ -71,12 +73,12 @@ impl Reconciliation<'_> {
         Ok(next.filter(|next| next != member))
     }
 
-    /// Whether the member may still work on some of these: it says so, or says nothing.
-    fn still_has(&self, partitions: &OwnedPartitions) -> bool {
+    /// Whether the member may still own any of `partitions`. It may if it reported nothing.
+    fn may_still_own(&self, partitions: &OwnedPartitions) -> bool {
         self.owned.is_none_or(|owned| partitions.intersects(owned))
     }
 
-    /// Takes away what is no longer subscribed to, and does nothing else.
+    /// Revokes the partitions of unsubscribed topics, without moving towards the target.
     fn drop_unsubscribed(&self, is_subscribed: &mut dyn FnMut(&TopicId) -> bool) -> Option<Member> {
         let member = self.member;
         let (kept, gone) = member.assigned.split(|topic, _| is_subscribed(topic));
@@ -85,7 +87,7 @@ impl Reconciliation<'_> {
         }
         let mut pending = member.pending_revocation.clone();
         pending.add(&gone);
-        let must_revoke = self.still_has(&pending);
+        let must_revoke = self.may_still_own(&pending);
         Some(Member {
             state: if must_revoke {
                 MemberState::UnrevokedPartitions
@@ -103,7 +105,7 @@ impl Reconciliation<'_> {
         })
     }
 
-    /// Goes as far towards the target as possible.
+    /// Moves the member as far towards its target as is currently possible.
     fn advance(
         &self,
         epoch: i32,
@@ -121,7 +123,7 @@ impl Reconciliation<'_> {
                 .binary_search_by(|(id, _)| (*id).cmp(topic))
                 .is_ok_and(|place| subscribed[place].1.binary_search(&partition).is_ok())
         });
-        if !gone.is_empty() && self.still_has(&gone) {
+        if !gone.is_empty() && self.may_still_own(&gone) {
             return Member {
                 epoch,
                 previous_epoch: member.epoch,
@@ -131,14 +133,14 @@ impl Reconciliation<'_> {
                 ..member.clone()
             };
         }
-        let mut waits = false;
+        let mut has_unreleased = false;
         for (topic, partitions) in subscribed {
             for partition in partitions {
                 if assigned.contains(topic, *partition) {
                     continue;
                 }
                 if is_taken(topic, *partition) {
-                    waits = true;
+                    has_unreleased = true;
                 } else {
                     assigned.insert(*topic, *partition, self.target_epoch);
                 }
@@ -147,7 +149,7 @@ impl Reconciliation<'_> {
         Member {
             epoch: self.target_epoch,
             previous_epoch: member.epoch,
-            state: if waits {
+            state: if has_unreleased {
                 MemberState::UnreleasedPartitions
             } else {
                 MemberState::Stable

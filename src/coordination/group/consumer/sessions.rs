@@ -1,7 +1,7 @@
-//! When members of a consumer group are given up: soft state, gone with the leader.
+//! The session and rebalance deadlines of a consumer group. All of this is soft state.
 //!
-//! A heartbeat only moves a number; the timer behind it is looked at when it fires and set anew if
-//! the member has shown itself since. So a heartbeat costs no sorted insertion.
+//! A heartbeat only updates the session's end time. The timer is checked against that time when it
+//! fires, and rescheduled if necessary, so a heartbeat needs no sorted insertion.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,18 +10,18 @@ use std::time::Duration;
 use crate::timers::Timers;
 use milena_wire::model::Moment;
 
-/// What is waited for.
+/// The timers of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Deadline {
-    /// A member's next heartbeat.
+    /// The member must send a heartbeat.
     Session(Arc<str>),
-    /// A member to give partitions up.
+    /// The member must revoke its partitions.
     Revocation(Arc<str>),
-    /// A member of the classic protocol to join again.
+    /// A classic member must rejoin.
     Join(Arc<str>),
-    /// A member of the classic protocol to fetch its assignment.
+    /// A classic member must send SyncGroup.
     Sync(Arc<str>),
-    /// The expressions to be resolved anew.
+    /// The regex subscriptions must be resolved again.
     Expressions,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// Prolongs a session, or starts it.
+    /// Starts or extends a session.
     pub(super) fn prolong(&mut self, member: &Arc<str>, end: Moment) {
         match self.ends.get_mut(member) {
             Some(known) if *known <= end => *known = end,
@@ -45,24 +45,22 @@ impl Sessions {
         }
     }
 
-    /// Sets a deadline that is not a session's.
+    /// Sets a deadline other than a session deadline.
     pub(super) fn set(&mut self, deadline: Deadline, at: Moment) {
         self.timers.set(deadline, at);
     }
 
-    /// Sets a deadline unless it is set.
     pub(super) fn set_if_absent(&mut self, deadline: Deadline, at: Moment) {
         if self.timers.get(&deadline).is_none() {
             self.timers.set(deadline, at);
         }
     }
 
-    /// Takes a deadline away.
     pub(super) fn stop(&mut self, deadline: &Deadline) {
         self.timers.stop(deadline);
     }
 
-    /// Takes all deadlines of a member away.
+    /// Cancels all deadlines of a member.
     pub(super) fn forget(&mut self, member: &Arc<str>) {
         self.ends.remove(member);
         self.timers.stop(&Deadline::Session(Arc::clone(member)));
@@ -71,7 +69,7 @@ impl Sessions {
         self.timers.stop(&Deadline::Sync(Arc::clone(member)));
     }
 
-    /// The next deadline that is really due.
+    /// Returns the next expired deadline, rescheduling the timers of extended sessions.
     pub(super) fn expire(&mut self, now: Moment) -> Option<Deadline> {
         while let Some(deadline) = self.timers.expire(now) {
             let Deadline::Session(member) = &deadline else {
@@ -86,19 +84,18 @@ impl Sessions {
         None
     }
 
-    /// When to look again.
+    /// Returns when the earliest timer fires.
     pub(super) fn next(&self) -> Option<Moment> {
         self.timers.next()
     }
 
-    /// Takes everything away.
     pub(super) fn clear(&mut self) {
         self.timers.clear();
         self.ends.clear();
     }
 }
 
-/// A number of milliseconds from a request; negative is none.
+/// Converts a timeout from a request. Negative values become zero.
 pub(super) fn milliseconds(number: i32) -> Duration {
     Duration::from_millis(u64::try_from(number).unwrap_or(0))
 }

@@ -1,7 +1,7 @@
-//! The hard state of a consumer group: what a replay of its records makes.
+//! The hard state of a consumer group: the result of replaying its records.
 //!
-//! Owned by [`super::ConsumerGroup`]; changed by [`State::replay`] alone. Beside what the records say
-//! it keeps counts and indexes of it, so that no request has to walk over all members.
+//! Owned by [`super::ConsumerGroup`] and changed only by [`State::replay`]. It also maintains
+//! derived counts and indexes, so that no request has to scan all members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,31 +13,28 @@ use milena_wire::protocol::consumer_offsets::{
     TargetEpochValue,
 };
 
-/// How often something is counted on.
+/// Reference counts by name.
 pub(super) type Counts = BTreeMap<Arc<str>, usize>;
 
-/// The expressions of a group, with the topics they were resolved to.
+/// A group's subscription regexes, with the topics they resolved to.
 pub(super) type Expressions = BTreeMap<Arc<str>, Arc<RegularExpressionValue>>;
 
-/// A member.
+/// A member of a consumer group.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Member {
-    /// What it asked for.
+    /// The member's metadata and subscription.
     pub(super) value: Arc<MemberValue>,
-    /// Its epoch; -1 once it left, -2 while a static member is away.
+    /// The member epoch; -1 after leaving, -2 while a static member has left temporarily.
     pub(super) epoch: i32,
-    /// The epoch before.
     pub(super) previous_epoch: i32,
-    /// Where its reconciliation stands.
+    /// The reconciliation state.
     pub(super) state: MemberState,
-    /// What it has.
     pub(super) assigned: OwnedPartitions,
-    /// What it must give up.
     pub(super) pending_revocation: OwnedPartitions,
 }
 
 impl Member {
-    /// A member nothing is known of.
+    /// Creates a member with default metadata and no partitions.
     pub(super) fn new() -> Member {
         Member {
             value: Arc::new(MemberValue {
@@ -59,17 +56,17 @@ impl Member {
         }
     }
 
-    /// Whether it speaks the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub(super) fn is_classic(&self) -> bool {
         self.value.classic.is_some()
     }
 
-    /// Whether it has all of its target of that epoch.
+    /// Whether the member owns its whole target assignment for that epoch.
     pub(super) fn is_reconciled_to(&self, target_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == target_epoch
     }
 
-    /// What is recorded of where it stands.
+    /// Returns the value of the member's current-assignment record.
     pub(super) fn current(&self) -> CurrentMemberValue {
         CurrentMemberValue {
             member_epoch: self.epoch,
@@ -103,17 +100,17 @@ impl Member {
     }
 }
 
-/// The expression a member subscribed by; an empty one is none.
+/// Returns a member's subscription regex, treating an empty one as absent.
 pub(super) fn expression_of(value: &MemberValue) -> Option<&Arc<str>> {
     value.subscribed_regex.as_ref().filter(|e| !e.is_empty())
 }
 
-/// Counts one more.
+/// Increments a count.
 pub(super) fn count(counts: &mut Counts, key: &Arc<str>) {
     *counts.entry(Arc::clone(key)).or_default() += 1;
 }
 
-/// Counts one less.
+/// Decrements a count, and removes it at zero.
 pub(super) fn discount(counts: &mut Counts, key: &Arc<str>) {
     if let Some(number) = counts.get_mut(key) {
         *number = number.saturating_sub(1);
@@ -123,38 +120,36 @@ pub(super) fn discount(counts: &mut Counts, key: &Arc<str>) {
     }
 }
 
-/// See the module.
+/// The replayed state of a consumer group.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct State {
-    /// The group epoch. It starts at 1, for a member epoch of 0 means joining.
+    /// The group epoch. It starts at 1, because member epoch 0 denotes a join.
     pub(super) epoch: i32,
     /// The hash of the subscribed topics as of `epoch`.
     pub(super) metadata_hash: i64,
     /// The epoch of the target assignment; -1 for none.
     pub(super) target_epoch: i32,
-    /// When it was computed; 0 if unknown.
+    /// When the target assignment was computed; 0 if unknown.
     pub(super) target_computed: Timestamp,
-    /// Whether there is a record of the group's epoch.
+    /// Whether the log has a record of the group epoch.
     pub(super) is_recorded: bool,
-    /// By id.
     pub(super) members: BTreeMap<Arc<str>, Member>,
-    /// What each member is to have.
+    /// The target assignment of each member.
     pub(super) targets: BTreeMap<Arc<str>, Arc<Assignment>>,
-    /// What was resolved.
     pub(super) expressions: Expressions,
-    /// Counted: static members by instance id.
+    /// Derived: member ids by `group.instance.id`.
     pub(super) instances: BTreeMap<Arc<str>, Arc<str>>,
-    /// Counted: topics by the members that named them and the expressions that matched them.
+    /// Derived: for each topic, the members that list it plus the regexes that match it.
     pub(super) topics: Counts,
-    /// Counted: expressions by members.
+    /// Derived: the number of members per regex.
     pub(super) expression_members: Counts,
-    /// Counted: assignors by the members that want them.
+    /// Derived: the number of members that prefer each assignor.
     pub(super) votes: Counts,
-    /// Counted: members that speak the classic protocol.
+    /// Derived: the number of classic members.
     pub(super) classic_members: usize,
-    /// Counted: the protocols they support.
+    /// Derived: the number of classic members that support each protocol.
     pub(super) classic_protocols: Counts,
-    /// Counted: who has or must still give up a partition.
+    /// Derived: the member that owns or is still revoking each partition.
     owners: BTreeMap<(TopicId, i32), Arc<str>>,
 }
 
@@ -181,7 +176,7 @@ impl Default for State {
 }
 
 impl State {
-    /// Takes a record in. Records of other kinds are none of its business.
+    /// Applies a record. Offset and classic group records are ignored.
     pub(super) fn replay(&mut self, record: &Record) {
         match record {
             Record::ConsumerGroup { value, .. } => {
@@ -218,7 +213,7 @@ impl State {
         }
     }
 
-    /// Whether nothing is recorded of the group.
+    /// Whether the log has no records of the group.
     pub(super) fn is_gone(&self) -> bool {
         !self.is_recorded
             && self.members.is_empty()
@@ -227,7 +222,7 @@ impl State {
             && self.target_epoch == -1
     }
 
-    /// Tombstones of everything that is recorded, in the order Kafka's replay insists on.
+    /// Returns tombstones for all records, in the order that Kafka's replay requires.
     pub(super) fn tombstones(&self, group: &Arc<str>) -> Vec<Record> {
         let group = || Arc::clone(group);
         let members = || self.members.keys().cloned();
@@ -265,7 +260,7 @@ impl State {
         records
     }
 
-    /// Who has a partition, or must still give it up.
+    /// Returns the member that owns a partition or is still revoking it.
     pub(super) fn owner(&self, topic: &TopicId, partition: i32) -> Option<&Arc<str>> {
         self.owners.get(&(*topic, partition))
     }
@@ -273,7 +268,7 @@ impl State {
     fn replay_member(&mut self, id: &Arc<str>, value: Option<&MemberValue>) {
         let mut member = match self.members.remove(id) {
             Some(member) => {
-                self.forget_metadata(id, &member.value);
+                self.unindex_metadata(id, &member.value);
                 member
             }
             None if value.is_none() => return,
@@ -282,21 +277,21 @@ impl State {
         match value {
             Some(value) => {
                 member.value = Arc::new(value.clone());
-                self.note_metadata(id, value);
+                self.index_metadata(id, value);
                 self.members.insert(Arc::clone(id), member);
             }
-            None => self.forget_owned(id, &member),
+            None => self.release_partitions(id, &member),
         }
     }
 
     fn replay_current(&mut self, id: &Arc<str>, value: Option<&CurrentMemberValue>) {
         let Some((id, mut member)) = self.members.remove_entry(id).or_else(|| {
-            // The record of the metadata was written later than this one by then, and follows.
+            // After compaction, the member's metadata record may come later in the log.
             value.map(|_| (Arc::clone(id), Member::new()))
         }) else {
             return;
         };
-        self.forget_owned(&id, &member);
+        self.release_partitions(&id, &member);
         match value {
             Some(value) => member.set_current(value),
             None => member.clear_current(),
@@ -311,7 +306,7 @@ impl State {
         self.members.insert(id, member);
     }
 
-    fn forget_owned(&mut self, id: &Arc<str>, member: &Member) {
+    fn release_partitions(&mut self, id: &Arc<str>, member: &Member) {
         for (topic, partition, _) in member
             .assigned
             .iter()
@@ -324,7 +319,7 @@ impl State {
         }
     }
 
-    fn note_metadata(&mut self, id: &Arc<str>, value: &MemberValue) {
+    fn index_metadata(&mut self, id: &Arc<str>, value: &MemberValue) {
         if let Some(instance) = &value.instance_id {
             self.instances.insert(Arc::clone(instance), Arc::clone(id));
         }
@@ -345,7 +340,7 @@ impl State {
         }
     }
 
-    fn forget_metadata(&mut self, id: &Arc<str>, value: &MemberValue) {
+    fn unindex_metadata(&mut self, id: &Arc<str>, value: &MemberValue) {
         if let Some(instance) = &value.instance_id
             && self
                 .instances

@@ -1,7 +1,8 @@
-//! The target assignment: computed for the group epoch, at most once per interval (KIP-1263).
+//! Computes the target assignment for the group epoch, at most once per assignment interval
+//! (KIP-1263).
 //!
-//! As Kafka's `TargetAssignmentBuilder`: the assignor most members ask for decides, and what it
-//! changed is recorded, closed by the target's epoch.
+//! As in Kafka's `TargetAssignmentBuilder`, the assignor that most members prefer is used. The
+//! changed member targets are written first, followed by the target epoch.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -17,18 +18,19 @@ use milena_wire::assignment::{Assignor, SubscribedTopic, Subscriber, Subscriptio
 use milena_wire::model::{Timestamp, TopicId};
 use milena_wire::protocol::consumer_offsets::{Assignment, MemberValue, Record, TargetEpochValue};
 
-/// What a member is to have, and as of which epoch.
+/// A member's target assignment and its epoch.
 pub(super) struct Target {
     pub(super) epoch: i32,
     pub(super) assignment: Arc<Assignment>,
 }
 
-/// The assignor most members ask for, the first one configured if none does.
+/// Returns the assignor that most members prefer, or the first configured one if none has a
+/// preference.
 pub(super) fn preferred_assignor<'a>(
     config: &'a GroupConfig,
     votes: &super::state::Counts,
 ) -> Option<&'a Arc<str>> {
-    // Of several with as many votes the one that is configured first.
+    // Ties go to the assignor that is configured first.
     config
         .consumer_assignors
         .iter()
@@ -39,12 +41,12 @@ pub(super) fn preferred_assignor<'a>(
 fn may_compute(state: &State, config: &GroupConfig, now: Timestamp) -> bool {
     let interval = i64::try_from(config.consumer_assignment_interval.as_millis());
     let since = now.0.saturating_sub(state.target_computed.0);
-    // A negative time says that the clock was set back, which must not stop the group.
+    // A negative difference means that the clock was set back, which must not stall the group.
     state.target_computed.0 == 0 || since < 0 || since >= interval.unwrap_or(i64::MAX)
 }
 
 impl Plan<'_> {
-    /// The target of `member`, computed anew if the group epoch is ahead of it and it may be.
+    /// Returns the member's target, recomputing it if it is outdated and the interval has elapsed.
     pub(super) fn target(&mut self, id: &Arc<str>, member: &Member) -> Target {
         let state = self.context.state;
         let is_current = state.target_epoch >= self.epoch;
@@ -72,18 +74,24 @@ impl Plan<'_> {
             .and_then(|name| Assignor::by_name(name))
             .unwrap_or(Assignor::Uniform);
         let members = members_after(state, self.replaced.as_ref(), id, member);
-        let assignments = self.ask(assignor, &members);
+        let assignments = self.run_assignor(assignor, &members);
         let named = members.iter().map(|member| who(member.id, member.value));
         let decision = Decision::Epoch(self.epoch, Members::of(named));
         self.decided.push(decision);
         self.record_targets(&members, assignments, id)
     }
 
-    fn ask(&mut self, assignor: Assignor, members: &[Subscribing<'_>]) -> Vec<Assignment> {
+    fn run_assignor(
+        &mut self,
+        assignor: Assignor,
+        members: &[AssignorMember<'_>],
+    ) -> Vec<Assignment> {
         let mut resolved: HashMap<Subscription<'_>, Rc<[TopicId]>> = HashMap::new();
         let mut topics: HashMap<TopicId, i32> = HashMap::new();
-        let expressions = self.expressions.as_ref();
-        let expressions = expressions.unwrap_or(&self.context.state.expressions);
+        let expressions = self
+            .expressions
+            .as_ref()
+            .unwrap_or(&self.context.state.expressions);
         let permissions = &mut *self.context.permissions;
         let hidden: Vec<Option<Hidden>> = members
             .iter()
@@ -99,11 +107,11 @@ impl Plan<'_> {
             .map(|(id, partitions)| SubscribedTopic { id, partitions })
             .collect();
         topics.sort_unstable_by_key(|topic| topic.id);
-        let places: HashMap<Subscription<'_>, Rc<[usize]>> = resolved
+        let topic_indexes: HashMap<Subscription<'_>, Rc<[usize]>> = resolved
             .into_iter()
             .map(|(subscription, ids)| {
-                let place = |id: &TopicId| topics.binary_search_by(|topic| topic.id.cmp(id)).ok();
-                (subscription, ids.iter().filter_map(place).collect())
+                let index = |id: &TopicId| topics.binary_search_by(|topic| topic.id.cmp(id)).ok();
+                (subscription, ids.iter().filter_map(index).collect())
             })
             .collect();
         let nothing = Rc::from([]);
@@ -114,7 +122,7 @@ impl Plan<'_> {
                 member_id: member.id,
                 instance_id: member.value.instance_id.as_deref(),
                 topics: Rc::clone(
-                    places
+                    topic_indexes
                         .get(&Subscription::of(member.value, hidden.as_ref()))
                         .unwrap_or(&nothing),
                 ),
@@ -126,7 +134,7 @@ impl Plan<'_> {
         })
     }
 
-    /// The existing topics a member subscribed to, by id, ascending.
+    /// Returns the sorted ids of the existing topics that a member subscribes to.
     fn resolve(
         &mut self,
         value: &MemberValue,
@@ -153,7 +161,7 @@ impl Plan<'_> {
 
     fn record_targets(
         &mut self,
-        members: &[Subscribing<'_>],
+        members: &[AssignorMember<'_>],
         assignments: Vec<Assignment>,
         id: &Arc<str>,
     ) -> Target {
@@ -186,7 +194,7 @@ impl Plan<'_> {
     }
 }
 
-/// What a member subscribed to: members with the same one are resolved once.
+/// The key under which members with identical subscriptions are resolved only once.
 #[derive(PartialEq, Eq, Hash, Clone, Copy)]
 struct Subscription<'a> {
     names: &'a [Arc<str>],
@@ -205,40 +213,45 @@ impl<'a> Subscription<'a> {
     }
 }
 
-/// A member as the assignor is to see it.
-struct Subscribing<'a> {
+/// The assignor's input for one member.
+struct AssignorMember<'a> {
     id: &'a Arc<str>,
     value: &'a MemberValue,
     target: &'a Assignment,
 }
 
-static NOTHING: Assignment = Assignment::new();
+static EMPTY_ASSIGNMENT: Assignment = Assignment::new();
 
-/// The members once the step is done, by id: `id` has come or changed, `replaced` has gone and left
-/// it its target.
+/// Returns the members after this step, sorted by id. Member `id` is added or updated, and inherits
+/// the target of `replaced`.
 fn members_after<'a>(
     state: &'a State,
     replaced: Option<&Arc<str>>,
     id: &'a Arc<str>,
     member: &'a Member,
-) -> Vec<Subscribing<'a>> {
-    let target_of = |id: &Arc<str>| state.targets.get(id).map_or(&NOTHING, |target| &**target);
-    let mut members: Vec<Subscribing<'a>> = state
+) -> Vec<AssignorMember<'a>> {
+    let target_of = |id: &Arc<str>| {
+        state
+            .targets
+            .get(id)
+            .map_or(&EMPTY_ASSIGNMENT, |target| &**target)
+    };
+    let mut members: Vec<AssignorMember<'a>> = state
         .members
         .iter()
         .filter(|(other, _)| *other != id && Some(*other) != replaced)
-        .map(|(id, member)| Subscribing {
+        .map(|(id, member)| AssignorMember {
             id,
             value: &member.value,
             target: target_of(id),
         })
         .collect();
-    let place = members.partition_point(|other| other.id < id);
-    let own = Subscribing {
+    let index = members.partition_point(|other| other.id < id);
+    let own = AssignorMember {
         id,
         value: &member.value,
         target: target_of(replaced.unwrap_or(id)),
     };
-    members.insert(place, own);
+    members.insert(index, own);
     members
 }

@@ -1,5 +1,5 @@
-//! The machine alone, step by step. The harness plays the shell: it appends what a step plans,
-//! replays it, and checks each time that the state is what a replay of the whole log would make.
+//! The harness for the consumer group tests. It acts as the group actor: it appends and replays
+//! each step, and checks that the state equals a replay of the whole log.
 
 mod cost_tests;
 mod expressions_tests;
@@ -22,7 +22,7 @@ use milena_wire::protocol::consumer_offsets::Assignment;
 pub(super) struct Cluster {
     topics: BTreeMap<Arc<str>, TopicFacts>,
     version: i64,
-    /// How often all names were gone through.
+    /// The number of `for_each_name` calls.
     pub(super) scans: Cell<usize>,
     created: u8,
 }
@@ -41,7 +41,8 @@ impl Cluster {
         self.version += 1;
         self.created += 1;
         let mut id = [0; 16];
-        (id[0], id[15]) = (1, self.created);
+        id[0] = 1;
+        id[15] = self.created;
         let facts = self.topics.entry(Arc::from(name)).or_insert(TopicFacts {
             id: Uuid(id),
             name: Arc::from(name),
@@ -67,8 +68,7 @@ impl Topics for Cluster {
     }
 
     fn by_id(&self, id: &TopicId) -> Option<TopicFacts> {
-        let mut topics = self.topics.values();
-        topics.find(|topic| topic.id == *id).cloned()
+        self.topics.values().find(|topic| topic.id == *id).cloned()
     }
 
     fn for_each_name(&self, visit: &mut dyn FnMut(&Arc<str>)) {
@@ -81,13 +81,13 @@ impl Topics for Cluster {
     }
 }
 
-/// A group, its log, and the time.
+/// A consumer group with its log and a simulated clock.
 pub(super) struct World {
     pub(super) group: ConsumerGroup,
     pub(super) config: GroupConfig,
     pub(super) cluster: Cluster,
     pub(super) log: Vec<Record>,
-    /// What the log makes, step by step.
+    /// The state obtained by replaying the log independently.
     pub(super) replayed: State,
     pub(super) milliseconds: u64,
     /// The records of the last step.
@@ -95,7 +95,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Assigns at once, unless a test is about the interval.
+    /// Creates a group whose assignment interval is zero.
     pub(super) fn new(topics: &[(&str, i32)]) -> World {
         World {
             group: ConsumerGroup::new(Arc::from("group")),
@@ -118,7 +118,7 @@ impl World {
         }
     }
 
-    /// Does what the shell does with a step.
+    /// Appends and replays a step's records, and returns its replies.
     pub(super) fn take(&mut self, step: Step) -> Vec<(Ticket, Reply)> {
         for record in &step.records {
             self.group.replay(record);
@@ -128,7 +128,7 @@ impl World {
         self.last = step.records;
         assert_eq!(
             self.group.state, self.replayed,
-            "state is not what the log says"
+            "the state differs from a replay of the log"
         );
         step.replies
     }
@@ -143,7 +143,7 @@ impl World {
                 .handle_heartbeat(now, &self.config, request, Ticket(7), &self.cluster);
         match self.take(step).pop() {
             Some((Ticket(7), Reply::ConsumerHeartbeat(reply))) => reply,
-            other => panic!("not an answer to a heartbeat: {other:?}"),
+            other => panic!("expected a heartbeat response, got {other:?}"),
         }
     }
 
@@ -151,7 +151,7 @@ impl World {
         self.ask(&joining(member, topics)).unwrap()
     }
 
-    /// A heartbeat that says nothing but the epoch.
+    /// Sends a heartbeat with only the member epoch.
     pub(super) fn beat(
         &mut self,
         member: &str,
@@ -160,7 +160,7 @@ impl World {
         self.ask(&beating(member, epoch))
     }
 
-    /// A heartbeat that also says what the member has.
+    /// Sends a heartbeat that reports the owned partitions.
     pub(super) fn report(
         &mut self,
         member: &str,
@@ -181,7 +181,7 @@ impl World {
             .collect()
     }
 
-    /// Lets time pass and acts on what is due.
+    /// Advances the clock and handles the deadlines that expire.
     pub(super) fn pass(&mut self, milliseconds: u64) {
         let until = self.milliseconds + milliseconds;
         while let Some(next) = self.group.next_timeout().filter(|next| next.0 <= until) {
@@ -201,7 +201,7 @@ impl World {
         self.take(step);
     }
 
-    /// Another broker takes over: nothing is left but the log.
+    /// Simulates a coordinator change by rebuilding the group from its log.
     pub(super) fn reload(&mut self) {
         self.group = ConsumerGroup::new(Arc::from("group"));
         self.log.iter().for_each(|record| self.group.replay(record));
@@ -213,7 +213,7 @@ impl World {
         self.group.state.epoch
     }
 
-    /// What a member has, in short.
+    /// Formats a member's current assignment.
     pub(super) fn has(&self, member: &str) -> String {
         shown(
             &self.cluster,
@@ -226,7 +226,7 @@ impl World {
     }
 }
 
-/// An assignment as text: `foo:0,1 bar:2`.
+/// Formats an assignment as `foo:0,1 bar:2`.
 pub(super) fn shown(cluster: &Cluster, assignment: &Assignment) -> String {
     let topics: Vec<String> = assignment
         .iter()

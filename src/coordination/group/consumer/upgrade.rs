@@ -1,5 +1,5 @@
-//! From a classic group to a consumer group: a member of the consumer protocol has come, the others go
-//! on as [`super::classic_members`] (Kafka's `ConsumerGroup.fromClassicGroup`).
+//! Upgrades a classic group to a consumer group when a consumer-protocol member joins (Kafka's
+//! `ConsumerGroup.fromClassicGroup`). The existing members continue as [`super::classic_members`].
 //!
 //! Called by [`crate::group::migration`].
 
@@ -20,25 +20,25 @@ use milena_wire::protocol::consumer_offsets::{
 };
 use milena_wire::protocol::consumer_protocol::{MemberAssignment, Subscription};
 
-/// Why a classic group cannot become a consumer group.
+/// The reason why a classic group cannot be upgraded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CannotUpgrade {
-    /// What its members say is not the consumer protocol.
+    /// A member's subscription or assignment is not in the consumer protocol format.
     Malformed,
-    /// Their assignor keeps notes in the assignments, which would be lost.
+    /// The assignor stores user data in the assignments, which an upgrade would lose.
     CustomAssignor,
 }
 
-/// A member as it will be.
-struct Arriving {
+/// A classic member after conversion.
+struct ConvertedMember {
     id: Arc<str>,
     member: Member,
     target: Assignment,
 }
 
 impl ConsumerGroup {
-    /// The consumer group a classic group turns into, and the records that make it. What members
-    /// were assigned last is both what they have and what they are to have.
+    /// Converts a classic group, and returns the new group with the records that create it. Each
+    /// member's last assignment becomes both its current and its target assignment.
     pub fn from_classic(
         id: &Arc<str>,
         now: Now,
@@ -50,7 +50,7 @@ impl ConsumerGroup {
         known.refresh(topics);
         let mut members = Vec::with_capacity(classic.members().len());
         for member in classic.members() {
-            members.push(arriving(member, classic, &mut known, topics)?);
+            members.push(convert_member(member, classic, &mut known, topics)?);
         }
         let mut subscribed = Counts::new();
         for topic in members
@@ -63,14 +63,15 @@ impl ConsumerGroup {
             epoch: classic.generation(),
             metadata_hash: known.hash(topics, subscribed.keys()),
         };
-        let records = creation(id, value, &members);
+        let records = creation_records(id, value, &members);
         let mut group = ConsumerGroup::new(Arc::clone(id));
         records.iter().for_each(|record| group.replay(record));
         group.handle_loaded(now, config);
         Ok((group, records))
     }
 
-    /// The group `planned` was planned for, before its records are replayed.
+    /// Keeps the soft state of `planned` and clears its hard state, ready for its records to be
+    /// replayed.
     pub fn succeeding(planned: ConsumerGroup) -> ConsumerGroup {
         ConsumerGroup {
             state: super::State::default(),
@@ -79,15 +80,16 @@ impl ConsumerGroup {
     }
 }
 
-fn arriving(
+fn convert_member(
     classic: &ClassicMember,
     group: &ClassicGroup,
     known: &mut KnownTopics,
     topics: &dyn Topics,
-) -> Result<Arriving, CannotUpgrade> {
-    let chosen = group.protocol().and_then(|name| classic.metadata(name));
-    let metadata = chosen.or_else(|| classic.protocols.first().map(|(_, metadata)| metadata));
-    let subscription = metadata
+) -> Result<ConvertedMember, CannotUpgrade> {
+    let subscription = group
+        .protocol()
+        .and_then(|name| classic.metadata(name))
+        .or_else(|| classic.protocols.first().map(|(_, metadata)| metadata))
         .and_then(|metadata| Subscription::parse(metadata).ok())
         .ok_or(CannotUpgrade::Malformed)?;
     let target = read_assignment(&classic.assignment, known, topics)?;
@@ -109,7 +111,7 @@ fn arriving(
             supported_protocols: classic.protocols.clone(),
         }),
     };
-    Ok(Arriving {
+    Ok(ConvertedMember {
         id: Arc::clone(&classic.id),
         member: Member {
             value: Arc::new(value),
@@ -123,7 +125,7 @@ fn arriving(
     })
 }
 
-/// What a leader assigned, as far as the topics exist. A member that has not synced has nothing.
+/// Parses a classic assignment, skipping unknown topics. It is empty if the member has not synced.
 fn read_assignment(
     bytes: &[u8],
     known: &mut KnownTopics,
@@ -134,7 +136,10 @@ fn read_assignment(
         return Ok(assignment);
     }
     let read = MemberAssignment::parse(bytes).map_err(|_| CannotUpgrade::Malformed)?;
-    if read.user_data.is_some_and(|notes| !notes.is_empty()) {
+    if read
+        .user_data
+        .is_some_and(|user_data| !user_data.is_empty())
+    {
         return Err(CannotUpgrade::CustomAssignor);
     }
     for (name, partitions) in read.partitions {
@@ -150,7 +155,11 @@ fn read_assignment(
     Ok(assignment)
 }
 
-fn creation(id: &Arc<str>, value: ConsumerGroupValue, members: &[Arriving]) -> Vec<Record> {
+fn creation_records(
+    id: &Arc<str>,
+    value: ConsumerGroupValue,
+    members: &[ConvertedMember],
+) -> Vec<Record> {
     let group = || Arc::clone(id);
     let mut records = Vec::with_capacity(3 * members.len() + 2);
     records.extend(members.iter().map(|one| Record::Member {

@@ -1,4 +1,4 @@
-//! Planning a commit: which partitions are taken, and the records that say so.
+//! Plans an offset commit: validates each partition and builds the records.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
 use super::{CommittedOffsets, Planned};
 
-/// What a string of a schema that is not flexible has at most, as that of offsets that expire.
+/// The maximum string length in a non-flexible schema, which offsets with an explicit expiry use.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 impl CommittedOffsets {
-    /// Plans a commit that the group's protocol has let in.
+    /// Plans a commit that has already passed the group's membership checks.
     pub fn plan_commit(
         group: &Arc<str>,
         wall: Timestamp,
@@ -43,8 +43,8 @@ impl CommittedOffsets {
     }
 }
 
-/// The value as it will be read back: the version that stores an expiry of its own (1) has neither
-/// leader epoch nor topic id.
+/// Builds the value exactly as it will be decoded. Version 1, which stores an explicit expiry, has
+/// neither a leader epoch nor a topic id.
 fn value_of(offset: &CommitOffset, wall: Timestamp, expires: Option<Timestamp>) -> OffsetValue {
     let (leader_epoch, topic_id) = match expires {
         Some(_) => (LeaderEpoch::NONE, TopicId::ZERO),
@@ -60,7 +60,7 @@ fn value_of(offset: &CommitOffset, wall: Timestamp, expires: Option<Timestamp>) 
     }
 }
 
-/// Kafka counts the units of UTF-16, not bytes.
+/// Kafka counts UTF-16 code units, not bytes.
 fn is_too_long(metadata: &str, units_max: usize) -> bool {
     metadata.len() > units_max && metadata.encode_utf16().count() > units_max
 }

@@ -1,4 +1,4 @@
-//! Answering OffsetFetch.
+//! OffsetFetch.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use milena_wire::protocol::consumer_offsets::OffsetValue;
 use super::CommittedOffsets;
 
 impl CommittedOffsets {
-    /// What was asked for, in the order asked; everything sorted by topic and partition when nothing
-    /// was named.
+    /// Returns the requested offsets in request order, or all offsets sorted by topic and partition
+    /// if the request lists no topics.
     pub fn fetch(&self, request: &FetchOffsets) -> Vec<FetchedOffset> {
         match &request.wanted {
             Some(wanted) => wanted
@@ -68,7 +68,7 @@ impl CommittedOffsets {
     }
 }
 
-/// Ids differ only where both are known.
+/// An unknown (zero) topic id on either side counts as a match.
 fn is_of_topic(value: &OffsetValue, wanted: &TopicId) -> bool {
     value.topic_id.is_zero() || wanted.is_zero() || value.topic_id == *wanted
 }

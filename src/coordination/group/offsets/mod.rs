@@ -1,9 +1,9 @@
 //! The committed offsets of one group.
 //!
-//! [`CommittedOffsets`] is the part of [`super::Group`] that every group has, of whichever protocol,
-//! or of none ("simple" consumers, which only commit). Planning does not change it; `replay` does,
-//! in the order of the log. Invariant: what it holds is a function of the records replayed, and
-//! a topic without offsets is not in it. Kafka's counterpart is `OffsetMetadataManager`.
+//! Every [`super::Group`] has [`CommittedOffsets`], including groups of standalone consumers that
+//! only commit. Planning methods do not change it; only replaying records in log order does.
+//! Invariant: the contents are a function of the replayed records, and topics without offsets have
+//! no entry. Kafka's counterpart is `OffsetMetadataManager`.
 
 mod commit;
 mod fetch;
@@ -24,49 +24,49 @@ pub use removal::{BatchSpace, Expiry, RECORD_OVERHEAD, Removal};
 pub(super) use table::PACKED_BYTES;
 use table::TopicOffsets;
 
-/// Records to append, and one result per partition asked, in order.
+/// The records to append, and one result per requested partition, in request order.
 pub type Planned = (Vec<Record>, Vec<Result<(), GroupError>>);
 
-/// Offsets by topic and partition. Shaped for a million of them: names are held once, and what
-/// most commits do not have takes no space.
+/// Offsets by topic and partition. The layout is designed for a million offsets: topic names are
+/// stored once, and rarely used fields take no space.
 #[derive(Debug, Default)]
 pub struct CommittedOffsets {
     topics: BTreeMap<Arc<str>, TopicOffsets>,
     count: usize,
-    /// What transactions that are open would commit.
+    /// Offsets of open transactions.
     pending: PendingOffsets,
 }
 
 impl CommittedOffsets {
-    /// How many offsets there are.
+    /// Returns the number of committed offsets.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is neither an offset nor a transaction that may bring one.
+    /// Whether there are neither committed nor pending offsets.
     pub fn is_empty(&self) -> bool {
         self.count == 0 && self.pending.is_empty()
     }
 
-    /// What was committed and when, by topic and partition.
+    /// Iterates over topic, partition, committed offset and commit time.
     pub fn commits(&self) -> impl Iterator<Item = (&Arc<str>, i32, Offset, Timestamp)> {
         self.topics.iter().flat_map(|(topic, offsets)| {
-            let commits = offsets.commits();
-            commits.map(move |(partition, offset, at)| (topic, partition, offset, at))
+            offsets
+                .commits()
+                .map(move |(partition, offset, at)| (topic, partition, offset, at))
         })
     }
 
-    /// The offset of a partition.
     pub fn get(&self, topic: &str, partition: i32) -> Option<OffsetValue> {
         self.topics.get(topic)?.get(partition)
     }
 
-    /// Whether there is an offset for a topic.
+    /// Whether the topic has committed or pending offsets.
     pub fn has_topic(&self, topic: &str) -> bool {
         self.topics.contains_key(topic) || self.pending.has_topic(topic)
     }
 
-    /// Changes what a record says: the only way in and out, but for transactions.
+    /// Applies a non-transactional offset record. `None` is a tombstone.
     pub fn replay(&mut self, topic: &Arc<str>, partition: i32, value: Option<&OffsetValue>) {
         match value {
             Some(value) => {
@@ -80,7 +80,8 @@ impl CommittedOffsets {
         }
     }
 
-    /// The same of the record at `at` in the log, in a transaction: the offset waits for its end.
+    /// Applies a transactional offset record at log offset `at`. The offset is pending until the
+    /// transaction ends.
     pub fn replay_pending(
         &mut self,
         producer: ProducerId,
@@ -94,25 +95,25 @@ impl CommittedOffsets {
         }
     }
 
-    /// A producer's transaction ended with the marker at `marker` in the log: what it holds from before
-    /// is committed, but for partitions that have a newer offset, or it is dropped.
+    /// Applies the transaction marker at log offset `marker` to the producer's earlier pending
+    /// offsets. A commit applies them unless a partition has a newer offset; an abort drops them.
     pub fn end_transaction(&mut self, producer: ProducerId, marker: Offset, committed: bool) {
         for ended in self.pending.end(producer, marker) {
             if committed && !ended.is_overtaken {
                 self.put(&ended.topic, ended.partition, &ended.value);
-                let (topic, partition) = (&ended.topic, ended.partition);
-                self.pending.overtake(topic, partition, Some(ended.at));
+                self.pending
+                    .overtake(&ended.topic, ended.partition, Some(ended.at));
             }
         }
     }
 
-    /// The producers whose transactions hold offsets.
+    /// Returns the producers that have pending offsets.
     pub fn open_transactions(&self) -> impl Iterator<Item = ProducerId> {
         self.pending.producers()
     }
 
     fn put(&mut self, topic: &Arc<str>, partition: i32, value: &OffsetValue) {
-        // Two look-ups, so that a name that is known is not counted up for nothing.
+        // Two lookups avoid cloning the `Arc` when the topic already has an entry.
         let known = match self.topics.get_mut(topic) {
             Some(offsets) => offsets,
             None => self.topics.entry(Arc::clone(topic)).or_default(),
@@ -137,13 +138,13 @@ impl CommittedOffsets {
         self.pending.has(topic, partition)
     }
 
-    /// What waits for the end of transactions, to be compared.
+    /// Returns a snapshot of the pending offsets for comparison.
     #[cfg(test)]
     pub(super) fn pending(&self) -> impl PartialEq + std::fmt::Debug + use<> {
         self.pending.clone()
     }
 
-    /// Everything, as the records that would make it again; sorted by topic and partition.
+    /// Returns the records that would rebuild the committed offsets, sorted by topic and partition.
     #[cfg(test)]
     pub(super) fn to_records(&self, group: &Arc<str>) -> Vec<Record> {
         let mut records = Vec::with_capacity(self.count);

@@ -1,8 +1,8 @@
-//! Offsets that were committed in transactions which are open.
+//! Offsets committed in transactions that are still open.
 //!
-//! Part of [`super::CommittedOffsets`]. Of several offsets for a partition the one counts that came last
-//! into the log, whenever its transaction ends: compaction keeps no other. Invariant: a transaction, a
-//! topic without offsets is not in it.
+//! Part of [`super::CommittedOffsets`]. If a partition has several offsets, the one latest in the
+//! log wins regardless of when its transaction ends, because compaction keeps only that one.
+//! Invariant: producers and topics without offsets have no entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ pub(super) struct PendingOffsets(BTreeMap<ProducerId, BTreeMap<Arc<str>, BTreeMa
 #[derive(Debug, Clone, PartialEq)]
 struct Pending {
     value: OffsetValue,
-    /// Where its record is in the log.
+    /// The log offset of the record.
     at: Offset,
-    /// The partition has a committed offset that is newer.
+    /// Whether the partition has a newer committed offset.
     is_overtaken: bool,
 }
 
@@ -42,20 +42,22 @@ impl PendingOffsets {
     }
 
     pub(super) fn has(&self, topic: &str, partition: i32) -> bool {
-        let mut topics = self.0.values().filter_map(|topics| topics.get(topic));
-        topics.any(|partitions| partitions.contains_key(&partition))
+        self.0
+            .values()
+            .filter_map(|topics| topics.get(topic))
+            .any(|partitions| partitions.contains_key(&partition))
     }
 
     pub(super) fn producers(&self) -> impl Iterator<Item = ProducerId> {
         self.0.keys().copied()
     }
 
-    /// Each partition that has an offset, once for each transaction.
+    /// Iterates over all pending offsets. A partition appears once per transaction.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, i32, &OffsetValue)> {
-        let topics = self.0.values().flatten();
-        topics.flat_map(|(topic, partitions)| {
-            let partitions = partitions.iter();
-            partitions.map(move |(partition, pending)| (topic, *partition, &pending.value))
+        self.0.values().flatten().flat_map(|(topic, partitions)| {
+            partitions
+                .iter()
+                .map(move |(partition, pending)| (topic, *partition, &pending.value))
         })
     }
 
@@ -76,8 +78,8 @@ impl PendingOffsets {
         partitions.insert(partition, pending);
     }
 
-    /// The partition has a committed offset now that came later than those before `at`; than all of
-    /// them when that is not said.
+    /// Marks the partition's pending offsets before log offset `at` as superseded, or all of them
+    /// if `at` is `None`.
     pub(super) fn overtake(&mut self, topic: &str, partition: i32, at: Option<Offset>) {
         for topics in self.0.values_mut() {
             let pending = topics.get_mut(topic).and_then(|it| it.get_mut(&partition));
@@ -87,12 +89,12 @@ impl PendingOffsets {
         }
     }
 
-    /// Nothing is left of a partition.
+    /// Removes a partition from all transactions.
     pub(super) fn remove(&mut self, topic: &str, partition: i32) {
         self.retain(|of, index, _| of != topic || index != partition);
     }
 
-    /// Takes out what a producer's transaction holds from before its marker.
+    /// Removes and returns the producer's offsets that precede its marker.
     pub(super) fn end(&mut self, producer: ProducerId, marker: Offset) -> Vec<Ended> {
         let mut ended = Vec::new();
         let Some(topics) = self.0.get_mut(&producer) else {

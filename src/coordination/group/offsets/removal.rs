@@ -1,7 +1,7 @@
-//! Planning that offsets go: by request, by age, with their topic, with their group.
+//! Plans offset tombstones for OffsetDelete, expiration, topic deletion and group deletion.
 //!
-//! Tombstones of a large group can be more than a batch takes. Each plan stops when its [`BatchSpace`] is
-//! used up and says so; whoever asked comes again once those have been replayed.
+//! The tombstones of a large group may exceed one batch. A plan stops when its [`BatchSpace`] is
+//! exhausted and sets `has_more`. The caller plans again after those tombstones are replayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
 use super::{CommittedOffsets, Planned};
 
-/// What a batch takes for itself (format 2).
+/// The size of a record batch header (message format 2).
 const BATCH_HEADER_BYTES: usize = 61;
-/// At most what a record takes around its key and value: the lengths of itself, key and value,
-/// attributes, deltas of time and offset, the count of headers. Who makes the batches counts the
-/// same: a step that fits by this count must not be refused by another.
+/// An upper bound on a record's size apart from its key and value: three lengths, attributes,
+/// timestamp and offset deltas, and the header count. The shard uses the same bound when it builds
+/// batches, so it never rejects a step that fits here.
 pub const RECORD_OVERHEAD: usize = 32;
 
-/// The bytes a batch still has, counted so that it never turns out larger.
+/// A conservative count of the bytes remaining in a batch.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchSpace {
     left: usize,
 }
 
 impl BatchSpace {
-    /// All of a batch of at most that size.
+    /// Returns the space of an empty batch.
     pub fn new(batch_bytes_max: usize) -> BatchSpace {
         BatchSpace {
             left: batch_bytes_max.saturating_sub(BATCH_HEADER_BYTES),
@@ -44,12 +44,12 @@ impl BatchSpace {
         }
     }
 
-    /// Takes what the tombstone of an offset needs, if there is as much.
+    /// Reserves space for an offset tombstone. Returns `false` if it does not fit.
     fn take_tombstone(&mut self, group: &str, topic: &str) -> bool {
         self.take(key_bytes(group, topic) + RECORD_OVERHEAD)
     }
 
-    /// Takes what another record needs, whose key and value have at most that many bytes.
+    /// Reserves space for a record. Returns `false` if it does not fit.
     pub fn take_record(&mut self, key_and_value_bytes: usize) -> bool {
         self.take(key_and_value_bytes.saturating_add(RECORD_OVERHEAD))
     }
@@ -59,20 +59,20 @@ fn key_bytes(group: &str, topic: &str) -> usize {
     2 + 2 + group.len() + 2 + topic.len() + 4
 }
 
-/// From when on an offset's retention counts (Kafka's `OffsetExpirationCondition`).
+/// The start of an offset's retention period (Kafka's `OffsetExpirationCondition`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
-    /// It does not: a classic group that is rebalancing, or whose subscription is unknown.
+    /// Offsets do not expire: the classic group is rebalancing, or its subscription is unknown.
     Never,
-    /// From its commit: members are there, or never were.
+    /// The commit time. Applies if the group has members, or never had any.
     SinceCommit,
-    /// From when the group became empty.
+    /// The time at which the group became empty.
     Since(Timestamp),
 }
 
 impl Expiry {
-    /// Whether an offset is to go. Commits that brought an expiry of their own keep to it.
-    fn is_over(self, value: &OffsetValue, retention: Duration, now: Timestamp) -> bool {
+    /// Whether an offset has expired. An explicit expiry in the commit overrides `retention`.
+    fn is_expired(self, value: &OffsetValue, retention: Duration, now: Timestamp) -> bool {
         let base = match self {
             Expiry::Never => return false,
             Expiry::SinceCommit => value.committed,
@@ -86,29 +86,28 @@ impl Expiry {
     }
 }
 
-/// Tombstones, and what they leave.
+/// One batch of planned tombstones.
 #[derive(Debug, Default)]
 pub struct Removal {
-    /// To be appended.
     pub records: Vec<Record>,
-    /// There is more to remove than had space.
+    /// More tombstones remain that did not fit in the batch.
     pub has_more: bool,
-    /// Offsets, or open transactions, that are to stay.
+    /// Some committed or pending offsets are not removed.
     pub keeps_some: bool,
 }
 
 impl CommittedOffsets {
-    /// Removes what is asked for; one result per partition, in order. A partition without an offset
-    /// is a success.
+    /// Plans OffsetDelete, with one result per partition in request order. Deleting a missing
+    /// offset succeeds.
     pub fn plan_delete(
         &self,
         group: &Arc<str>,
-        asked: &[(Arc<str>, Vec<i32>)],
+        requested: &[(Arc<str>, Vec<i32>)],
         is_subscribed: &dyn Fn(&str) -> bool,
     ) -> Planned {
         let mut records = Vec::new();
         let mut results = Vec::new();
-        for (topic, partitions) in asked {
+        for (topic, partitions) in requested {
             let subscribed = is_subscribed(topic);
             for partition in partitions {
                 if subscribed {
@@ -128,7 +127,7 @@ impl CommittedOffsets {
         self.get(topic, partition).is_some() || self.is_pending(topic, partition)
     }
 
-    /// Removes what has been kept for long enough, but nothing of a topic the group is subscribed to.
+    /// Plans the removal of expired offsets, except those of subscribed topics.
     pub fn plan_expiry(
         &self,
         group: &Arc<str>,
@@ -143,7 +142,7 @@ impl CommittedOffsets {
             move |partition: i32, value: &OffsetValue| {
                 !subscribed
                     && !self.is_pending(topic, partition)
-                    && expiry.is_over(value, retention, now)
+                    && expiry.is_expired(value, retention, now)
             }
         });
         removal.keeps_some |= !self.pending.is_empty();
@@ -155,8 +154,8 @@ impl CommittedOffsets {
     pub fn deleted_topics(&self, id_now: &dyn Fn(&str) -> Option<TopicId>) -> Vec<Arc<str>> {
         let mut ids = BTreeMap::<&Arc<str>, BTreeSet<TopicId>>::new();
         for (topic, offsets) in &self.topics {
-            let of_topic = offsets.iter().map(|(_, value)| value.topic_id);
-            ids.entry(topic).or_default().extend(of_topic);
+            let for_topic = offsets.iter().map(|(_, value)| value.topic_id);
+            ids.entry(topic).or_default().extend(for_topic);
         }
         for (topic, _, value) in self.pending.iter() {
             ids.entry(topic).or_default().insert(value.topic_id);
@@ -168,8 +167,8 @@ impl CommittedOffsets {
         ids.into_keys().cloned().collect()
     }
 
-    /// Removes the offsets of topics that were deleted. `id_now` tells the id of the topic that has
-    /// the name now, for it may have been made anew and committed to since.
+    /// Plans the removal of the offsets of deleted topics. `id_now` returns a topic's current id,
+    /// so that offsets committed to a recreated topic are kept.
     pub fn plan_topics_gone(
         &self,
         group: &Arc<str>,
@@ -177,19 +176,19 @@ impl CommittedOffsets {
         id_now: &dyn Fn(&str) -> Option<TopicId>,
         space: &mut BatchSpace,
     ) -> Removal {
-        let mut of_topic = |topic: &str| {
+        let mut for_topic = |topic: &str| {
             let gone = deleted(topic);
             let id = if gone { id_now(topic) } else { None };
             move |_: i32, value: &OffsetValue| {
                 gone && (value.topic_id.is_zero() || Some(value.topic_id) != id)
             }
         };
-        let mut removal = self.plan_removal(group, space, &mut of_topic);
-        self.add_pending(group, space, &mut removal, &mut of_topic);
+        let mut removal = self.plan_removal(group, space, &mut for_topic);
+        self.add_pending(group, space, &mut removal, &mut for_topic);
         removal
     }
 
-    /// Removes everything.
+    /// Plans the removal of all offsets.
     pub fn plan_all(&self, group: &Arc<str>, space: &mut BatchSpace) -> Removal {
         let mut everything = |_: &str| |_: i32, _: &OffsetValue| true;
         let mut removal = self.plan_removal(group, space, &mut everything);
@@ -197,21 +196,21 @@ impl CommittedOffsets {
         removal
     }
 
-    /// Adds what transactions hold for partitions that have no other offset.
-    fn add_pending<'a, Goes>(
+    /// Adds tombstones for partitions that have only pending offsets.
+    fn add_pending<'a, Predicate>(
         &'a self,
         group: &Arc<str>,
         space: &mut BatchSpace,
         removal: &mut Removal,
-        of_topic: &mut dyn FnMut(&'a str) -> Goes,
+        for_topic: &mut dyn FnMut(&'a str) -> Predicate,
     ) where
-        Goes: Fn(i32, &OffsetValue) -> bool,
+        Predicate: Fn(i32, &OffsetValue) -> bool,
     {
         for (topic, partition, value) in self.pending.iter() {
-            if !of_topic(topic)(partition, value) {
+            if !for_topic(topic)(partition, value) {
                 removal.keeps_some = true;
             } else if self.get(topic, partition).is_some() {
-                // Its tombstone takes both.
+                // The tombstone of the committed offset also removes the pending one.
             } else if space.take_tombstone(group, topic) {
                 removal.records.push(tombstone(group, topic, partition));
             } else {
@@ -221,20 +220,20 @@ impl CommittedOffsets {
         }
     }
 
-    fn plan_removal<'a, Goes>(
+    fn plan_removal<'a, Predicate>(
         &'a self,
         group: &Arc<str>,
         space: &mut BatchSpace,
-        of_topic: &mut dyn FnMut(&'a str) -> Goes,
+        for_topic: &mut dyn FnMut(&'a str) -> Predicate,
     ) -> Removal
     where
-        Goes: Fn(i32, &OffsetValue) -> bool,
+        Predicate: Fn(i32, &OffsetValue) -> bool,
     {
         let mut removal = Removal::default();
         for (topic, offsets) in &self.topics {
-            let goes = of_topic(topic);
+            let should_remove = for_topic(topic);
             for (partition, value) in offsets.iter() {
-                if !goes(partition, &value) {
+                if !should_remove(partition, &value) {
                     removal.keeps_some = true;
                 } else if space.take_tombstone(group, topic) {
                     removal.records.push(tombstone(group, topic, partition));

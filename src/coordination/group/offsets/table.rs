@@ -1,8 +1,8 @@
-//! The offsets of one topic, packed.
+//! Compact storage for the offsets of one topic.
 //!
-//! Most commits have no metadata, no expiry of their own and the same topic id as their neighbours:
-//! such an offset takes 32 bytes. What is rare hangs off it. Invariant: what is put in comes out
-//! equal.
+//! Most commits have no metadata, no explicit expiry and the same topic id as the other partitions.
+//! Such an offset takes 32 bytes; the remaining fields are boxed when needed. Invariant: packing is
+//! lossless.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use milena_wire::protocol::consumer_offsets::OffsetValue;
 /// Offsets by partition.
 #[derive(Debug, Default)]
 pub(super) struct TopicOffsets {
-    /// The id that offsets have unless they say otherwise.
+    /// The topic id of every offset that has no [`Rare`] part.
     id: TopicId,
     partitions: BTreeMap<i32, Packed>,
 }
@@ -33,20 +33,18 @@ struct Rare {
     topic_id: TopicId,
 }
 
-/// What an offset takes that has nothing rare.
+/// The size of an offset without a [`Rare`] part.
 #[cfg(test)]
 pub(in super::super) const PACKED_BYTES: usize = size_of::<Packed>();
 
 impl TopicOffsets {
-    /// Whether there is no offset.
     pub(super) fn is_empty(&self) -> bool {
         self.partitions.is_empty()
     }
 
-    /// Puts an offset in; tells whether the partition had none.
+    /// Stores an offset. Returns `true` if the partition had none.
     pub(super) fn put(&mut self, partition: i32, value: &OffsetValue) -> bool {
-        // A topic that was made anew brings a new id: it takes the place of the old one when
-        // nothing else refers to that.
+        // A recreated topic has a new id. Adopt it if no other offset refers to the old one.
         let alone = match self.partitions.len() {
             0 => true,
             1 => self.partitions.contains_key(&partition),
@@ -59,23 +57,22 @@ impl TopicOffsets {
         self.partitions.insert(partition, packed).is_none()
     }
 
-    /// Takes an offset away; tells whether there was one.
+    /// Removes an offset. Returns `true` if there was one.
     pub(super) fn remove(&mut self, partition: i32) -> bool {
         self.partitions.remove(&partition).is_some()
     }
 
-    /// The offset of a partition.
     pub(super) fn get(&self, partition: i32) -> Option<OffsetValue> {
         self.partitions.get(&partition).map(|it| self.unpack(it))
     }
 
-    /// All of them and when they were committed, by partition.
+    /// Iterates over partition, offset and commit time without unpacking the values.
     pub(super) fn commits(&self) -> impl Iterator<Item = (i32, Offset, Timestamp)> {
-        let partitions = self.partitions.iter();
-        partitions.map(|(partition, packed)| (*partition, packed.offset, packed.committed))
+        self.partitions
+            .iter()
+            .map(|(partition, packed)| (*partition, packed.offset, packed.committed))
     }
 
-    /// All, by partition.
     pub(super) fn iter(&self) -> impl Iterator<Item = (i32, OffsetValue)> {
         self.partitions
             .iter()

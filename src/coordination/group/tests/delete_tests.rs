@@ -24,7 +24,7 @@ fn empty_group_record() -> Record {
 }
 
 #[test]
-fn a_deleted_group_leaves_nothing() {
+fn deleting_a_group_removes_all_its_state() {
     let mut group = Driven::new(GroupConfig::default());
     group.log.push(empty_group_record());
     group.reload();
@@ -36,7 +36,7 @@ fn a_deleted_group_leaves_nothing() {
 }
 
 #[test]
-fn a_group_that_is_not_there_is_not_deleted() {
+fn deleting_an_unknown_group_fails() {
     let mut group = Driven::new(GroupConfig::default());
     let not_found = GroupError::GroupIdNotFound("Group g not found.".to_owned());
     assert_eq!(group.answer(Request::Delete), Reply::Delete(Err(not_found)));
@@ -54,7 +54,7 @@ fn large_group() -> Driven {
     group
 }
 
-/// Asks without doing what comes due after it.
+/// Handles DeleteGroups without running the follow-up steps.
 fn begin(group: &mut Driven, ticket: u64) -> Step {
     let now = group.now();
     let ticket = Ticket(ticket);
@@ -64,7 +64,7 @@ fn begin(group: &mut Driven, ticket: u64) -> Step {
 }
 
 #[test]
-fn a_large_group_is_deleted_batch_by_batch_and_answered_with_the_last() {
+fn large_group_is_deleted_in_batches_and_the_reply_follows_the_last() {
     let mut group = large_group();
     let refused = group.ask_in_vain(Request::Delete);
     let failed = Reply::Delete(Err(GroupError::CoordinatorNotAvailable));
@@ -77,7 +77,7 @@ fn a_large_group_is_deleted_batch_by_batch_and_answered_with_the_last() {
 }
 
 #[test]
-fn what_is_committed_while_a_large_group_is_being_deleted_goes_too() {
+fn offsets_committed_during_a_deletion_are_deleted_too() {
     let mut group = large_group();
     let now = group.now();
     let step = begin(&mut group, 500);
@@ -104,7 +104,7 @@ fn what_is_committed_while_a_large_group_is_being_deleted_goes_too() {
 
 /// `max.message.bytes` of the offsets topic can be changed to anything.
 #[test]
-fn what_no_batch_can_take_away_is_refused_and_not_tried_for_ever() {
+fn deletion_fails_without_looping_if_no_tombstone_fits_a_batch() {
     let mut group = Driven::new(GroupConfig::default());
     group.commit(&[("t", 0, 1)]);
     let tiny = GroupConfig {

@@ -1,4 +1,5 @@
-//! A group in the hands of a shell that appends at once, keeps the log, and counts answers.
+//! The harness for whole-group tests. It acts as the group actor with a synchronous log, and checks
+//! that every request gets exactly one reply.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use crate::{Now, Step, Ticket};
 use milena_wire::model::{LeaderEpoch, Moment, Offset, ProducerId, Timestamp, TopicId, Uuid};
 use milena_wire::protocol::consumer_offsets::{Record, decode, encode};
 
-/// Topics a test makes and deletes.
+/// Topic metadata that a test can change.
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
     topics: RefCell<BTreeMap<Arc<str>, (TopicId, i32)>>,
@@ -23,7 +24,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Makes a topic, or lets it grow; the id is made of the number.
+    /// Creates or expands a topic. The topic id is `id` repeated.
     pub(crate) fn put(&self, name: &str, id: u8, partitions: i32) {
         let facts = (Uuid([id; 16]), partitions);
         self.topics.borrow_mut().insert(Arc::from(name), facts);
@@ -64,23 +65,23 @@ impl Topics for Cluster {
     }
 }
 
-/// A group, its log, and who waits.
+/// A group with its log and its pending requests.
 pub(crate) struct Driven {
     pub(crate) group: Group,
     pub(crate) config: Arc<GroupConfig>,
     pub(crate) cluster: Cluster,
     pub(crate) log: Vec<Record>,
-    /// The producers in whose transactions records of the log are, by place.
+    /// The producers of transactional records, by log index.
     transactions: BTreeMap<usize, ProducerId>,
-    /// The ends of transactions: in front of which record of the log, whose, and whether committed.
+    /// Transaction markers: the log index they precede, the producer, and whether they commit.
     ends: Vec<(usize, ProducerId, bool)>,
     pub(crate) moment: Moment,
     pub(crate) wall: Timestamp,
     tickets: u64,
     pub(crate) waiting: BTreeSet<Ticket>,
-    /// The log refuses the next records that come.
+    /// Makes the next append fail.
     pub(crate) refuses: bool,
-    /// Answers that nobody has looked at.
+    /// Replies that the test has not taken yet.
     pub(crate) answers: BTreeMap<Ticket, Reply>,
 }
 
@@ -112,7 +113,7 @@ impl Driven {
         }
     }
 
-    /// Asks; the answer may come later.
+    /// Sends a request whose reply may come later.
     pub(crate) fn ask(&mut self, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
@@ -125,13 +126,15 @@ impl Driven {
         ticket
     }
 
-    /// Asks what is answered at once.
+    /// Sends a request and returns its immediate reply.
     pub(crate) fn answer(&mut self, request: Request) -> Reply {
         let ticket = self.ask(request);
-        self.answers.remove(&ticket).expect("no answer yet")
+        self.answers
+            .remove(&ticket)
+            .expect("the reply is immediate")
     }
 
-    /// Asks, and the log refuses the records, if there are any.
+    /// Sends a request and fails the append of its records, if it has any.
     pub(crate) fn ask_in_vain(&mut self, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
@@ -143,7 +146,7 @@ impl Driven {
         ticket
     }
 
-    /// The log refuses the records of a step.
+    /// Fails the append of a step's records.
     pub(crate) fn refuse(&mut self, step: Step) {
         if step.records.is_empty() {
             return self.store(step);
@@ -157,7 +160,7 @@ impl Driven {
         self.run();
     }
 
-    /// Lets time pass, and does what comes due on the way, each at its moment.
+    /// Advances the clock, handling each deadline at its own time.
     pub(crate) fn pass(&mut self, time: Duration) {
         let end = self.moment + time;
         while let Some(due) = self.group.next_timeout().filter(|due| *due <= end) {
@@ -173,7 +176,7 @@ impl Driven {
         self.moment = moment;
     }
 
-    /// Does what is due now.
+    /// Handles all deadlines that are due.
     pub(crate) fn run(&mut self) {
         for _ in 0..1_000 {
             if self.group.next_timeout().is_none_or(|at| at > self.moment) {
@@ -182,7 +185,7 @@ impl Driven {
             let step = self.group.handle_timeout(self.now(), &self.cluster);
             self.store(step);
         }
-        panic!("the group is never done");
+        panic!("the group keeps producing immediate deadlines");
     }
 
     pub(crate) fn expire(&mut self) {
@@ -206,7 +209,7 @@ impl Driven {
         self.run();
     }
 
-    /// Another coordinator takes over: who waited here is told by the shell, and the log is read.
+    /// Simulates a coordinator change: fails pending requests and reloads the group from its log.
     pub(crate) fn reload(&mut self) {
         for ticket in std::mem::take(&mut self.waiting) {
             self.answers
@@ -218,7 +221,7 @@ impl Driven {
         self.run();
     }
 
-    /// What the shell does with a step: appends, replays, answers.
+    /// Appends and replays a step's records, and delivers its replies.
     pub(crate) fn store(&mut self, step: Step) {
         if self.refuses && !step.records.is_empty() {
             self.refuses = false;
@@ -226,7 +229,7 @@ impl Driven {
         }
         for record in step.records {
             let at = self.log.len();
-            // Through the log, for what is read later must be what was replayed at once.
+            // The decoded record must equal the one that is replayed directly.
             let encoded = encode(&record).unwrap();
             let read = decode(&encoded.key, encoded.value.as_deref()).unwrap();
             assert_eq!(read.as_ref(), Some(&record));
@@ -244,7 +247,7 @@ impl Driven {
         }
     }
 
-    /// A coordinator ends a transaction.
+    /// Writes a transaction marker.
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, committed: bool) {
         let at = self.log.len();
         self.ends.push((at, producer, committed));
@@ -252,7 +255,7 @@ impl Driven {
         self.group.end_transaction(producer, marker, committed);
     }
 
-    /// What a replay of the whole log makes.
+    /// Returns a new group built by replaying the whole log.
     fn replayed(&self) -> Group {
         let mut group = Group::new(Arc::from(GROUP), Arc::clone(&self.config));
         let mut ends = self.ends.iter().peekable();
@@ -271,19 +274,19 @@ impl Driven {
 
     fn take_answer(&mut self, ticket: Ticket, reply: Reply) {
         let waited = self.waiting.remove(&ticket);
-        assert!(waited, "{ticket:?} is answered twice: {reply:?}");
+        assert!(waited, "{ticket:?} got a second reply: {reply:?}");
         self.answers.insert(ticket, reply);
     }
 
-    /// The hard state is what a replay of the log makes, and what a replay of the log makes once
-    /// it has been compacted, with and without its tombstones.
+    /// Asserts that the hard state equals a replay of the log, and of the compacted log with and
+    /// without its tombstones.
     pub(crate) fn assert_state_is_the_log(&self) {
         let of = |log: &[Record]| replayed(log, &self.config).hard_state();
         let state = self.group.hard_state();
         let replayed = self.replayed().hard_state();
         assert_eq!(state, replayed, "the log is {:#?}", self.log);
         if !self.transactions.is_empty() {
-            // The cleaner of logs has its own tests, with transactions too.
+            // Compaction of transactional records is covered by the log cleaner's tests.
             return;
         }
         let mut compacted = compact(&self.log);
@@ -309,17 +312,17 @@ impl Driven {
     }
 }
 
-/// The place of a record of the test's log, with room for a marker in front of each.
+/// Maps a log index to an offset, leaving a gap for a marker before each record.
 fn place(at: usize) -> Offset {
     Offset(2 * i64::try_from(at).unwrap() + 1)
 }
 
-/// An offset as a test writes it.
+/// Converts a fetched offset to the tuple that tests compare.
 pub(crate) fn short(offset: &FetchedOffset) -> (String, i32, i64) {
     (offset.topic.to_string(), offset.partition, offset.offset.0)
 }
 
-/// A commit of a member.
+/// Builds an offset commit from a member.
 pub(crate) fn commit_by(
     member_id: &str,
     generation: i32,
@@ -355,7 +358,7 @@ pub(crate) fn replayed(log: &[Record], config: &Arc<GroupConfig>) -> Group {
     group
 }
 
-/// The last record of each key, in the order of the log.
+/// Keeps the last record of each key, in log order.
 fn compact(log: &[Record]) -> Vec<Record> {
     let last: BTreeMap<_, usize> = log
         .iter()

@@ -1,4 +1,4 @@
-//! Offsets that go by themselves: by age, and with their topic.
+//! Automatic removal of offsets: expiration and topic deletion.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +19,14 @@ fn group() -> Driven {
 }
 
 fn topics(group: &mut Driven) -> Vec<(String, i32)> {
-    let all = group.fetch_all();
-    all.into_iter()
+    group
+        .fetch_all()
+        .into_iter()
         .map(|(topic, partition, _)| (topic, partition))
         .collect()
 }
 
-/// A group of that protocol type whose members have left.
+/// Loads a classic group that has been empty since `since`.
 fn load_empty(group: &mut Driven, protocol_type: &str, since: Timestamp) {
     let record = Record::ClassicGroup {
         group: Arc::from(GROUP),
@@ -43,7 +44,7 @@ fn load_empty(group: &mut Driven, protocol_type: &str, since: Timestamp) {
 }
 
 #[test]
-fn offsets_without_members_expire_when_their_commit_is_old_enough() {
+fn offsets_of_a_group_without_members_expire_by_commit_time() {
     let mut group = group();
     group.commit(&[("t", 0, 1), ("t", 1, 1)]);
     group.pass(RETENTION - Duration::from_millis(1));
@@ -57,12 +58,12 @@ fn offsets_without_members_expire_when_their_commit_is_old_enough() {
     group.expire();
     assert!(group.group.is_gone());
     group.assert_state_is_the_log();
-    // Nothing was ever written about such a group but its offsets: five records in all.
+    // Only offsets were written for this group: three commits and two tombstones.
     assert_eq!(group.log.len(), 5);
 }
 
 #[test]
-fn offsets_of_a_group_whose_members_left_expire_when_it_has_been_empty_long_enough() {
+fn offsets_of_an_emptied_group_expire_from_when_it_became_empty() {
     let mut group = group();
     group.commit(&[("t", 0, 1)]);
     group.pass(RETENTION * 3);
@@ -83,7 +84,7 @@ fn offsets_of_a_group_whose_members_left_expire_when_it_has_been_empty_long_enou
 }
 
 #[test]
-fn a_group_from_before_state_timestamps_expires_by_its_commits() {
+fn group_without_a_state_timestamp_expires_by_commit_time() {
     let mut group = group();
     group.commit(&[("t", 0, 1)]);
     group.pass(RETENTION);
@@ -93,7 +94,7 @@ fn a_group_from_before_state_timestamps_expires_by_its_commits() {
 }
 
 #[test]
-fn a_retention_time_of_its_own_counts_instead_of_the_brokers() {
+fn per_commit_retention_overrides_the_broker_setting() {
     let mut group = group();
     for (partition, retention_ms) in [(0, 1_000), (1, 1_000_000)] {
         let mut commit = commit_by("", -1, &[("t", partition, 1)]);
@@ -109,7 +110,7 @@ fn a_retention_time_of_its_own_counts_instead_of_the_brokers() {
 }
 
 #[test]
-fn an_offset_that_a_transaction_may_change_does_not_expire_nor_does_its_group() {
+fn pending_transactional_offset_prevents_expiration() {
     let mut group = group();
     group.commit(&[("t", 0, 1), ("t", 1, 1)]);
     let mut commit = commit_by("", -1, &[("t", 1, 2)]);
@@ -125,7 +126,7 @@ fn an_offset_that_a_transaction_may_change_does_not_expire_nor_does_its_group() 
 }
 
 #[test]
-fn more_expired_offsets_than_fit_in_a_batch_go_in_several() {
+fn expiration_spans_several_batches() {
     let mut group = Driven::new(GroupConfig {
         offsets_retention: RETENTION,
         batch_bytes_max: 1_000,
@@ -145,7 +146,7 @@ fn more_expired_offsets_than_fit_in_a_batch_go_in_several() {
 }
 
 #[test]
-fn what_could_not_be_expired_is_tried_again_later_and_not_at_once() {
+fn failed_removal_is_retried_after_a_backoff() {
     let mut group = group();
     group.commit(&[("t", 0, 1)]);
     group.delete_topics(&[]);
@@ -167,7 +168,7 @@ fn what_could_not_be_expired_is_tried_again_later_and_not_at_once() {
 }
 
 #[test]
-fn offsets_go_with_their_topic_but_not_those_of_the_topic_that_took_its_name() {
+fn topic_deletion_keeps_the_offsets_of_the_recreated_topic() {
     let mut group = group();
     for (topic, partition, id) in [("t", 0, 1), ("t", 1, 2), ("t", 2, 0), ("u", 0, 1)] {
         let mut commit = commit_by("", -1, &[(topic, partition, 1)]);

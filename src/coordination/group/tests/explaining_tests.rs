@@ -1,4 +1,4 @@
-//! What a group remembers of its decisions, as people read it. Times are seconds since the test began.
+//! The text of `milena why group`. Times are seconds since the start of the test.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn client(name: &str) -> Client {
     }
 }
 
-/// A member of the classic protocol.
+/// Builds a JoinGroup request.
 fn join(name: &str, member_id: &Arc<str>, topic: &str) -> Join {
     let subscription = Subscription {
         version: 0,
@@ -44,7 +44,7 @@ fn join(name: &str, member_id: &Arc<str>, topic: &str) -> Join {
         rack_id: None,
     };
     let [first, ..] = name.as_bytes() else {
-        panic!("a name")
+        panic!("the name is empty")
     };
     Join {
         client: client(name),
@@ -86,7 +86,7 @@ fn sync(group: &mut Driven, identity: &Identity) {
     group.ask(Request::Sync(sync));
 }
 
-/// `ada` and `bob` are members, `ada` leads.
+/// Forms a stable group of `ada`, the leader, and `bob`.
 fn two(group: &mut Driven) -> [Identity; 2] {
     let ada = group.ask(Request::Join(new("ada")));
     let ada = joined(group, ada);
@@ -105,23 +105,27 @@ fn beat(group: &mut Driven, identity: &Identity) {
 
 fn check(group: &Driven, expected: &Expect) {
     let begin = Timestamp(1_700_000_000_000);
-    let told = group.group.explain(group.now()).expect("a group");
+    let explanation = group.group.explain(group.now()).expect("the group exists");
     let seconds = |at: Timestamp| (at.0 - begin.0) / 1_000;
-    let since = told.known_since.iter();
-    let since = since.map(|(at, why)| format!("known since {}, {why}\n", seconds(*at)));
-    let decisions = told.decisions.iter();
-    let decisions = decisions.map(|(at, text)| format!("{} {text}\n", seconds(*at)));
-    let advice = told
+    let since = explanation
+        .known_since
+        .iter()
+        .map(|(at, why)| format!("known since {}, {why}\n", seconds(*at)));
+    let decisions = explanation
+        .decisions
+        .iter()
+        .map(|(at, text)| format!("{} {text}\n", seconds(*at)));
+    let advice = explanation
         .advice
         .iter()
         .map(|advice| format!("helps: {advice}\n"));
-    let now = [format!("now: {}\n", told.present)];
+    let now = [format!("now: {}\n", explanation.present)];
     let lines: String = since.chain(decisions).chain(now).chain(advice).collect();
     expected.assert_eq(&lines);
 }
 
 #[test]
-fn who_joins_and_who_leaves_is_told_with_the_generation_that_follows() {
+fn joins_and_leaves_are_listed_with_the_resulting_generation() {
     let mut group = group();
     let [_, bob] = two(&mut group);
     check(
@@ -149,21 +153,21 @@ fn who_joins_and_who_leaves_is_told_with_the_generation_that_follows() {
             1 bob-62626262 joined from host-of-bob
             1 generation 2 began with 2 members: ada-61616161, bob-62626262
             2 bob-62626262 left: the consumer is being closed
-            now: rebalancing: waits up to 20 s for ada-61616161 (host-of-ada) to join again
-            helps: a consumer joins again at its next poll(): lower max.poll.records if that takes long
+            now: rebalancing: waiting up to 20 s for ada-61616161 (host-of-ada) to rejoin
+            helps: a consumer rejoins on its next poll(); lower max.poll.records if polls are far apart
         "#]],
     );
 }
 
 #[test]
-fn who_is_silent_or_joins_too_late_is_told_with_the_time_it_had() {
+fn session_and_rebalance_timeouts_are_listed_with_their_length() {
     let mut group = group();
     let [ada, bob] = two(&mut group);
     for _ in 0..3 {
         group.pass(4 * SECOND);
         beat(&mut group, &ada);
     }
-    // Bob is out, and ada beats but does not join.
+    // Bob's session has expired. Ada sends heartbeats but does not rejoin.
     for _ in 0..6 {
         group.pass(4 * SECOND);
         beat(&mut group, &ada);
@@ -178,18 +182,18 @@ fn who_is_silent_or_joins_too_late_is_told_with_the_time_it_had() {
             0 generation 1 began with 1 member: ada-61616161
             1 bob-62626262 joined from host-of-bob
             1 generation 2 began with 2 members: ada-61616161, bob-62626262
-            11 bob-62626262 (host-of-bob) is out: it was silent for its session timeout of 10 s
-            31 ada-61616161 is out: it did not join again within 20 s (max.poll.interval.ms)
+            11 bob-62626262 (host-of-bob) was removed: no heartbeat within its session timeout of 10 s
+            31 ada-61616161 was removed: it did not rejoin within 20 s (max.poll.interval.ms)
             31 generation 3 has no members
-            37 an offset commit of bob-62626262 was refused: it is no member any more (2 times)
+            37 an offset commit from bob-62626262 was rejected: it is no longer a member (2 times)
             now: no members
-            helps: records took longer than max.poll.interval.ms: lower max.poll.records, or raise the interval
+            helps: processing took longer than max.poll.interval.ms; lower max.poll.records or raise the interval
         "#]],
     );
 }
 
 #[test]
-fn a_member_that_calls_for_a_rebalance_is_told_with_its_reason() {
+fn rebalance_trigger_is_listed_with_its_reason() {
     let mut group = group();
     let [ada, bob] = two(&mut group);
     group.pass(SECOND);
@@ -212,15 +216,15 @@ fn a_member_that_calls_for_a_rebalance_is_told_with_its_reason() {
             1 generation 2 began with 2 members: ada-61616161, bob-62626262
             2 bob-62626262 changed its subscription
             2 generation 3 began with 2 members: ada-61616161, bob-62626262
-            2 ada-61616161 asked for a new assignment: the metadata has changed
-            now: rebalancing: waits up to 20 s for bob-62626262 (host-of-bob) to join again
-            helps: a consumer joins again at its next poll(): lower max.poll.records if that takes long
+            2 ada-61616161 requested a rebalance: the metadata has changed
+            now: rebalancing: waiting up to 20 s for bob-62626262 (host-of-bob) to rejoin
+            helps: a consumer rejoins on its next poll(); lower max.poll.records if polls are far apart
         "#]],
     );
 }
 
 #[test]
-fn a_static_member_that_is_started_twice_is_told() {
+fn duplicate_static_member_is_listed() {
     let mut group = group();
     let fixed = |name| Join {
         instance_id: Some(Arc::from("reader-1")),
@@ -242,15 +246,15 @@ fn a_static_member_that_is_started_twice_is_told() {
         &expect![[r#"
             0 reader-1-61616161 joined from host-of-ada
             0 generation 1 began with 1 member: reader-1-61616161
-            0 reader-1-62626262 came from host-of-bob and took the place of the client that had its group.instance.id; that one is fenced
-            0 an offset commit of reader-1-61616161 was refused: another client has its group.instance.id
+            0 reader-1-62626262 joined from host-of-bob and fenced the previous member with the same group.instance.id
+            0 an offset commit from reader-1-61616161 was rejected: another member uses the same group.instance.id
             now: stable with 1 member: reader-1-62626262 (host-of-ada)
         "#]],
     );
 }
 
 #[test]
-fn a_new_coordinator_says_since_when_it_knows() {
+fn new_coordinator_reports_the_start_of_its_history() {
     let mut group = group();
     let [ada, _] = two(&mut group);
     group.pass(5 * SECOND);
@@ -267,15 +271,15 @@ fn a_new_coordinator_says_since_when_it_knows() {
         &group,
         &expect![[r#"
             known since 6, when this broker became the coordinator
-            6 a join of eve was refused: its session.timeout.ms is not between group.min. and group.max.session.timeout.ms
-            6 __consumer_offsets did not take a commit, or a change of members, and so it was not made
+            6 a join from eve was rejected: its session.timeout.ms is not between group.min.session.timeout.ms and group.max.session.timeout.ms
+            6 a write to __consumer_offsets failed, so an offset commit or a membership change was not applied
             now: stable with 2 members: ada-61616161 (host-of-ada), bob-62626262 (host-of-bob)
         "#]],
     );
 }
 
 #[test]
-fn a_group_that_never_was_has_nothing_to_tell() {
+fn unknown_group_has_no_explanation() {
     let group = group();
     assert!(group.group.explain(group.now()).is_err());
 }
@@ -298,7 +302,7 @@ fn consumer(name: &str, epoch: i32, topic: Option<&str>) -> ConsumerHeartbeat {
     }
 }
 
-fn say(group: &mut Driven, heartbeat: ConsumerHeartbeat) -> i32 {
+fn send_heartbeat(group: &mut Driven, heartbeat: ConsumerHeartbeat) -> i32 {
     match group.answer(Request::ConsumerHeartbeat(heartbeat)) {
         Reply::ConsumerHeartbeat(Ok(reply)) => reply.member_epoch,
         other => panic!("{other:?}"),
@@ -306,32 +310,32 @@ fn say(group: &mut Driven, heartbeat: ConsumerHeartbeat) -> i32 {
 }
 
 #[test]
-fn members_of_the_newer_protocol_are_told_as_well() {
+fn consumer_protocol_rebalances_are_listed() {
     let mut group = group();
-    let ada = say(&mut group, consumer("ada", 0, Some("letters")));
+    let ada = send_heartbeat(&mut group, consumer("ada", 0, Some("letters")));
     group.pass(SECOND);
-    say(&mut group, consumer("bob", 0, Some("letters")));
+    send_heartbeat(&mut group, consumer("bob", 0, Some("letters")));
     check(
         &group,
         &expect![[r#"
             0 ada-ada-id-o joined from host-of-ada
-            0 epoch 2 assigns the partitions to 1 member: ada-ada-id-o
+            0 epoch 2 assigned the partitions to 1 member: ada-ada-id-o
             1 bob-bob-id-o joined from host-of-bob
-            1 epoch 3 assigns the partitions to 2 members: ada-ada-id-o, bob-bob-id-o
-            now: rebalancing: waits for the next heartbeat of ada-ada-id-o (host-of-ada), bob-bob-id-o (host-of-bob)
+            1 epoch 3 assigned the partitions to 2 members: ada-ada-id-o, bob-bob-id-o
+            now: rebalancing: waiting for the next heartbeat from ada-ada-id-o (host-of-ada), bob-bob-id-o (host-of-bob)
         "#]],
     );
-    // Ada does not give up what bob is to have.
-    say(&mut group, consumer("ada", ada, None));
+    // Ada does not revoke the partition that is assigned to Bob.
+    send_heartbeat(&mut group, consumer("ada", ada, None));
     check(
         &group,
         &expect![[r#"
             0 ada-ada-id-o joined from host-of-ada
-            0 epoch 2 assigns the partitions to 1 member: ada-ada-id-o
+            0 epoch 2 assigned the partitions to 1 member: ada-ada-id-o
             1 bob-bob-id-o joined from host-of-bob
-            1 epoch 3 assigns the partitions to 2 members: ada-ada-id-o, bob-bob-id-o
-            now: rebalancing: others wait for partitions of ada-ada-id-o (host-of-ada)
-            helps: a consumer gives partitions up at its next poll(): lower max.poll.records if that takes long
+            1 epoch 3 assigned the partitions to 2 members: ada-ada-id-o, bob-bob-id-o
+            now: rebalancing: waiting for ada-ada-id-o (host-of-ada) to revoke partitions
+            helps: a consumer revokes partitions on its next poll(); lower max.poll.records if polls are far apart
         "#]],
     );
     for _ in 0..6 {
@@ -343,44 +347,44 @@ fn members_of_the_newer_protocol_are_told_as_well() {
         &group,
         &expect![[r#"
             0 ada-ada-id-o joined from host-of-ada
-            0 epoch 2 assigns the partitions to 1 member: ada-ada-id-o
+            0 epoch 2 assigned the partitions to 1 member: ada-ada-id-o
             1 bob-bob-id-o joined from host-of-bob
-            1 epoch 3 assigns the partitions to 2 members: ada-ada-id-o, bob-bob-id-o
-            21 ada-ada-id-o is out: it did not give up partitions within 20 s (max.poll.interval.ms)
-            now: rebalancing: partitions are assigned anew at a member's next heartbeat
-            helps: records took longer than max.poll.interval.ms: lower max.poll.records, or raise the interval
+            1 epoch 3 assigned the partitions to 2 members: ada-ada-id-o, bob-bob-id-o
+            21 ada-ada-id-o was removed: it did not revoke its partitions within 20 s (max.poll.interval.ms)
+            now: rebalancing: a new assignment is computed at the next heartbeat
+            helps: processing took longer than max.poll.interval.ms; lower max.poll.records or raise the interval
         "#]],
     );
 }
 
 #[test]
-fn the_newer_protocol_tells_of_topics_subscriptions_and_silence() {
+fn consumer_protocol_lists_topic_changes_subscriptions_and_timeouts() {
     let mut group = group();
-    let ada = say(&mut group, consumer("ada", 0, Some("letters")));
+    let ada = send_heartbeat(&mut group, consumer("ada", 0, Some("letters")));
     group.pass(SECOND);
     group.cluster.put("letters", 1, 5);
     group.topics_changed(&[]);
-    let ada = say(&mut group, consumer("ada", ada, None));
+    let ada = send_heartbeat(&mut group, consumer("ada", ada, None));
     group.pass(SECOND);
-    say(&mut group, consumer("ada", ada, Some("cards")));
+    send_heartbeat(&mut group, consumer("ada", ada, Some("cards")));
     group.pass(50 * SECOND);
-    say(&mut group, consumer("bob", 0, Some("letters")));
-    say(&mut group, consumer("bob", -1, None));
+    send_heartbeat(&mut group, consumer("bob", 0, Some("letters")));
+    send_heartbeat(&mut group, consumer("bob", -1, None));
     check(
         &group,
         &expect![[r#"
             0 ada-ada-id-o joined from host-of-ada
-            0 epoch 2 assigns the partitions to 1 member: ada-ada-id-o
-            1 topics that the group reads were created, deleted, or got partitions
-            1 epoch 3 assigns the partitions to 1 member: ada-ada-id-o
+            0 epoch 2 assigned the partitions to 1 member: ada-ada-id-o
+            1 subscribed topics were created, deleted or got more partitions
+            1 epoch 3 assigned the partitions to 1 member: ada-ada-id-o
             2 ada-ada-id-o changed its subscription
-            2 epoch 4 assigns the partitions to 1 member: ada-ada-id-o
-            22 ada-ada-id-o is out: it did not give up partitions within 20 s (max.poll.interval.ms)
+            2 epoch 4 assigned the partitions to 1 member: ada-ada-id-o
+            22 ada-ada-id-o was removed: it did not revoke its partitions within 20 s (max.poll.interval.ms)
             52 bob-bob-id-o joined from host-of-bob
-            52 epoch 6 assigns the partitions to 1 member: bob-bob-id-o
+            52 epoch 6 assigned the partitions to 1 member: bob-bob-id-o
             52 bob-bob-id-o left
             now: no members
-            helps: records took longer than max.poll.interval.ms: lower max.poll.records, or raise the interval
+            helps: processing took longer than max.poll.interval.ms; lower max.poll.records or raise the interval
         "#]],
     );
 }

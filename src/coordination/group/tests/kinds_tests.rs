@@ -1,4 +1,4 @@
-//! A group with members of one protocol or the other, and what that means for its offsets.
+//! How the group type and its members affect offsets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,7 +97,7 @@ fn beat(member_epoch: i32) -> Request {
     })
 }
 
-/// The epoch of a member that has joined.
+/// Joins with the consumer protocol and returns the member epoch.
 fn consumer_joined(group: &mut Driven) -> i32 {
     match group.answer(beat(0)) {
         Reply::ConsumerHeartbeat(Ok(reply)) => reply.member_epoch,
@@ -115,17 +115,20 @@ fn committed() -> Reply {
 }
 
 fn delete_offsets(group: &mut Driven) -> Reply {
-    let asked = [("read", vec![0]), ("other", vec![0])];
-    let asked = asked.map(|(topic, partitions)| (Arc::from(topic), partitions));
-    group.answer(Request::DeleteOffsets(asked.to_vec()))
+    let partitions = ["read", "other"].map(|topic| (Arc::from(topic), vec![0]));
+    group.answer(Request::DeleteOffsets(partitions.to_vec()))
 }
 
 fn topics(group: &mut Driven) -> Vec<String> {
-    let all = group.fetch_all();
-    all.into_iter().map(|(topic, _, _)| topic).collect()
+    group
+        .fetch_all()
+        .into_iter()
+        .map(|(topic, _, _)| topic)
+        .collect()
 }
 
-/// What members read is neither deleted by hand nor by age, and the group is not deleted.
+/// Asserts that offsets of subscribed topics survive OffsetDelete and expiration, and that
+/// DeleteGroups fails.
 fn assert_protected(group: &mut Driven, identity: &Identity) {
     for topic in ["read", "other"] {
         assert_eq!(commit(group, identity, topic), committed());
@@ -143,14 +146,14 @@ fn assert_protected(group: &mut Driven, identity: &Identity) {
 }
 
 #[test]
-fn what_members_of_a_classic_group_read_is_protected() {
+fn classic_group_protects_the_offsets_of_subscribed_topics() {
     let mut group = group();
     let identity = stable(&mut group, "consumer");
     assert_protected(&mut group, &identity);
 }
 
 #[test]
-fn what_members_of_a_consumer_group_read_is_protected() {
+fn consumer_group_protects_the_offsets_of_subscribed_topics() {
     let mut group = group();
     let generation = consumer_joined(&mut group);
     let member_id = Arc::from("m");
@@ -163,7 +166,7 @@ fn what_members_of_a_consumer_group_read_is_protected() {
 }
 
 #[test]
-fn nothing_expires_while_members_rebalance_or_are_no_consumers() {
+fn offsets_do_not_expire_during_a_rebalance_or_for_other_protocol_types() {
     let mut rebalancing = group();
     rebalancing.commit(&[("other", 0, 1)]);
     joined(&mut rebalancing, "consumer");
@@ -178,7 +181,7 @@ fn nothing_expires_while_members_rebalance_or_are_no_consumers() {
 }
 
 #[test]
-fn offsets_of_members_that_are_no_consumers_are_deleted_when_those_have_gone() {
+fn offset_delete_for_other_protocol_types_requires_an_empty_group() {
     let mut group = group();
     let identity = stable(&mut group, "connect");
     commit(&mut group, &identity, "other");
@@ -191,7 +194,7 @@ fn offsets_of_members_that_are_no_consumers_are_deleted_when_those_have_gone() {
 }
 
 #[test]
-fn an_empty_classic_group_makes_way_for_a_consumer_group_and_its_offsets_stay() {
+fn empty_classic_group_becomes_a_consumer_group_and_keeps_its_offsets() {
     let mut group = group();
     let identity = stable(&mut group, "consumer");
     commit(&mut group, &identity, "read");
@@ -212,7 +215,7 @@ fn an_empty_classic_group_makes_way_for_a_consumer_group_and_its_offsets_stay() 
 }
 
 #[test]
-fn an_empty_consumer_group_makes_way_for_a_classic_group_and_its_offsets_stay() {
+fn empty_consumer_group_becomes_a_classic_group_and_keeps_its_offsets() {
     let mut group = group();
     consumer_joined(&mut group);
     group.answer(beat(-1));
@@ -229,7 +232,7 @@ fn an_empty_consumer_group_makes_way_for_a_classic_group_and_its_offsets_stay() 
 }
 
 #[test]
-fn a_change_of_kind_that_is_not_stored_changes_nothing() {
+fn failed_append_leaves_the_group_type_unchanged() {
     let mut group = group();
     let epoch = consumer_joined(&mut group);
     group.answer(beat(-1));
@@ -253,7 +256,7 @@ fn a_change_of_kind_that_is_not_stored_changes_nothing() {
 }
 
 #[test]
-fn an_empty_consumer_group_without_offsets_goes_at_the_next_check() {
+fn empty_consumer_group_is_removed_with_its_last_offset() {
     let mut group = group();
     consumer_joined(&mut group);
     group.answer(beat(-1));
@@ -267,7 +270,7 @@ fn an_empty_consumer_group_without_offsets_goes_at_the_next_check() {
 }
 
 #[test]
-fn a_fetch_in_the_name_of_a_member_is_checked_by_a_consumer_group_alone() {
+fn only_consumer_groups_validate_the_member_of_an_offset_fetch() {
     let fetch = |member_id: &str, epoch| {
         Request::FetchOffsets(FetchOffsets {
             member: Some((Arc::from(member_id), epoch)),
@@ -293,7 +296,7 @@ fn a_fetch_in_the_name_of_a_member_is_checked_by_a_consumer_group_alone() {
 }
 
 #[test]
-fn a_member_that_could_never_be_written_down_is_refused_before_others_wait_for_it() {
+fn member_too_large_to_persist_is_rejected_at_join() {
     let mut group = group();
     let mut refused = |change: &dyn Fn(&mut Join)| {
         let Request::Join(mut join) = join("consumer") else {

@@ -1,4 +1,4 @@
-//! Groups that change their protocol while they have members.
+//! Online migration between the classic and the consumer protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ fn client() -> Client {
     }
 }
 
-/// What a member says in its join: topics, and what it has.
+/// Encodes a subscription to `foo` with the given owned partitions.
 pub(super) fn metadata(owned: &[i32]) -> Bytes {
     let owned = match owned {
         [] => Vec::new(),
@@ -179,7 +179,7 @@ impl Driven {
     }
 }
 
-/// A stable classic group of one member that has all of `foo`.
+/// Forms a stable classic group whose only member owns all of `foo`.
 fn classic_group(world: &mut Driven) -> Arc<str> {
     let mut first = joining("", &[]);
     first.fresh = Uuid([3; 16]);
@@ -191,7 +191,7 @@ fn classic_group(world: &mut Driven) -> Arc<str> {
     id
 }
 
-/// That group after a member of the consumer protocol came, and all have what they are to have.
+/// Adds a consumer-protocol member to that group and completes the rebalance.
 fn mixed_group(world: &mut Driven) -> (Arc<str>, i32) {
     let old = classic_group(world);
     let reply = world.beat(arriving("new")).unwrap();
@@ -200,7 +200,7 @@ fn mixed_group(world: &mut Driven) -> (Arc<str>, i32) {
         world.classic_beat(&old, 1),
         Err(GroupError::RebalanceInProgress)
     );
-    // Cooperative: it says what it has, and learns what to give up.
+    // Cooperative rebalancing: the member reports its partitions and learns which to revoke.
     world.join(joining(&old, &[0, 1, 2, 3])).unwrap();
     assert_eq!(world.sync(&old, 1).unwrap().assignment, assigned(&[0, 1]));
     assert_eq!(
@@ -225,7 +225,7 @@ fn mixed_group(world: &mut Driven) -> (Arc<str>, i32) {
 }
 
 #[test]
-fn a_classic_group_becomes_a_consumer_group_when_such_a_member_comes() {
+fn classic_group_is_upgraded_when_a_consumer_protocol_member_joins() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
     let Reply::DescribeConsumer(Ok(description)) = world.answer(Request::DescribeConsumer) else {
@@ -257,7 +257,7 @@ fn a_classic_group_becomes_a_consumer_group_when_such_a_member_comes() {
 }
 
 #[test]
-fn who_waits_in_a_classic_rebalance_is_told_to_join_the_consumer_group() {
+fn upgrade_fails_parked_joins_with_rebalance_in_progress() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let old = classic_group(&mut world);
     let mut second = joining("", &[]);
@@ -278,7 +278,7 @@ fn who_waits_in_a_classic_rebalance_is_told_to_join_the_consumer_group() {
 }
 
 #[test]
-fn a_classic_group_stays_one_when_the_policy_says_so() {
+fn migration_policy_can_forbid_an_upgrade() {
     for policy in [MigrationPolicy::Disabled, MigrationPolicy::Downgrade] {
         let mut world = world_with(policy);
         let old = classic_group(&mut world);
@@ -291,7 +291,7 @@ fn a_classic_group_stays_one_when_the_policy_says_so() {
 }
 
 #[test]
-fn a_group_that_is_not_of_consumers_does_not_become_a_consumer_group() {
+fn group_of_another_protocol_type_is_not_upgraded() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let mut connect = joining("", &[]);
     connect.protocol_type = Arc::from("connect");
@@ -303,7 +303,7 @@ fn a_group_that_is_not_of_consumers_does_not_become_a_consumer_group() {
 }
 
 #[test]
-fn notes_of_an_assignor_and_malformed_words_forbid_the_change() {
+fn assignment_with_user_data_or_malformed_bytes_prevents_an_upgrade() {
     let mut with_notes = MemberAssignment::parse(&assigned(&[0])).unwrap();
     with_notes.user_data = Some(Bytes::from_static(b"notes"));
     for bytes in [with_notes.encode().unwrap(), Bytes::from_static(&[0, 0, 7])] {
@@ -325,7 +325,7 @@ fn notes_of_an_assignor_and_malformed_words_forbid_the_change() {
 }
 
 #[test]
-fn a_heartbeat_that_is_refused_changes_no_group() {
+fn rejected_heartbeat_does_not_upgrade_the_group() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let old = classic_group(&mut world);
     let request = ConsumerHeartbeat {
@@ -340,7 +340,7 @@ fn a_heartbeat_that_is_refused_changes_no_group() {
 }
 
 #[test]
-fn a_change_whose_records_are_refused_leaves_the_classic_group() {
+fn failed_upgrade_append_keeps_the_classic_group() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let old = classic_group(&mut world);
     world.ask_in_vain(Request::ConsumerHeartbeat(arriving("new")));
@@ -350,12 +350,12 @@ fn a_change_whose_records_are_refused_leaves_the_classic_group() {
     assert_eq!(
         world.kind(),
         ("classic", "Empty"),
-        "its session was still counted"
+        "the member's session timer must still run"
     );
 }
 
 #[test]
-fn a_group_turns_classic_when_its_last_consumer_member_leaves() {
+fn group_is_downgraded_when_its_last_consumer_protocol_member_leaves() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
     world.beat(beating("new", -1)).unwrap();
@@ -374,7 +374,7 @@ fn a_group_turns_classic_when_its_last_consumer_member_leaves() {
 }
 
 #[test]
-fn a_group_turns_classic_when_its_last_consumer_member_is_silent() {
+fn group_is_downgraded_when_its_last_consumer_protocol_member_times_out() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
     for _ in 0..9 {
@@ -385,12 +385,12 @@ fn a_group_turns_classic_when_its_last_consumer_member_is_silent() {
 }
 
 #[test]
-fn a_group_stays_a_consumer_group_when_the_policy_says_so() {
+fn migration_policy_can_forbid_a_downgrade() {
     let mut world = world_with(MigrationPolicy::Upgrade);
     let (old, epoch) = mixed_group(&mut world);
     world.beat(beating("new", -1)).unwrap();
     assert_eq!(world.kind().0, "consumer");
-    // Nobody else is there to have the target computed.
+    // Only this member's join can trigger the new target assignment.
     assert_eq!(
         world.classic_beat(&old, epoch),
         Err(GroupError::RebalanceInProgress)
@@ -403,7 +403,7 @@ fn a_group_stays_a_consumer_group_when_the_policy_says_so() {
 }
 
 #[test]
-fn a_way_back_whose_records_are_refused_leaves_the_consumer_group() {
+fn failed_downgrade_append_keeps_the_consumer_group() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
     world.ask_in_vain(Request::ConsumerHeartbeat(beating("new", -1)));
@@ -413,7 +413,7 @@ fn a_way_back_whose_records_are_refused_leaves_the_consumer_group() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_classic_takes_its_group_back_without_a_rebalance() {
+fn static_member_rejoining_as_classic_downgrades_without_a_rebalance() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let request = ConsumerHeartbeat {
         instance_id: Some(Arc::from("one")),
@@ -435,7 +435,7 @@ fn a_static_member_that_comes_back_classic_takes_its_group_back_without_a_rebala
 }
 
 #[test]
-fn a_new_classic_member_is_given_an_id_first_and_then_a_place() {
+fn new_classic_member_gets_member_id_required_and_then_joins() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let epoch = world.beat(arriving("new")).unwrap().member_epoch;
     let mut join = joining("", &[]);
@@ -450,7 +450,7 @@ fn a_new_classic_member_is_given_an_id_first_and_then_a_place() {
 }
 
 #[test]
-fn a_classic_member_must_fit_the_group() {
+fn classic_join_to_a_consumer_group_is_validated() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     mixed_group(&mut world);
     let refused = |world: &mut Driven, join: Join| world.join(join).unwrap_err().error;
@@ -489,7 +489,7 @@ fn a_classic_member_must_fit_the_group() {
 }
 
 #[test]
-fn no_classic_member_joins_a_consumer_group_without_migration() {
+fn classic_join_is_rejected_when_migration_is_disabled() {
     let mut world = world_with(MigrationPolicy::Disabled);
     world.beat(arriving("new")).unwrap();
     let refused = world.join(joining("", &[])).unwrap_err();
@@ -497,7 +497,7 @@ fn no_classic_member_joins_a_consumer_group_without_migration() {
 }
 
 #[test]
-fn classic_requests_of_others_are_refused_in_a_consumer_group() {
+fn classic_requests_with_wrong_member_generation_or_protocol_are_rejected() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
     assert_eq!(
@@ -530,13 +530,13 @@ fn classic_requests_of_others_are_refused_in_a_consumer_group() {
 }
 
 #[test]
-fn a_classic_member_that_does_not_join_in_time_is_put_out() {
+fn classic_member_that_does_not_rejoin_in_time_is_removed() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let old = classic_group(&mut world);
     let epoch = world.beat(arriving("new")).unwrap().member_epoch;
     for _ in 0..6 {
-        let told = world.classic_beat(&old, 1);
-        assert_eq!(told, Err(GroupError::RebalanceInProgress));
+        let reply = world.classic_beat(&old, 1);
+        assert_eq!(reply, Err(GroupError::RebalanceInProgress));
         world.beat(beating("new", epoch)).unwrap();
         world.pass(Duration::from_secs(5));
     }
@@ -547,7 +547,7 @@ fn a_classic_member_that_does_not_join_in_time_is_put_out() {
 }
 
 #[test]
-fn a_classic_member_that_does_not_sync_in_time_is_put_out() {
+fn classic_member_that_does_not_sync_in_time_is_removed() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let old = classic_group(&mut world);
     let epoch = world.beat(arriving("new")).unwrap().member_epoch;
@@ -564,7 +564,7 @@ fn a_classic_member_that_does_not_sync_in_time_is_put_out() {
 }
 
 #[test]
-fn a_silent_classic_member_is_given_up_after_its_own_session() {
+fn classic_member_keeps_its_own_session_timeout() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
     world.pass(Duration::from_millis(9_999));
@@ -577,7 +577,7 @@ fn a_silent_classic_member_is_given_up_after_its_own_session() {
 }
 
 #[test]
-fn members_of_either_protocol_leave_a_consumer_group_by_leave_group() {
+fn leave_group_removes_members_of_either_protocol() {
     let mut world = world_with(MigrationPolicy::Upgrade);
     let (old, _) = mixed_group(&mut world);
     assert_eq!(
@@ -601,7 +601,7 @@ fn members_of_either_protocol_leave_a_consumer_group_by_leave_group() {
 }
 
 #[test]
-fn a_mixed_group_goes_on_after_another_coordinator_took_over() {
+fn mixed_group_survives_a_coordinator_change() {
     let mut world = world_with(MigrationPolicy::Bidirectional);
     let (old, epoch) = mixed_group(&mut world);
     world.reload();
@@ -622,7 +622,7 @@ fn world_epoch(world: &Driven) -> i32 {
 }
 
 #[test]
-fn an_empty_group_takes_the_protocol_of_whoever_comes() {
+fn empty_group_adopts_the_protocol_of_its_next_member() {
     let mut world = world_with(MigrationPolicy::Disabled);
     let old = classic_group(&mut world);
     world.leave(&old, None);

@@ -1,5 +1,5 @@
-//! Members of both protocols at random: whatever they do, no partition has two owners while the group
-//! is a consumer group, the state is what the log says, and in the end all of them are at rest.
+//! Randomized test with members of both protocols. No partition of a consumer group may have two
+//! owners, the state must equal a replay of the log, and the group must eventually become stable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const CLIENTS: usize = 4;
 
 #[derive(Debug, Clone)]
 enum Event {
-    /// A client does what is next for it.
+    /// A client takes its next protocol step.
     Act {
         client: usize,
         is_refused: bool,
@@ -28,7 +28,7 @@ enum Event {
     Leave {
         client: usize,
     },
-    /// A client stops without a word, and starts anew, perhaps with the other protocol.
+    /// A client crashes and restarts, possibly with the other protocol.
     Restart {
         client: usize,
         is_classic: bool,
@@ -52,9 +52,9 @@ fn any_event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Where a classic client stands.
+/// The protocol state of a classic client.
 #[derive(Debug, Clone, PartialEq)]
-enum Doing {
+enum Phase {
     Starting,
     Joining(Ticket),
     Syncing(Ticket),
@@ -70,7 +70,7 @@ struct Client {
     /// Epoch or generation.
     epoch: i32,
     holds: Vec<i32>,
-    doing: Doing,
+    phase: Phase,
 }
 
 impl Client {
@@ -81,13 +81,14 @@ impl Client {
     }
 
     fn forget(&mut self) {
-        self.id = match self.is_classic {
-            true => Arc::from(""),
-            false => Arc::from(format!("consumer-{}-{}", self.number, self.starts)),
+        self.id = if self.is_classic {
+            Arc::from("")
+        } else {
+            Arc::from(format!("consumer-{}-{}", self.number, self.starts))
         };
         self.epoch = 0;
         self.holds.clear();
-        self.doing = Doing::Starting;
+        self.phase = Phase::Starting;
     }
 
     fn instance(&self) -> Option<Arc<str>> {
@@ -95,14 +96,14 @@ impl Client {
     }
 }
 
-struct Play {
+struct Simulation {
     world: Driven,
     clients: Vec<Client>,
     fresh: u8,
 }
 
-impl Play {
-    fn new(policy: MigrationPolicy) -> Play {
+impl Simulation {
+    fn new(policy: MigrationPolicy) -> Simulation {
         let client = |number| Client {
             number,
             starts: 0,
@@ -110,18 +111,18 @@ impl Play {
             id: Arc::from(""),
             epoch: 0,
             holds: Vec::new(),
-            doing: Doing::Starting,
+            phase: Phase::Starting,
         };
-        let mut play = Play {
+        let mut simulation = Simulation {
             world: world_with(policy),
             clients: (0u8..).map(client).take(CLIENTS).collect(),
             fresh: 0,
         };
-        play.clients.iter_mut().for_each(Client::forget);
-        play
+        simulation.clients.iter_mut().for_each(Client::forget);
+        simulation
     }
 
-    fn happen(&mut self, event: &Event) {
+    fn apply(&mut self, event: &Event) {
         match event {
             Event::Act { client, is_refused } if self.clients[*client].is_classic => {
                 self.act_classic(*client, *is_refused);
@@ -172,11 +173,11 @@ impl Play {
     }
 
     fn act_classic(&mut self, number: usize, is_refused: bool) {
-        match self.clients[number].doing.clone() {
-            Doing::Starting => self.join(number, is_refused),
-            Doing::Joining(ticket) => self.hear_join(number, ticket),
-            Doing::Syncing(ticket) => self.hear_sync(number, ticket),
-            Doing::Working => self.beat_classic(number),
+        match self.clients[number].phase.clone() {
+            Phase::Starting => self.join(number, is_refused),
+            Phase::Joining(ticket) => self.handle_join_reply(number, ticket),
+            Phase::Syncing(ticket) => self.handle_sync_reply(number, ticket),
+            Phase::Working => self.beat_classic(number),
         }
     }
 
@@ -186,14 +187,15 @@ impl Play {
         let mut join = joining(&client.id, &client.holds);
         join.instance_id = client.instance();
         join.fresh = Uuid([self.fresh; 16]);
-        let ticket = match is_refused {
-            true => self.world.ask_in_vain(Request::Join(join)),
-            false => self.world.ask(Request::Join(join)),
+        let ticket = if is_refused {
+            self.world.ask_in_vain(Request::Join(join))
+        } else {
+            self.world.ask(Request::Join(join))
         };
-        client.doing = Doing::Joining(ticket);
+        client.phase = Phase::Joining(ticket);
     }
 
-    fn hear_join(&mut self, number: usize, ticket: Ticket) {
+    fn handle_join_reply(&mut self, number: usize, ticket: Ticket) {
         let Some(reply) = self.world.answers.remove(&ticket) else {
             return;
         };
@@ -204,17 +206,18 @@ impl Play {
                 if refused.error != GroupError::RebalanceInProgress {
                     client.forget();
                 }
-                client.doing = Doing::Starting;
+                client.phase = Phase::Starting;
                 return;
             }
-            Reply::Failed(_) => return client.doing = Doing::Starting,
+            Reply::Failed(_) => return client.phase = Phase::Starting,
             other => panic!("{other:?}"),
         };
         client.id = Arc::clone(&joined.member_id);
         client.epoch = joined.generation;
         let mut identity = identity(&client.id, client.epoch);
         identity.instance_id = client.instance();
-        // A leader of a classic group deals out all there is; cooperative or not is all the same here.
+        // A classic leader distributes all partitions at once; this test needs no cooperative
+        // rebalancing.
         let assignments = joined.members.iter().enumerate().map(|(place, member)| {
             let count = joined.members.len();
             let share: Vec<i32> = (0i32..4)
@@ -229,31 +232,30 @@ impl Play {
             assignments: assignments.collect(),
         };
         let ticket = self.world.ask(Request::Sync(sync));
-        self.clients[number].doing = Doing::Syncing(ticket);
+        self.clients[number].phase = Phase::Syncing(ticket);
     }
 
-    fn hear_sync(&mut self, number: usize, ticket: Ticket) {
+    fn handle_sync_reply(&mut self, number: usize, ticket: Ticket) {
         let Some(reply) = self.world.answers.remove(&ticket) else {
             return;
         };
         let client = &mut self.clients[number];
-        client.doing = match reply {
+        client.phase = match reply {
             Reply::Sync(Ok(synced)) => {
-                let partitions = match synced.assignment.is_empty() {
-                    true => Vec::new(),
-                    false => {
-                        MemberAssignment::parse(&synced.assignment)
-                            .unwrap()
-                            .partitions
-                    }
+                let partitions = if synced.assignment.is_empty() {
+                    Vec::new()
+                } else {
+                    MemberAssignment::parse(&synced.assignment)
+                        .unwrap()
+                        .partitions
                 };
                 client.holds = partitions.into_iter().flat_map(|(_, p)| p).collect();
-                Doing::Working
+                Phase::Working
             }
-            Reply::Sync(Err(GroupError::RebalanceInProgress)) | Reply::Failed(_) => Doing::Starting,
+            Reply::Sync(Err(GroupError::RebalanceInProgress)) | Reply::Failed(_) => Phase::Starting,
             Reply::Sync(Err(_)) => {
                 client.forget();
-                Doing::Starting
+                Phase::Starting
             }
             other => panic!("{other:?}"),
         };
@@ -268,7 +270,7 @@ impl Play {
         match reply {
             Reply::Heartbeat(Ok(())) => {}
             Reply::Heartbeat(Err(GroupError::RebalanceInProgress)) => {
-                client.doing = Doing::Starting;
+                client.phase = Phase::Starting;
             }
             Reply::Heartbeat(Err(_)) => client.forget(),
             other => panic!("{other:?}"),
@@ -308,13 +310,13 @@ impl Play {
         for _ in 0..40 {
             for client in 0..CLIENTS {
                 for _ in 0..3 {
-                    self.happen(&Event::Act {
+                    self.apply(&Event::Act {
                         client,
                         is_refused: false,
                     });
                 }
             }
-            self.happen(&Event::Pass { seconds: 2 });
+            self.apply(&Event::Pass { seconds: 2 });
         }
     }
 }
@@ -323,25 +325,25 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn members_of_both_protocols_share_a_group_and_come_to_rest(
+    fn group_with_members_of_both_protocols_converges(
         events in prop::collection::vec(any_event(), 1..60),
         policy in prop_oneof![
             Just(MigrationPolicy::Bidirectional),
             Just(MigrationPolicy::Upgrade)
         ],
     ) {
-        let mut play = Play::new(policy);
+        let mut simulation = Simulation::new(policy);
         for event in &events {
-            play.happen(event);
-            play.world.assert_state_is_the_log();
+            simulation.apply(event);
+            simulation.world.assert_state_is_the_log();
         }
-        play.settle();
-        play.world.assert_state_is_the_log();
-        let Reply::Summarize(Some(summary)) = play.world.answer(Request::Summarize) else {
+        simulation.settle();
+        simulation.world.assert_state_is_the_log();
+        let Reply::Summarize(Some(summary)) = simulation.world.answer(Request::Summarize) else {
             panic!("no group");
         };
         prop_assert_eq!(summary.state, "Stable");
-        let mut held: Vec<i32> = play.clients.iter().flat_map(|c| c.holds.clone()).collect();
+        let mut held: Vec<i32> = simulation.clients.iter().flat_map(|c| c.holds.clone()).collect();
         held.sort_unstable();
         prop_assert_eq!(held, vec![0, 1, 2, 3]);
     }

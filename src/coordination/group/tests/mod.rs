@@ -1,4 +1,4 @@
-//! Whole groups, request by request.
+//! Tests of [`super::Group`] as a whole.
 
 mod delete_tests;
 pub(super) mod driven;

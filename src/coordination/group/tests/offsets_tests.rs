@@ -37,7 +37,7 @@ fn fetch(driven: &mut Driven, wanted: Vec<WantedOffsets>) -> Vec<(String, i32, i
 }
 
 #[test]
-fn who_only_commits_needs_no_membership() {
+fn standalone_consumer_commits_without_joining() {
     let mut group = simple();
     assert!(group.group.is_gone());
     assert_eq!(
@@ -55,7 +55,7 @@ fn who_only_commits_needs_no_membership() {
 }
 
 #[test]
-fn nothing_is_committed_before_its_record_is_in_the_log() {
+fn failed_append_does_not_change_the_committed_offset() {
     let mut group = simple();
     group.commit(&[("t", 0, 1)]);
     let request = commit_by("", -1, &[("t", 0, 2)]);
@@ -68,25 +68,26 @@ fn nothing_is_committed_before_its_record_is_in_the_log() {
 }
 
 #[test]
-fn offsets_are_fetched_in_the_order_asked_and_unknown_ones_are_minus_one() {
+fn offset_fetch_keeps_request_order_and_returns_minus_one_for_missing_offsets() {
     let mut group = simple();
     let unknown = fetch(&mut group, vec![wanted("t", Uuid::ZERO, &[0])]);
     assert_eq!(unknown, [("t".to_owned(), 0, -1)]);
     group.commit(&[("t", 0, 1), ("t", 1, 2)]);
-    let asked = vec![
+    let requested = vec![
         wanted("t", Uuid::ZERO, &[1, 9, 0]),
         wanted("x", Uuid::ZERO, &[0]),
     ];
-    let answer = fetch(&mut group, asked);
+    let answer = fetch(&mut group, requested);
     let expected = [("t", 1, 2), ("t", 9, -1), ("t", 0, 1), ("x", 0, -1)];
     let expected = expected.map(|(topic, partition, offset)| (topic.to_owned(), partition, offset));
     assert_eq!(answer, expected);
 }
 
 #[test]
-fn an_offset_of_a_topic_that_was_made_anew_is_not_given_out() {
+fn offset_of_an_earlier_topic_with_the_same_name_is_not_returned() {
     let mut group = simple();
-    let (old, new) = (Uuid([1; 16]), Uuid([2; 16]));
+    let old = Uuid([1; 16]);
+    let new = Uuid([2; 16]);
     let mut commit = commit_by("", -1, &[("t", 0, 7)]);
     commit.offsets[0].topic_id = old;
     group.answer(Request::CommitOffsets(commit));
@@ -97,7 +98,7 @@ fn an_offset_of_a_topic_that_was_made_anew_is_not_given_out() {
 }
 
 #[test]
-fn everything_a_commit_says_is_kept_whatever_its_neighbours_say() {
+fn packing_preserves_every_field_of_a_commit() {
     let mut group = simple();
     for (partition, id, metadata, epoch) in [
         (0, 1, "", 3),
@@ -122,7 +123,7 @@ fn everything_a_commit_says_is_kept_whatever_its_neighbours_say() {
 }
 
 #[test]
-fn metadata_that_is_too_long_is_refused_for_its_partition_alone() {
+fn oversized_metadata_fails_only_its_partition() {
     let config = GroupConfig {
         offset_metadata_bytes_max: 4,
         ..GroupConfig::default()
@@ -130,7 +131,7 @@ fn metadata_that_is_too_long_is_refused_for_its_partition_alone() {
     let mut group = Driven::new(config);
     let mut commit = commit_by("", -1, &[("t", 0, 1), ("t", 1, 2), ("t", 2, 3)]);
     commit.offsets[0].metadata = Arc::from("12345");
-    // Kafka counts characters of Java: four of them, in eight bytes.
+    // Kafka counts Java characters: four here, in eight bytes.
     commit.offsets[1].metadata = Arc::from("äöüß");
     let reply = group.answer(Request::CommitOffsets(commit));
     let refused = Err(GroupError::OffsetMetadataTooLarge);
@@ -142,7 +143,7 @@ fn metadata_that_is_too_long_is_refused_for_its_partition_alone() {
 }
 
 #[test]
-fn a_generation_without_a_group_is_told_in_the_words_of_its_version() {
+fn error_for_an_unknown_group_depends_on_the_offset_commit_version() {
     let mut group = simple();
     let mut commit = commit_by("m", 3, &[("t", 0, 1)]);
     commit.version = 8;
@@ -164,7 +165,7 @@ fn a_generation_without_a_group_is_told_in_the_words_of_its_version() {
 }
 
 #[test]
-fn a_commit_with_a_retention_time_is_stored_in_the_version_that_has_one() {
+fn commit_with_a_retention_time_uses_record_version_1() {
     let mut group = simple();
     let mut commit = commit_by("", -1, &[("t", 0, 1)]);
     commit.retention_ms = Some(5_000);
@@ -173,20 +174,20 @@ fn a_commit_with_a_retention_time_is_stored_in_the_version_that_has_one() {
     group.answer(Request::CommitOffsets(commit));
     let value = group.group.offsets.get("t", 0).unwrap();
     assert_eq!(value.expires, Some(Timestamp(group.wall.0 + 5_000)));
-    // That version has space for neither.
+    // Version 1 has neither field.
     assert_eq!(value.leader_epoch, LeaderEpoch::NONE);
     assert_eq!(value.topic_id, TopicId::ZERO);
 }
 
 #[test]
-fn deleted_offsets_are_gone_and_missing_ones_are_no_error() {
+fn offset_delete_removes_offsets_and_ignores_missing_ones() {
     let mut group = simple();
-    let asked = vec![(Arc::from("t"), vec![0, 5]), (Arc::from("x"), vec![0])];
+    let requested = vec![(Arc::from("t"), vec![0, 5]), (Arc::from("x"), vec![0])];
     let not_found = GroupError::GroupIdNotFound("Group g not found.".to_owned());
-    let answer = group.answer(Request::DeleteOffsets(asked.clone()));
+    let answer = group.answer(Request::DeleteOffsets(requested.clone()));
     assert_eq!(answer, Reply::DeleteOffsets(Err(not_found)));
     group.commit(&[("t", 0, 1), ("t", 1, 2)]);
-    let answer = group.answer(Request::DeleteOffsets(asked));
+    let answer = group.answer(Request::DeleteOffsets(requested));
     assert_eq!(answer, Reply::DeleteOffsets(Ok(vec![Ok(()); 3])));
     let tombstone = Record::Offset {
         group: Arc::from(GROUP),
@@ -206,7 +207,7 @@ fn an_ordinary_offset_takes_thirty_two_bytes() {
 }
 
 #[test]
-fn a_group_with_nothing_but_offsets_is_listed_as_an_empty_classic_group() {
+fn group_with_only_offsets_is_listed_as_an_empty_classic_group() {
     let mut group = simple();
     assert_eq!(group.answer(Request::Summarize), Reply::Summarize(None));
     let answer = group.answer(Request::DescribeClassic);

@@ -1,5 +1,6 @@
-//! Whatever members, admins, topics, clocks and logs do to a group: its hard state is what the log
-//! says, everybody is answered once, and no partition has two owners.
+//! Randomized test with members, admin requests, topic changes, timeouts and failed appends. The
+//! hard state must equal a replay of the log, every request must get one reply, and no partition
+//! may have two owners.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ enum Event {
         is_back_soon: bool,
     },
     Commit {
-        who: Committer,
+        committer: Committer,
         topic: usize,
         partition: i32,
         retention_ms: Option<i64>,
@@ -53,7 +54,7 @@ enum Event {
     Pass(u64),
     Expire,
     Reload,
-    /// The log refuses the next records.
+    /// The next append fails.
     Refuse,
     Grow(usize),
     DeleteTopic(usize),
@@ -61,13 +62,13 @@ enum Event {
 
 #[derive(Debug, Clone)]
 enum Committer {
-    Nobody,
+    Standalone,
     Classic(usize),
     Consumer(usize),
-    Stranger(i32),
+    UnknownMember(i32),
 }
 
-/// A client as far as it knows itself.
+/// A client's own view of its membership.
 #[derive(Debug, Default)]
 struct Member {
     member_id: Arc<str>,
@@ -111,7 +112,7 @@ impl World {
         Uuid([self.fresh; 16])
     }
 
-    fn happen(&mut self, event: &Event) {
+    fn apply(&mut self, event: &Event) {
         match *event {
             Event::Join {
                 client,
@@ -141,14 +142,14 @@ impl World {
                 is_back_soon,
             } => self.consumer_leave(client, is_back_soon),
             Event::Commit {
-                ref who,
+                ref committer,
                 topic,
                 partition,
                 retention_ms,
-            } => self.commit(who, topic, partition, retention_ms),
+            } => self.commit(committer, topic, partition, retention_ms),
             Event::DeleteOffsets(topic) => {
-                let asked = vec![(Arc::from(TOPICS[topic]), vec![0, 1, 2])];
-                self.group.ask(Request::DeleteOffsets(asked));
+                let partitions = vec![(Arc::from(TOPICS[topic]), vec![0, 1, 2])];
+                self.group.ask(Request::DeleteOffsets(partitions));
             }
             Event::Grow(topic) => self.grow(topic),
             Event::Fetch => self.fetch(),
@@ -161,7 +162,7 @@ impl World {
             Event::Refuse => self.group.refuses = true,
             Event::DeleteTopic(topic) => self.group.delete_topics(&[TOPICS[topic]]),
         }
-        self.hear();
+        self.handle_replies();
         self.group.assert_state_is_the_log();
         self.assert_one_owner();
     }
@@ -206,7 +207,7 @@ impl World {
     }
 
     fn sync(&mut self, client: usize) {
-        // No partition to two, as a leader does that is in its senses.
+        // Like a correct leader, assign each partition at most once.
         let partitions = [("a", 0), ("a", 1), ("b", 0), ("b", 1)];
         let followers = self.classic[client].followers.iter().zip(partitions);
         let assignments: Vec<(Arc<str>, Bytes)> = followers
@@ -234,17 +235,23 @@ impl World {
             self.consumer[client].member_id = Arc::from(format!("m{client}"));
         }
         let member = &self.consumer[client];
-        let names = TOPICS.iter().enumerate();
-        let names = names.filter(|(at, _)| topics & (1 << at) != 0);
-        let names: Vec<Arc<str>> = names.map(|(_, name)| Arc::from(*name)).collect();
+        let names: Vec<Arc<str>> = TOPICS
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| topics & (1 << at) != 0)
+            .map(|(_, name)| Arc::from(*name))
+            .collect();
         let request = ConsumerHeartbeat {
             member_epoch: member.epoch.max(0),
             rebalance_timeout_ms: joins.then_some(20_000),
             subscribed_topics: (joins || topics > 0).then_some(names),
             subscribed_regex: expression.then(|| Arc::from("a|b")),
-            owned: (joins || topics > 3).then(|| match joins {
-                true => Assignment::new(),
-                false => member.owned.clone(),
+            owned: (joins || topics > 3).then(|| {
+                if joins {
+                    Assignment::new()
+                } else {
+                    member.owned.clone()
+                }
             }),
             ..self.consumer_heartbeat(client)
         };
@@ -262,7 +269,7 @@ impl World {
         self.consumer[client].waits = Some(ticket);
     }
 
-    /// A heartbeat that says nothing.
+    /// Builds a heartbeat without optional fields.
     fn consumer_heartbeat(&self, client: usize) -> ConsumerHeartbeat {
         let member = &self.consumer[client];
         ConsumerHeartbeat {
@@ -284,11 +291,17 @@ impl World {
         }
     }
 
-    fn commit(&mut self, who: &Committer, topic: usize, partition: i32, retention: Option<i64>) {
+    fn commit(
+        &mut self,
+        committer: &Committer,
+        topic: usize,
+        partition: i32,
+        retention: Option<i64>,
+    ) {
         self.offset += 1;
-        let (member_id, generation) = match who {
-            Committer::Nobody => (Arc::from(""), -1),
-            Committer::Stranger(generation) => (Arc::from("stranger"), *generation),
+        let (member_id, generation) = match committer {
+            Committer::Standalone => (Arc::from(""), -1),
+            Committer::UnknownMember(generation) => (Arc::from("stranger"), *generation),
             Committer::Classic(client) => {
                 let member = &self.classic[*client];
                 (Arc::clone(&member.member_id), member.epoch)
@@ -346,8 +359,8 @@ impl World {
         self.group.topics_changed(&[]);
     }
 
-    /// Clients take note of what they were answered.
-    fn hear(&mut self) {
+    /// Delivers the replies to their clients.
+    fn handle_replies(&mut self) {
         let answers = std::mem::take(&mut self.group.answers);
         let members = self.classic.iter_mut().chain(&mut self.consumer);
         for member in members {
@@ -355,11 +368,11 @@ impl World {
                 continue;
             };
             member.waits = None;
-            member.hear(reply);
+            member.handle_reply(reply);
         }
     }
 
-    /// Of the partitions that members of a consumer group have.
+    /// Asserts that no partition of a consumer group has two owners.
     fn assert_one_owner(&mut self) {
         let Reply::DescribeConsumer(Ok(group)) = self.group.answer(Request::DescribeConsumer)
         else {
@@ -370,15 +383,16 @@ impl World {
             for (topic, partitions) in &member.assigned {
                 for partition in partitions {
                     let is_free = owned.insert((*topic, *partition));
-                    assert!(is_free, "two have {topic}-{partition}: {group:#?}");
+                    assert!(is_free, "{topic}-{partition} has two owners: {group:#?}");
                 }
             }
         }
     }
 
-    /// Epochs and generations, from the group's beginning to its tombstone.
+    /// Asserts that epochs and generations never decrease between tombstones.
     fn assert_epochs_rise(&self) {
-        let (mut epoch, mut generation) = (-1, -1);
+        let mut epoch = -1;
+        let mut generation = -1;
         for record in &self.group.log {
             match record {
                 Record::ConsumerGroup { value, .. } => {
@@ -398,7 +412,7 @@ impl World {
 }
 
 impl Member {
-    fn hear(&mut self, reply: &Reply) {
+    fn handle_reply(&mut self, reply: &Reply) {
         match reply {
             Reply::Join(Ok(joined)) => {
                 self.member_id = Arc::clone(&joined.member_id);
@@ -440,10 +454,10 @@ fn topic() -> impl Strategy<Value = usize> {
 
 fn committer() -> impl Strategy<Value = Committer> {
     prop_oneof![
-        2 => Just(Committer::Nobody),
+        2 => Just(Committer::Standalone),
         3 => client().prop_map(Committer::Classic),
         3 => client().prop_map(Committer::Consumer),
-        1 => (-1..3i32).prop_map(Committer::Stranger),
+        1 => (-1..3i32).prop_map(Committer::UnknownMember),
     ]
 }
 
@@ -482,8 +496,8 @@ fn other_event() -> impl Strategy<Value = Event> {
     let retention_ms = prop::option::weighted(0.2, 0..100_000i64);
     prop_oneof![
         5 => (committer(), topic(), 0..40i32, retention_ms).prop_map(
-            |(who, topic, partition, retention_ms)| Event::Commit {
-                who,
+            |(committer, topic, partition, retention_ms)| Event::Commit {
+                committer,
                 topic,
                 partition,
                 retention_ms,
@@ -501,7 +515,7 @@ fn other_event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Stretches of one protocol, for members that always get in each other's way come nowhere.
+/// Generates runs of one protocol, because constantly competing protocols would make no progress.
 fn events() -> impl Strategy<Value = Vec<Event>> {
     let stretch = |event: BoxedStrategy<Event>| {
         prop::collection::vec(prop_oneof![2 => event, 1 => other_event()], 1..20)
@@ -518,21 +532,21 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn whatever_happens_to_a_group_the_log_makes_it_and_everybody_is_answered_once(
+    fn state_equals_the_log_and_every_request_gets_one_reply(
         events in events(),
     ) {
         let mut world = World::new();
         for event in &events {
-            world.happen(event);
+            world.apply(event);
         }
         world.assert_epochs_rise();
-        // Nobody waits for ever.
+        // Every pending request eventually gets its reply.
         world.group.refuses = false;
         world.group.pass(Duration::from_secs(600));
-        prop_assert!(world.group.waiting.is_empty(), "{:?} wait", world.group.waiting);
-        world.hear();
+        prop_assert!(world.group.waiting.is_empty(), "{:?} got no reply", world.group.waiting);
+        world.handle_replies();
         world.group.assert_state_is_the_log();
-        // Members that are silent are gone, and with time so is everything.
+        // Idle members time out, and eventually the whole group expires.
         world.group.pass(Duration::from_secs(600));
         world.group.expire();
         world.group.expire();

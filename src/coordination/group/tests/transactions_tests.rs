@@ -1,4 +1,4 @@
-//! Offsets that are committed in transactions, with members of both protocols and without any.
+//! Transactional offset commits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ fn commit_in(producer: i64, offsets: &[(&str, i32, i64)]) -> CommitOffsets {
     }
 }
 
-/// What is told of each partition of `t`: its offset, or that it is not stable.
+/// Fetches the stable offsets of topic `t`. An unstable offset is `Err`.
 fn stable(group: &mut Driven) -> Vec<Result<i64, ()>> {
     let request = FetchOffsets {
         member: None,
@@ -50,16 +50,24 @@ fn stable(group: &mut Driven) -> Vec<Result<i64, ()>> {
 }
 
 #[test]
-fn offsets_of_a_transaction_count_when_it_is_committed() {
+fn transactional_offsets_take_effect_at_the_commit_marker() {
     let mut group = Driven::new(GroupConfig::default());
     group.commit(&[("t", 0, 1)]);
     let done = Reply::CommitOffsets(Ok(vec![Ok(()), Ok(())]));
     let commit = commit_in(7, &[("t", 0, 5), ("t", 1, 6)]);
     assert_eq!(group.answer(Request::CommitOffsets(commit.clone())), done);
     assert_eq!(stable(&mut group), [Err(()), Err(())]);
-    assert_eq!(group.fetch_all(), [("t".to_owned(), 0, 1)], "as it was");
+    assert_eq!(
+        group.fetch_all(),
+        [("t".to_owned(), 0, 1)],
+        "the offset is unchanged"
+    );
     group.end_transaction(ProducerId(8), true);
-    assert_eq!(stable(&mut group), [Err(()), Err(())], "of somebody else");
+    assert_eq!(
+        stable(&mut group),
+        [Err(()), Err(())],
+        "another producer's marker"
+    );
     group.end_transaction(ProducerId(7), false);
     assert_eq!(stable(&mut group), [Ok(1), Ok(-1)]);
     group.answer(Request::CommitOffsets(commit));
@@ -70,7 +78,7 @@ fn offsets_of_a_transaction_count_when_it_is_committed() {
 }
 
 #[test]
-fn a_group_with_nothing_but_an_open_transaction_is_there_until_it_ends() {
+fn group_with_only_pending_offsets_exists_until_the_transaction_ends() {
     let mut group = Driven::new(GroupConfig::default());
     group.answer(Request::CommitOffsets(commit_in(7, &[("t", 0, 5)])));
     group.expire();
@@ -84,7 +92,7 @@ fn a_group_with_nothing_but_an_open_transaction_is_there_until_it_ends() {
 }
 
 #[test]
-fn a_generation_without_a_group_is_told_in_the_words_of_its_version() {
+fn error_for_an_unknown_group_depends_on_the_txn_offset_commit_version() {
     let mut group = Driven::new(GroupConfig::default());
     let not_found = GroupError::GroupIdNotFound("Group g not found.".to_owned());
     for (version, error) in [(5, GroupError::IllegalGeneration), (6, not_found)] {
@@ -121,10 +129,10 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// What a partition has, as told by the last offset in the log that counts.
+/// The reference model: a partition's offset is its last committed one in log order.
 #[derive(Default)]
 struct Model {
-    /// By partition: commits in the order of the log, each with its producer while that is undecided.
+    /// Commits by partition in log order, each with its producer while its transaction is open.
     commits: BTreeMap<i32, Vec<(Option<i64>, i64)>>,
 }
 
@@ -138,22 +146,24 @@ impl Model {
         }
     }
 
-    fn told(&self, partition: i32) -> Result<i64, ()> {
+    fn expected(&self, partition: i32) -> Result<i64, ()> {
         let commits = self.commits.get(&partition).into_iter().flatten();
         let (open, decided): (Vec<_>, Vec<_>) = commits.partition(|(of, _)| of.is_some());
-        match open.is_empty() {
-            true => Ok(decided.last().map_or(-1, |(_, offset)| *offset)),
-            false => Err(()),
+        if open.is_empty() {
+            Ok(decided.last().map_or(-1, |(_, offset)| *offset))
+        } else {
+            Err(())
         }
     }
 }
 
 proptest! {
     #[test]
-    fn of_all_commits_the_last_one_that_counts_is_told(
+    fn fetch_returns_the_last_committed_offset_in_log_order(
         events in prop::collection::vec(event(), 1..60)
     ) {
-        let (mut group, mut model) = (Driven::new(GroupConfig::default()), Model::default());
+        let mut group = Driven::new(GroupConfig::default());
+        let mut model = Model::default();
         for (event, offset) in events.iter().zip(10..) {
             match *event {
                 Event::Commit(partition) => {
@@ -171,14 +181,14 @@ proptest! {
                     model.end(producer, committed);
                 }
                 Event::DeleteOffsets(partition) => {
-                    let asked = vec![(Arc::from("t"), vec![partition])];
-                    group.answer(Request::DeleteOffsets(asked));
+                    let partitions = vec![(Arc::from("t"), vec![partition])];
+                    group.answer(Request::DeleteOffsets(partitions));
                     model.commits.remove(&partition);
                 }
                 Event::Reload => group.reload(),
             }
             group.assert_state_is_the_log();
-            prop_assert_eq!(stable(&mut group), vec![model.told(0), model.told(1)]);
+            prop_assert_eq!(stable(&mut group), vec![model.expected(0), model.expected(1)]);
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Ends: twice, of nothing, too late, and by themselves.
+//! EndTxn: retries, empty transactions, fenced producers and timeouts.
 
 use super::*;
 use TransactionError::{InvalidProducerIdMapping, InvalidTxnState, ProducerFenced};
 
 #[test]
-fn a_producer_keeps_its_epoch_by_the_old_rules_and_gets_the_next_by_the_new() {
+fn end_txn_bumps_the_epoch_only_in_transaction_version_2() {
     for committed in [true, false] {
         let mut driven = Driven::default();
         let producer = driven.begin();
@@ -26,7 +26,7 @@ fn a_producer_keeps_its_epoch_by_the_old_rules_and_gets_the_next_by_the_new() {
 }
 
 #[test]
-fn an_end_that_is_asked_for_twice_is_told_twice_and_cannot_be_turned_round() {
+fn end_txn_is_idempotent_and_its_result_cannot_be_reversed() {
     for version in [ClientVersion::V1, ClientVersion::V2] {
         for committed in [true, false] {
             let mut driven = Driven::default();
@@ -37,14 +37,14 @@ fn an_end_that_is_asked_for_twice_is_told_twice_and_cannot_be_turned_round() {
             assert_eq!(turned, Err(InvalidTxnState), "while markers are written");
             assert_eq!(driven.end(producer, committed, version), Ok(first));
             let turned = driven.end(producer, !committed, version);
-            assert_eq!(turned, Err(InvalidTxnState), "and when they are");
+            assert_eq!(turned, Err(InvalidTxnState), "after markers are written");
         }
     }
 }
 
 /// The table in `TransactionCoordinator.endTransaction`.
 #[test]
-fn a_transaction_without_partitions_can_be_aborted_by_the_new_rules_only() {
+fn empty_transaction_can_be_aborted_only_in_transaction_version_2() {
     let mut driven = Driven::default();
     let producer = driven.begin();
     for committed in [true, false] {
@@ -63,7 +63,7 @@ fn a_transaction_without_partitions_can_be_aborted_by_the_new_rules_only() {
 }
 
 #[test]
-fn an_end_of_a_stranger_is_refused() {
+fn end_txn_with_wrong_producer_id_or_epoch_is_rejected() {
     let mut driven = Driven::default();
     let producer = driven.begin();
     driven.add(producer, ClientVersion::V1).unwrap();
@@ -78,7 +78,7 @@ fn an_end_of_a_stranger_is_refused() {
 }
 
 #[test]
-fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_can_go_on() {
+fn timed_out_transaction_is_aborted_and_its_producer_can_continue() {
     let mut driven = Driven::default();
     let producer = driven.begin();
     driven.now = Timestamp(1_000);
@@ -97,7 +97,7 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_can_go_on() {
 }
 
 #[test]
-fn epochs_that_run_out_at_an_end_are_followed_by_another_producer_id() {
+fn epoch_exhaustion_at_end_txn_assigns_a_new_producer_id() {
     for times_out in [false, true] {
         let mut driven = Driven::default();
         let mut producer = driven.begin();
@@ -113,7 +113,7 @@ fn epochs_that_run_out_at_an_end_are_followed_by_another_producer_id() {
         let next = driven.end(producer, false, ClientVersion::V2);
         assert_eq!(next, Ok((ProducerId(2), ProducerEpoch(0))));
         let again = driven.end(producer, false, ClientVersion::V2);
-        assert_eq!(again, next, "its answer was lost");
+        assert_eq!(again, next, "retry after a lost response");
         driven.add(next.unwrap(), ClientVersion::V2).unwrap();
         let late = driven.end(producer, false, ClientVersion::V2);
         assert_eq!(late, Err(InvalidProducerIdMapping));

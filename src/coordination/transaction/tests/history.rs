@@ -1,4 +1,4 @@
-//! What is remembered of a transactional id, as people read it. Times are seconds.
+//! The text of `milena why transaction`. Times are in seconds.
 
 use expect_test::{Expect, expect};
 
@@ -6,23 +6,29 @@ use super::*;
 use milena_wire::model::BrokerId;
 
 fn check(driven: &Driven, missing: &[MissingMarker], expected: &Expect) {
-    let told = driven.transaction.explain("id", driven.now, missing, true);
-    let told = told.expect("it is known");
-    let since = told.known_since.iter();
-    let since = since.map(|(at, why)| format!("known since {}, {why}\n", at.0 / 1_000));
-    let decisions = told.decisions.iter();
-    let decisions = decisions.map(|(at, text)| format!("{} {text}\n", at.0 / 1_000));
-    let advice = told
+    let explanation = driven
+        .transaction
+        .explain("id", driven.now, missing, true)
+        .expect("the transactional id exists");
+    let since = explanation
+        .known_since
+        .iter()
+        .map(|(at, why)| format!("known since {}, {why}\n", at.0 / 1_000));
+    let decisions = explanation
+        .decisions
+        .iter()
+        .map(|(at, text)| format!("{} {text}\n", at.0 / 1_000));
+    let advice = explanation
         .advice
         .iter()
         .map(|advice| format!("helps: {advice}\n"));
-    let now = [format!("now: {}\n", told.present)];
+    let now = [format!("now: {}\n", explanation.present)];
     let lines: String = since.chain(decisions).chain(now).chain(advice).collect();
     expected.assert_eq(&lines);
 }
 
 #[test]
-fn a_busy_producer_is_told_in_a_line_and_an_open_transaction_with_its_time() {
+fn consecutive_commits_share_one_line_and_an_open_transaction_shows_its_age() {
     let mut driven = Driven::default();
     let mut producer = driven.begin();
     for _ in 0..100 {
@@ -35,7 +41,7 @@ fn a_busy_producer_is_told_in_a_line_and_an_open_transaction_with_its_time() {
         &driven,
         &[],
         &expect![[r#"
-        0 a producer began: producer id 1, epoch 0
+        0 a producer initialized with producer id 1, epoch 0
         0 100 transactions were committed within 9 s
         now: no transaction is open; the last one was committed
     "#]],
@@ -47,17 +53,17 @@ fn a_busy_producer_is_told_in_a_line_and_an_open_transaction_with_its_time() {
         &driven,
         &[],
         &expect![[r#"
-        0 a producer began: producer id 1, epoch 0
+        0 a producer initialized with producer id 1, epoch 0
         0 100 transactions were committed within 9 s
-        11 the transaction that is open began
-        now: a transaction is open for 12 s and may be for 1 min; it has 2 partitions: t-0, t-1
-        helps: consumers with isolation.level=read_committed wait until it ends; if its producer is gone, milena transactions force-terminate --transactional-id id aborts it
+        11 the current transaction began
+        now: a transaction has been open for 12 s (timeout 1 min); it includes 2 partitions: t-0, t-1
+        helps: consumers with isolation.level=read_committed are blocked until it ends; if its producer is gone, abort it with milena transactions force-terminate --transactional-id id
     "#]],
     );
 }
 
 #[test]
-fn a_transaction_that_times_out_and_one_that_is_taken_over_are_told() {
+fn timeout_and_takeover_are_recorded() {
     let mut driven = Driven::default();
     let producer = driven.begin();
     driven.add(producer, ClientVersion::V1).unwrap();
@@ -78,29 +84,29 @@ fn a_transaction_that_times_out_and_one_that_is_taken_over_are_told() {
         &driven,
         &[],
         &expect![[r#"
-        0 a producer began: producer id 1, epoch 0
-        60 the open transaction was aborted and its producer fenced: it took longer than transaction.timeout.ms, 1 min
-        61 2 requests of a producer were refused: a newer producer has its transactional.id, and it is fenced
-        62 a producer began: producer id 1, epoch 2
-        63 another producer, or an admin, took the transactional.id over: the one before is fenced, and its open transaction aborted
-        63 a producer began: producer id 1, epoch 4
+        0 a producer initialized with producer id 1, epoch 0
+        60 the open transaction exceeded transaction.timeout.ms (1 min); it was aborted and its producer fenced
+        61 2 producer requests were rejected: the producer was fenced by a newer one with the same transactional.id
+        62 a producer initialized with producer id 1, epoch 2
+        63 a new producer or an admin client took over the transactional.id; the previous producer was fenced and its open transaction aborted
+        63 a producer initialized with producer id 1, epoch 4
         now: no transaction is open
     "#]],
     );
 }
 
 #[test]
-fn an_end_that_partitions_have_not_heard_of_names_them_and_why() {
+fn missing_markers_are_listed_with_their_cause() {
     let mut driven = Driven::default();
     let producer = driven.begin();
     driven.add(producer, ClientVersion::V1).unwrap();
     driven.transaction.handle_loaded(Timestamp(0));
     driven.end(producer, false, ClientVersion::V1).unwrap();
     driven.now.0 += 3_000;
-    let told = driven.transaction.explain("id", driven.now, &[], true);
+    let explanation = driven.transaction.explain("id", driven.now, &[], true);
     assert_eq!(
-        told.unwrap().present,
-        "aborted 3 s ago; not all of its partitions know it yet; it has 2 partitions: t-0, t-1"
+        explanation.unwrap().present,
+        "aborted 3 s ago; some transaction markers are not written yet; it includes 2 partitions: t-0, t-1"
     );
     let missing = |partition, leader| MissingMarker {
         topic: Arc::from("letters"),
@@ -112,9 +118,9 @@ fn an_end_that_partitions_have_not_heard_of_names_them_and_why() {
         &[missing(0, -1), missing(1, 2)],
         &expect![[r#"
         known since 0, when this broker became the coordinator
-        0 a producer began: producer id 1, epoch 0
+        0 a producer initialized with producer id 1, epoch 0
         0 a transaction was aborted by its producer
-        now: aborted 3 s ago; not all of its partitions know it yet: waits for letters-0, which nobody leads; letters-1, whose leader, broker 2, has not answered
+        now: aborted 3 s ago; some transaction markers are not written yet: waiting for letters-0 (no leader), letters-1 (no response from its leader, broker 2)
         helps: milena why partition letters-0
     "#]],
     );

@@ -1,9 +1,9 @@
-//! Producers that take an id over, go on under it, or come too late.
+//! InitProducerId: takeover, epoch bumps and delayed retries.
 
 use super::*;
 
 #[test]
-fn a_new_producer_has_another_epoch_and_the_old_one_is_fenced() {
+fn new_producer_bumps_the_epoch_and_fences_the_old_one() {
     for version in [ClientVersion::V1, ClientVersion::V2] {
         let mut driven = Driven::default();
         let zombie = driven.begin();
@@ -19,7 +19,7 @@ fn a_new_producer_has_another_epoch_and_the_old_one_is_fenced() {
 }
 
 #[test]
-fn what_is_open_is_aborted_before_another_producer_takes_over() {
+fn open_transaction_is_aborted_before_a_new_producer_takes_over() {
     let mut driven = Driven::default();
     let zombie = driven.begin();
     driven.add(zombie, ClientVersion::V1).unwrap();
@@ -34,7 +34,7 @@ fn what_is_open_is_aborted_before_another_producer_takes_over() {
 }
 
 #[test]
-fn a_producer_that_asks_again_because_an_answer_was_lost_gets_the_same() {
+fn retried_init_producer_id_returns_the_same_epoch() {
     let mut driven = Driven::default();
     let first = driven.begin();
     let second = driven.init(Some(first)).unwrap();
@@ -46,12 +46,12 @@ fn a_producer_that_asks_again_because_an_answer_was_lost_gets_the_same() {
     assert_eq!(
         driven.state(),
         TransactionState::Ongoing,
-        "and ends nothing"
+        "the delayed retry must not abort the transaction"
     );
 }
 
 #[test]
-fn epochs_that_run_out_are_followed_by_another_producer_id() {
+fn epoch_exhaustion_assigns_a_new_producer_id() {
     let mut driven = Driven::default();
     let mut producer = driven.begin();
     while producer.1.0 < LAST_EPOCH {
@@ -60,7 +60,11 @@ fn epochs_that_run_out_are_followed_by_another_producer_id() {
     assert_eq!(producer.0, ProducerId(1));
     let next = driven.init(Some(producer)).unwrap();
     assert_eq!(next, (ProducerId(2), ProducerEpoch(0)));
-    assert_eq!(driven.init(Some(producer)), Ok(next), "its answer was lost");
+    assert_eq!(
+        driven.init(Some(producer)),
+        Ok(next),
+        "retry after a lost response"
+    );
     let next = driven.begin();
     assert_eq!(next, (ProducerId(2), ProducerEpoch(1)));
     let fenced = driven.init(Some(producer));

@@ -1,10 +1,11 @@
-//! Transactions that outlive their producer, because the program's own store decides (KIP-939).
+//! Two-phase commit (KIP-939): a new producer takes over an open transaction and ends it.
 
 use super::*;
 use TransactionError::{InvalidTxnState, ProducerFenced};
 
 impl Driven {
-    /// Another producer takes over and keeps what is open: who it is, and who wrote.
+    /// Initializes a producer that keeps the open transaction. Returns it and the producer that
+    /// wrote the transaction.
     fn keep(&mut self) -> (Producer, Producer) {
         let request = Request::InitProducerId(InitProducerId {
             timeout_ms: NO_TIMEOUT,
@@ -19,7 +20,7 @@ impl Driven {
 }
 
 #[test]
-fn what_is_open_belongs_to_the_one_that_keeps_it() {
+fn only_the_newest_producer_can_end_a_kept_transaction() {
     for committed in [true, false] {
         let mut driven = Driven::default();
         let writer = driven.begin();
@@ -37,7 +38,7 @@ fn what_is_open_belongs_to_the_one_that_keeps_it() {
             assert_eq!(refused, Err(ProducerFenced));
         }
         let refused = driven.add(second, ClientVersion::V2);
-        assert_eq!(refused, Err(InvalidTxnState), "it takes no more records");
+        assert_eq!(refused, Err(InvalidTxnState), "no partitions can be added");
         let next = driven.end(second, committed, ClientVersion::V2);
         assert_eq!(next, Ok(after(second)));
         let ending = driven.transaction.ending().unwrap();
@@ -48,16 +49,16 @@ fn what_is_open_belongs_to_the_one_that_keeps_it() {
         assert_eq!(
             ending.producer_epoch,
             after(second).1,
-            "above all there were"
+            "the markers have the highest epoch"
         );
         let again = driven.end(second, committed, ClientVersion::V2);
-        assert_eq!(again, next, "its answer was lost");
+        assert_eq!(again, next, "retry after a lost response");
         driven.add(after(second), ClientVersion::V2).unwrap();
     }
 }
 
 #[test]
-fn a_transaction_that_somebody_else_decides_has_no_timeout() {
+fn two_phase_transaction_has_no_timeout() {
     let mut driven = Driven::default();
     let writer = driven.begin();
     driven.add(writer, ClientVersion::V2).unwrap();
@@ -68,13 +69,13 @@ fn a_transaction_that_somebody_else_decides_has_no_timeout() {
     assert_eq!(
         driven.state(),
         TransactionState::Empty,
-        "unless another producer ends it"
+        "an ordinary producer still aborts it"
     );
     driven.add(other, ClientVersion::V2).unwrap();
 }
 
 #[test]
-fn nothing_open_is_nothing_to_keep() {
+fn keep_without_an_open_transaction_is_a_plain_init() {
     let mut driven = Driven::default();
     let request = Request::InitProducerId(InitProducerId {
         timeout_ms: NO_TIMEOUT,
@@ -85,7 +86,7 @@ fn nothing_open_is_nothing_to_keep() {
 }
 
 #[test]
-fn epochs_that_run_out_leave_the_markers_the_id_of_the_records() {
+fn markers_keep_the_original_producer_id_after_epoch_exhaustion() {
     let mut driven = Driven::default();
     let mut writer = driven.begin();
     while writer.1.0 < LAST_EPOCH {
@@ -100,6 +101,6 @@ fn epochs_that_run_out_leave_the_markers_the_id_of_the_records() {
     let marker = (ending.producer_id, ending.producer_epoch);
     assert_eq!(marker, after(writer));
     let again = driven.end(keeper, true, ClientVersion::V2);
-    assert_eq!(again, next, "its answer was lost");
+    assert_eq!(again, next, "retry after a lost response");
     driven.add(after(keeper), ClientVersion::V2).unwrap();
 }

@@ -1,4 +1,4 @@
-//! The machine, a request at a time; and under producers that lose answers.
+//! Tests of the transaction state machine, and their harness.
 
 mod ending;
 mod history;
@@ -13,10 +13,10 @@ use super::*;
 use milena_wire::protocol::transaction_state::Record;
 use milena_wire::protocol::transaction_state::{decode, encode};
 
-/// Sixty seconds.
+/// The transaction timeout, in milliseconds.
 const TIMEOUT: i32 = 60_000;
 
-/// A transactional id with its log, and producer ids for whoever needs one.
+/// Drives one transactional id as the shard does, and allocates producer ids.
 #[derive(Default)]
 pub(super) struct Driven {
     transaction: Transaction,
@@ -26,7 +26,7 @@ pub(super) struct Driven {
 }
 
 impl Driven {
-    /// Appends as the shell does. The last record has the whole state, as bytes too.
+    /// Replays a record after checking that it survives encoding and decoding.
     fn append(&mut self, value: Option<TransactionValue>) {
         let id = Arc::from("id");
         let record = Record { id, value };
@@ -38,7 +38,7 @@ impl Driven {
         self.records += 1;
     }
 
-    /// Asks until there is an answer; `None` when it must wait for the end of a transaction.
+    /// Retries a request until it has a reply. Returns `None` if it must wait for markers.
     fn try_ask(&mut self, request: &Request) -> Option<Reply> {
         let mut fresh = None;
         loop {
@@ -53,7 +53,7 @@ impl Driven {
                 Decision::StoreAndAskAgain(value) => self.append(Some(*value)),
                 Decision::AskWhenEnded => return None,
                 Decision::NeedsProducerId => {
-                    assert_eq!(fresh, None, "one is enough");
+                    assert_eq!(fresh, None, "a request needs at most one new producer id");
                     self.next_id += 1;
                     fresh = Some(ProducerId(self.next_id));
                 }
@@ -61,7 +61,7 @@ impl Driven {
         }
     }
 
-    /// Asks, and writes all markers when they must be there first.
+    /// Sends a request, completing the current transaction first if the request has to wait for it.
     fn ask(&mut self, request: Request) -> Reply {
         loop {
             match self.try_ask(&request) {
@@ -71,7 +71,7 @@ impl Driven {
         }
     }
 
-    /// All markers are written.
+    /// Simulates that all markers are written. Returns whether a transaction was completed.
     fn complete(&mut self) -> bool {
         let complete = self.transaction.complete(self.now);
         let is_ending = complete.is_some();
@@ -85,7 +85,7 @@ impl Driven {
         self.transaction.value().unwrap().state
     }
 
-    /// A producer that nobody was before.
+    /// Initializes a new producer.
     fn begin(&mut self) -> Producer {
         self.init(None).unwrap()
     }
@@ -152,7 +152,7 @@ fn after((id, epoch): Producer) -> Producer {
 }
 
 #[test]
-fn partitions_belong_to_a_transaction_from_their_adding_to_its_end() {
+fn verification_succeeds_only_between_add_partitions_and_end_txn() {
     let mut driven = Driven::default();
     let producer = driven.begin();
     let verify = |driven: &mut Driven| driven.ask(add(producer, ClientVersion::V1, true));
@@ -162,7 +162,7 @@ fn partitions_belong_to_a_transaction_from_their_adding_to_its_end() {
     driven.add(producer, ClientVersion::V1).unwrap();
     let records = driven.records;
     driven.add(producer, ClientVersion::V1).unwrap();
-    assert_eq!(driven.records, records, "nothing new is nothing to store");
+    assert_eq!(driven.records, records, "a repeated add writes no record");
     assert_eq!(verify(&mut driven), Reply::AddPartitions(vec![Ok(()); 2]));
     driven.end(producer, true, ClientVersion::V1).unwrap();
     let waits = driven.try_ask(&add(producer, ClientVersion::V1, true));
@@ -171,7 +171,7 @@ fn partitions_belong_to_a_transaction_from_their_adding_to_its_end() {
 }
 
 #[test]
-fn an_id_that_nobody_uses_expires_and_an_open_transaction_does_not() {
+fn idle_id_expires_unless_its_transaction_is_open() {
     let mut driven = Driven::default();
     let week = Duration::from_secs(7 * 24 * 3_600);
     let producer = driven.begin();
@@ -192,7 +192,7 @@ fn an_id_that_nobody_uses_expires_and_an_open_transaction_does_not() {
 }
 
 #[test]
-fn a_list_has_what_every_filter_lets_through() {
+fn list_transactions_applies_every_filter() {
     let mut driven = Driven::default();
     let producer = driven.begin();
     driven.now = Timestamp(1_000);
@@ -224,7 +224,10 @@ fn a_list_has_what_every_filter_lets_through() {
         ..all()
     };
     assert!(found(named("orders-.*"), 0).is_some());
-    assert!(found(named("orders"), 0).is_none(), "the whole id counts");
+    assert!(
+        found(named("orders"), 0).is_none(),
+        "the whole id must match"
+    );
     assert!(found(named(""), 0).is_some());
     assert!(Filter::pattern("(").is_err());
     // The comment adds nothing to the compiled size.

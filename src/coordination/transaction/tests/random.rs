@@ -1,35 +1,26 @@
-//! Producers that lose answers, send twice, and are followed by others, as a seed says.
+//! Randomized test with retries, lost responses and producer takeovers.
 //!
-//! Each request may arrive late, several times, or with its answer lost. Whatever happens, a transaction
-//! has one end, and it is the one its producer was told.
+//! Requests may be delayed or duplicated. Each transaction must have exactly one result, and it
+//! must be the one that was acknowledged to its producer.
 
 use std::collections::BTreeMap;
 
 use super::*;
+use milena_wire::random::SplitMix64;
 
 const RUNS: u64 = 2_000;
 const STEPS: usize = 60;
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 16) as usize % limit
-    }
-}
-
-/// Ends that were told, and ends that partitions were told, by the producer of the transaction.
+/// Transaction results by producer: as acknowledged to the producer, and as written in markers.
 #[derive(Default)]
 struct Ends {
-    told: BTreeMap<Producer, bool>,
+    acknowledged: BTreeMap<Producer, bool>,
     written: BTreeMap<Producer, bool>,
 }
 
 impl Ends {
-    /// The producer of a transaction that is ending: by the new rules the one before its markers.
+    /// Records the result of a completing transaction. In version 2, the producer's epoch is one
+    /// below that of the markers.
     fn note_ending(&mut self, driven: &Driven, version: ClientVersion) {
         let Some(ending) = driven.transaction.ending() else {
             return;
@@ -48,29 +39,29 @@ impl Ends {
 }
 
 fn run(seed: u64, version: ClientVersion) {
-    let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut random = SplitMix64::new(seed);
     let mut driven = Driven::default();
     let mut ends = Ends::default();
     let mut live = driven.begin();
     let mut late: Vec<Request> = Vec::new();
     for _ in 0..STEPS {
-        driven.now.0 += 1 + random.below(20_000) as i64;
+        driven.now.0 += 1 + random.index(20_000) as i64;
         if let Some(aborted) = driven.transaction.time_out(driven.now) {
             driven.append(Some(aborted));
         }
         ends.note_ending(&driven, version);
-        if random.below(3) == 0 {
+        if random.index(3) == 0 {
             driven.complete();
         }
-        let request = match random.below(10) {
+        let request = match random.index(10) {
             0 => init(None),
             1 => init(Some(live)),
-            2..=5 => add(live, version, random.below(3) == 0),
-            6 | 7 => end(live, random.below(4) > 0, version),
+            2..=5 => add(live, version, random.index(3) == 0),
+            6 | 7 => end(live, random.index(4) > 0, version),
             _ if late.is_empty() => continue,
             _ => {
-                // An old one again, whose answer nobody hears.
-                let request = late[random.below(late.len())].clone();
+                // Replay an old request and discard its response.
+                let request = late[random.index(late.len())].clone();
                 let is_takeover = matches!(
                     request,
                     Request::InitProducerId(InitProducerId { producer: None, .. })
@@ -83,12 +74,12 @@ fn run(seed: u64, version: ClientVersion) {
             }
         };
         late.push(request.clone());
-        let answered = driven.try_ask(&request);
+        let reply = driven.try_ask(&request);
         ends.note_ending(&driven, version);
-        match (answered, &request) {
+        match (reply, &request) {
             (Some(Reply::InitProducerId(id, epoch)), _) => live = (id, epoch),
-            (Some(Reply::End(id, epoch)), Request::End(asked)) => {
-                ends.told.insert(live, asked.committed);
+            (Some(Reply::End(id, epoch)), Request::End(end_txn)) => {
+                ends.acknowledged.insert(live, end_txn.committed);
                 if version == ClientVersion::V2 {
                     live = (id, epoch);
                 }
@@ -97,14 +88,14 @@ fn run(seed: u64, version: ClientVersion) {
         }
     }
     if version == ClientVersion::V2 {
-        for (producer, committed) in &ends.told {
+        for (producer, committed) in &ends.acknowledged {
             assert_eq!(ends.written.get(producer), Some(committed), "seed {seed}");
         }
     }
 }
 
 #[test]
-fn a_transaction_has_one_end_and_its_producer_is_told_that_one() {
+fn each_transaction_has_one_result_and_it_matches_the_acknowledgement() {
     for seed in 0..RUNS {
         run(seed, ClientVersion::V1);
         run(seed, ClientVersion::V2);

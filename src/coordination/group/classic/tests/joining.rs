@@ -1,4 +1,4 @@
-//! JoinGroup, and the rebalance it leads to.
+//! JoinGroup and the join phase.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn the_first_member_waits_for_the_initial_delay_and_then_leads() {
 }
 
 #[test]
-fn a_new_group_is_written_down_as_empty_when_its_first_member_comes() {
+fn first_join_persists_an_empty_group() {
     let mut play = Play::new();
     play.now = 7;
     play.join(consumer());
@@ -41,7 +41,7 @@ fn a_new_group_is_written_down_as_empty_when_its_first_member_comes() {
 }
 
 #[test]
-fn a_new_group_that_cannot_be_written_down_is_forgotten_and_its_joins_answered() {
+fn failed_append_of_a_new_group_drops_it_and_fails_its_joins() {
     let mut play = Play::new();
     play.log_refuses = true;
     let ticket = play.join(consumer());
@@ -52,13 +52,13 @@ fn a_new_group_that_cannot_be_written_down_is_forgotten_and_its_joins_answered()
 }
 
 #[test]
-fn the_initial_delay_goes_on_while_members_keep_coming() {
+fn initial_delay_is_extended_while_members_keep_joining() {
     let mut play = Play::with(GroupConfig::default());
     let first = play.join(consumer());
     play.advance(2_000);
     play.join(consumer());
     play.advance(1_000);
-    assert!(play.is_parked(first), "somebody came: another pause");
+    assert!(play.is_parked(first), "a new member extends the delay");
     play.advance(2_999);
     assert!(play.is_parked(first));
     play.advance(1);
@@ -66,7 +66,7 @@ fn the_initial_delay_goes_on_while_members_keep_coming() {
 }
 
 #[test]
-fn the_initial_delay_ends_at_the_rebalance_timeout_whoever_comes() {
+fn initial_delay_is_capped_at_the_rebalance_timeout() {
     let mut play = Play::with(GroupConfig::default());
     let join = |play: &mut Play| {
         play.join(Join {
@@ -86,27 +86,27 @@ fn the_initial_delay_ends_at_the_rebalance_timeout_whoever_comes() {
 }
 
 #[test]
-fn a_dynamic_member_is_told_its_id_and_to_ask_again() {
+fn new_dynamic_member_gets_member_id_required() {
     let mut play = Play::new();
-    let ask = || Join {
+    let request = || Join {
         requires_known_member_id: true,
         ..consumer()
     };
-    let ticket = play.join(ask());
+    let ticket = play.join(request());
     let (error, member_id) = play.join_refused(ticket);
     assert_eq!(error, GroupError::MemberIdRequired);
     assert_eq!(member_id, "c-00000000-0000-0000-0000-000000000001");
     assert_eq!(play.group.state(), "Empty");
     let ticket = play.join(Join {
         member_id: Arc::from(member_id.as_str()),
-        ..ask()
+        ..request()
     });
     play.advance(0);
     assert_eq!(&*play.joined(ticket).member_id, member_id);
 }
 
 #[test]
-fn an_id_that_was_given_out_is_forgotten_at_the_session_timeout() {
+fn pending_member_id_expires_at_the_session_timeout() {
     let mut play = Play::new();
     let ticket = play.join(Join {
         requires_known_member_id: true,
@@ -135,13 +135,13 @@ fn a_static_member_needs_no_id() {
 }
 
 #[test]
-fn a_rebalance_waits_for_ids_that_were_given_out() {
+fn join_phase_waits_for_pending_member_ids() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
-    let asked = play.join(Join {
+    let ticket = play.join(Join {
         requires_known_member_id: true,
         ..consumer()
     });
-    let (_, pending) = play.join_refused(asked);
+    let (_, pending) = play.join_refused(ticket);
     let leader = play.join(as_member(&ids[0]));
     assert!(play.is_parked(leader));
     play.join(as_member(&Arc::from(pending)));
@@ -149,7 +149,7 @@ fn a_rebalance_waits_for_ids_that_were_given_out() {
 }
 
 #[test]
-fn an_id_that_is_never_used_holds_a_rebalance_up_for_its_session_at_most() {
+fn unused_pending_id_delays_a_rebalance_by_at_most_its_session_timeout() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
     play.join(Join {
         requires_known_member_id: true,
@@ -181,7 +181,7 @@ fn a_pending_id_cannot_be_used_by_a_static_member() {
 }
 
 #[test]
-fn a_member_id_that_no_group_knows_is_refused_and_nothing_is_written() {
+fn join_to_an_unknown_group_with_a_member_id_is_rejected_without_a_record() {
     let mut play = Play::new();
     let ticket = play.join(as_member(&Arc::from("ghost")));
     assert_eq!(
@@ -193,7 +193,7 @@ fn a_member_id_that_no_group_knows_is_refused_and_nothing_is_written() {
 }
 
 #[test]
-fn session_timeouts_outside_the_bounds_are_refused() {
+fn session_timeout_outside_the_bounds_is_rejected() {
     let mut play = Play::new();
     for (session_timeout_ms, is_allowed) in [
         (5_999, false),
@@ -217,7 +217,7 @@ fn session_timeouts_outside_the_bounds_are_refused() {
 }
 
 #[test]
-fn a_member_without_protocols_or_protocol_type_does_not_fit_an_empty_group() {
+fn join_without_protocols_or_protocol_type_is_rejected() {
     let mut play = Play::new();
     let without_protocols = play.join(Join {
         protocols: Vec::new(),
@@ -237,7 +237,7 @@ fn a_member_without_protocols_or_protocol_type_does_not_fit_an_empty_group() {
 }
 
 #[test]
-fn a_member_of_another_protocol_type_or_without_a_common_protocol_is_refused() {
+fn join_with_another_protocol_type_or_no_common_protocol_is_rejected() {
     let mut play = Play::new();
     play.join(consumer());
     let connect = play.join(Join {
@@ -293,7 +293,7 @@ fn a_protocol_named_twice_counts_once() {
 }
 
 #[test]
-fn groups_that_are_no_consumers_pass_their_bytes_untouched() {
+fn metadata_of_other_protocol_types_is_opaque() {
     let mut play = Play::new();
     let ticket = play.join(Join {
         protocol_type: Arc::from("connect"),
@@ -311,7 +311,7 @@ fn groups_that_are_no_consumers_pass_their_bytes_untouched() {
 }
 
 #[test]
-fn the_group_knows_the_topics_of_consumers_it_can_read() {
+fn subscribed_topics_are_parsed_from_consumer_metadata() {
     let (play, _) = Play::stable(vec![
         Join {
             protocols: vec![protocol("range", &["a", "b"])],
@@ -328,7 +328,7 @@ fn the_group_knows_the_topics_of_consumers_it_can_read() {
 }
 
 #[test]
-fn consumers_whose_metadata_cannot_be_read_may_read_any_topic() {
+fn malformed_consumer_metadata_counts_as_subscribed_to_every_topic() {
     for metadata in [
         &b""[..],
         b"\0",
@@ -347,7 +347,7 @@ fn consumers_whose_metadata_cannot_be_read_may_read_any_topic() {
 }
 
 #[test]
-fn a_leader_that_joins_again_begins_a_rebalance() {
+fn leader_rejoin_triggers_a_rebalance() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     let leader = play.join(as_member(&ids[0]));
     assert_eq!(play.group.state(), "PreparingRebalance");
@@ -365,7 +365,7 @@ fn a_leader_that_joins_again_begins_a_rebalance() {
 }
 
 #[test]
-fn a_follower_that_joins_a_stable_group_with_the_same_metadata_is_told_the_generation() {
+fn follower_rejoin_with_unchanged_metadata_returns_the_current_generation() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     let ticket = play.join(as_member(&ids[1]));
     let joined = play.joined(ticket);
@@ -374,7 +374,7 @@ fn a_follower_that_joins_a_stable_group_with_the_same_metadata_is_told_the_gener
 }
 
 #[test]
-fn a_follower_with_other_metadata_begins_a_rebalance() {
+fn follower_rejoin_with_changed_metadata_triggers_a_rebalance() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     let ticket = play.join(Join {
         protocols: vec![protocol("range", &["other"])],
@@ -385,7 +385,7 @@ fn a_follower_with_other_metadata_begins_a_rebalance() {
 }
 
 #[test]
-fn a_member_that_missed_the_answer_to_its_join_is_told_the_generation_again() {
+fn retried_join_returns_the_same_generation() {
     let mut play = Play::new();
     let tickets = [play.join(consumer()), play.join(consumer())];
     play.advance(0);
@@ -398,7 +398,7 @@ fn a_member_that_missed_the_answer_to_its_join_is_told_the_generation_again() {
 }
 
 #[test]
-fn changed_metadata_while_the_leader_assigns_begins_another_rebalance_and_frees_the_syncs() {
+fn changed_metadata_during_the_sync_phase_restarts_the_rebalance_and_fails_syncs() {
     let mut play = Play::new();
     let tickets = [play.join(consumer()), play.join(consumer())];
     play.advance(0);
@@ -413,7 +413,7 @@ fn changed_metadata_while_the_leader_assigns_begins_another_rebalance_and_frees_
 }
 
 #[test]
-fn members_that_do_not_join_again_are_out_at_the_longest_rebalance_timeout() {
+fn members_that_do_not_rejoin_are_removed_at_the_longest_rebalance_timeout() {
     let (mut play, ids) = Play::stable(vec![
         Join {
             session_timeout_ms: 1_000_000,
@@ -438,7 +438,7 @@ fn members_that_do_not_join_again_are_out_at_the_longest_rebalance_timeout() {
 }
 
 #[test]
-fn another_member_leads_when_the_leader_does_not_join_again() {
+fn new_leader_is_elected_if_the_leader_does_not_rejoin() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     let ticket = play.join(Join {
         protocols: vec![protocol("range", &["other"])],
@@ -449,7 +449,7 @@ fn another_member_leads_when_the_leader_does_not_join_again() {
 }
 
 #[test]
-fn a_second_join_of_a_member_takes_the_place_of_the_first() {
+fn second_join_of_a_member_replaces_its_parked_join() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     let first = play.join(as_member(&ids[0]));
     let second = play.join(as_member(&ids[0]));
@@ -459,7 +459,7 @@ fn a_second_join_of_a_member_takes_the_place_of_the_first() {
 }
 
 #[test]
-fn a_full_stable_group_lets_its_members_rejoin_and_nobody_else() {
+fn full_group_accepts_only_existing_members() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     play.config.members_max = 2;
     for join in [
@@ -478,7 +478,7 @@ fn a_full_stable_group_lets_its_members_rejoin_and_nobody_else() {
 }
 
 #[test]
-fn of_a_group_that_is_too_large_the_first_to_rejoin_stay() {
+fn oversized_group_keeps_the_first_members_to_rejoin() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer(), consumer()]);
     play.config.members_max = 2;
     play.reload();
@@ -490,15 +490,15 @@ fn of_a_group_that_is_too_large_the_first_to_rejoin_stay() {
 }
 
 #[test]
-fn ids_that_were_given_out_take_no_place_of_a_member() {
+fn pending_member_ids_do_not_count_towards_the_group_size() {
     let mut play = Play::new();
     play.config.members_max = 2;
-    let ask = || Join {
+    let request = || Join {
         requires_known_member_id: true,
         ..consumer()
     };
     let ids = [(); 4].map(|()| {
-        let ticket = play.join(ask());
+        let ticket = play.join(request());
         let (error, id) = play.join_refused(ticket);
         assert_eq!(error, GroupError::MemberIdRequired);
         Arc::from(id)
@@ -510,7 +510,7 @@ fn ids_that_were_given_out_take_no_place_of_a_member() {
 }
 
 #[test]
-fn a_new_member_that_waits_longer_than_five_minutes_is_out() {
+fn new_member_parked_for_five_minutes_is_removed() {
     let (mut play, ids) = Play::stable(vec![Join {
         session_timeout_ms: 1_800_000,
         rebalance_timeout_ms: 1_000_000,
@@ -526,7 +526,7 @@ fn a_new_member_that_waits_longer_than_five_minutes_is_out() {
 }
 
 #[test]
-fn a_member_that_waits_for_a_rebalance_needs_no_heartbeat() {
+fn member_with_a_parked_join_needs_no_heartbeat() {
     let (mut play, ids) = Play::stable(vec![
         consumer(),
         Join {
@@ -546,7 +546,7 @@ fn a_member_that_waits_for_a_rebalance_needs_no_heartbeat() {
 }
 
 #[test]
-fn timeouts_of_nothing_are_no_endless_loop() {
+fn zero_rebalance_timeout_does_not_loop() {
     let mut play = Play::new();
     play.join(Join {
         rebalance_timeout_ms: -1,

@@ -1,9 +1,9 @@
-//! Heartbeat, OffsetCommit, LeaveGroup, and the end of a session.
+//! Heartbeat, OffsetCommit, LeaveGroup and session timeouts.
 
 use super::*;
 
 #[test]
-fn a_silent_member_is_out_at_its_session_timeout_and_not_before() {
+fn member_is_removed_exactly_at_its_session_timeout() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     play.advance(SESSION - 1);
     assert_eq!(play.heartbeat(&ids[0], 1), Ok(()));
@@ -19,7 +19,7 @@ fn a_silent_member_is_out_at_its_session_timeout_and_not_before() {
 }
 
 #[test]
-fn when_the_last_member_is_silent_the_group_is_empty_and_this_is_written() {
+fn expiry_of_the_last_member_persists_an_empty_group() {
     let (mut play, _) = Play::stable(vec![consumer()]);
     play.advance(SESSION);
     assert_eq!(play.group.state(), "Empty");
@@ -36,7 +36,7 @@ fn when_the_last_member_is_silent_the_group_is_empty_and_this_is_written() {
 }
 
 #[test]
-fn heartbeats_of_another_generation_or_of_strangers_are_refused() {
+fn heartbeat_with_wrong_generation_or_unknown_member_is_rejected() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
     assert_eq!(
         play.heartbeat(&ids[0], 0),
@@ -57,7 +57,7 @@ fn heartbeats_of_another_generation_or_of_strangers_are_refused() {
 }
 
 #[test]
-fn a_heartbeat_is_fine_while_the_leader_assigns() {
+fn heartbeat_succeeds_during_the_sync_phase() {
     let mut play = Play::new();
     let ticket = play.join(consumer());
     play.advance(0);
@@ -66,7 +66,7 @@ fn a_heartbeat_is_fine_while_the_leader_assigns() {
 }
 
 #[test]
-fn a_member_that_leaves_makes_the_others_join_again() {
+fn leave_triggers_a_rebalance() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     assert_eq!(play.leave(&[leaving(&ids[0], None)]), Ok(vec![Ok(())]));
     assert_eq!(
@@ -79,7 +79,7 @@ fn a_member_that_leaves_makes_the_others_join_again() {
 }
 
 #[test]
-fn the_last_member_that_leaves_leaves_an_empty_group_in_the_log() {
+fn leave_of_the_last_member_persists_an_empty_group() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
     assert_eq!(play.leave(&[leaving(&ids[0], None)]), Ok(vec![Ok(())]));
     assert_eq!(play.group.state(), "Empty");
@@ -90,7 +90,7 @@ fn the_last_member_that_leaves_leaves_an_empty_group_in_the_log() {
 }
 
 #[test]
-fn several_members_leave_at_once_each_with_its_own_result() {
+fn batch_leave_returns_one_result_per_member() {
     let (mut play, ids) = Play::stable(vec![
         consumer(),
         static_consumer("a"),
@@ -122,7 +122,7 @@ fn several_members_leave_at_once_each_with_its_own_result() {
 }
 
 #[test]
-fn a_leave_that_concerns_nobody_leaves_the_group_stable() {
+fn leave_of_an_unknown_member_does_not_trigger_a_rebalance() {
     let (mut play, _) = Play::stable(vec![consumer()]);
     let results = play.leave(&[leaving("ghost", None)]);
     assert_eq!(results, Ok(vec![Err(GroupError::UnknownMemberId)]));
@@ -130,7 +130,7 @@ fn a_leave_that_concerns_nobody_leaves_the_group_stable() {
 }
 
 #[test]
-fn nobody_can_leave_a_group_that_is_not_there() {
+fn leave_of_an_unknown_group_returns_unknown_member_id() {
     let mut play = Play::new();
     let result = play.leave(&[leaving("m", None)]);
     assert_eq!(result, Ok(vec![Err(GroupError::UnknownMemberId)]));
@@ -138,7 +138,7 @@ fn nobody_can_leave_a_group_that_is_not_there() {
 }
 
 #[test]
-fn whoever_waits_in_the_name_of_a_member_that_leaves_is_told_to_begin_anew() {
+fn leave_fails_the_members_parked_requests() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     let parked = play.join(as_member(&ids[0]));
     play.leave(&[leaving(&ids[0], None)])
@@ -164,7 +164,7 @@ fn whoever_waits_in_the_name_of_a_member_that_leaves_is_told_to_begin_anew() {
 }
 
 #[test]
-fn a_pending_id_can_leave_and_the_rebalance_goes_on_without_it() {
+fn leave_of_a_pending_id_completes_the_join_phase() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
     let ticket = play.join(Join {
         requires_known_member_id: true,
@@ -177,7 +177,7 @@ fn a_pending_id_can_leave_and_the_rebalance_goes_on_without_it() {
 }
 
 #[test]
-fn a_rebalance_completes_when_the_one_it_waits_for_leaves_or_is_silent() {
+fn join_phase_completes_when_the_missing_member_leaves_or_expires() {
     for leaves in [true, false] {
         let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
         let parked = play.join(as_member(&ids[0]));
@@ -194,9 +194,9 @@ fn a_rebalance_completes_when_the_one_it_waits_for_leaves_or_is_silent() {
 }
 
 #[test]
-fn members_of_the_generation_commit_and_others_do_not() {
+fn only_members_of_the_current_generation_can_commit() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
-    let nobody: Arc<str> = Arc::from("");
+    let no_member: Arc<str> = Arc::from("");
     assert_eq!(play.commit(identity(&ids[0], 1)), Ok(()));
     for (identity, error) in [
         (identity(&ids[0], 0), GroupError::IllegalGeneration),
@@ -205,18 +205,18 @@ fn members_of_the_generation_commit_and_others_do_not() {
             identity(&Arc::from("ghost"), 1),
             GroupError::UnknownMemberId,
         ),
-        (identity(&nobody, -1), GroupError::UnknownMemberId),
-        (identity(&nobody, 1), GroupError::UnknownMemberId),
+        (identity(&no_member, -1), GroupError::UnknownMemberId),
+        (identity(&no_member, 1), GroupError::UnknownMemberId),
     ] {
         assert_eq!(play.commit(identity.clone()), Err(error), "{identity:?}");
     }
 }
 
 #[test]
-fn anybody_without_a_generation_commits_to_an_empty_group() {
+fn empty_group_accepts_commits_without_a_generation() {
     let mut play = Play::new();
-    let nobody: Arc<str> = Arc::from("");
-    assert_eq!(play.commit(identity(&nobody, -1)), Ok(()));
+    let no_member: Arc<str> = Arc::from("");
+    assert_eq!(play.commit(identity(&no_member, -1)), Ok(()));
     assert_eq!(
         play.commit(identity(&Arc::from("m"), 1)),
         Err(GroupError::UnknownMemberId)
@@ -224,7 +224,7 @@ fn anybody_without_a_generation_commits_to_an_empty_group() {
 }
 
 #[test]
-fn the_old_generation_commits_while_members_join_and_nobody_while_the_leader_assigns() {
+fn commits_succeed_in_the_join_phase_and_fail_in_the_sync_phase() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     play.join(as_member(&ids[0]));
     assert_eq!(play.commit(identity(&ids[1], 1)), Ok(()));
@@ -236,7 +236,7 @@ fn the_old_generation_commits_while_members_join_and_nobody_while_the_leader_ass
 }
 
 #[test]
-fn a_commit_keeps_the_session() {
+fn commit_renews_the_session() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
     play.advance(SESSION - 1);
     assert_eq!(play.commit(identity(&ids[0], 1)), Ok(()));
@@ -276,7 +276,7 @@ fn a_group_whose_members_leave_before_its_first_generation_is_empty_after_the_de
 }
 
 #[test]
-fn an_empty_group_that_cannot_be_stored_is_empty_nevertheless() {
+fn failed_append_of_the_empty_group_keeps_the_live_state_empty() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
     play.log_refuses = true;
     let result = play.leave(&[leaving(&ids[0], None)]);

@@ -1,4 +1,4 @@
-//! What a new coordinator finds in the log, and what tools are shown.
+//! Loading a classic group from the log, and describing it.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn a_loaded_stable_group_serves_heartbeats_and_syncs_at_once() {
 }
 
 #[test]
-fn sessions_begin_with_the_end_of_the_loading() {
+fn sessions_start_when_loading_finishes() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     play.now += 1_000_000;
     play.reload();
@@ -27,7 +27,7 @@ fn sessions_begin_with_the_end_of_the_loading() {
 }
 
 #[test]
-fn a_rebalance_under_way_dies_with_its_coordinator() {
+fn rebalance_in_progress_is_lost_on_a_coordinator_change() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     play.join(as_member(&ids[0]));
     play.join(as_member(&ids[1]));
@@ -53,7 +53,7 @@ fn an_empty_group_is_loaded_with_its_generation() {
 }
 
 #[test]
-fn a_tombstone_leaves_nothing() {
+fn tombstone_clears_the_group() {
     let (mut play, _) = Play::stable(vec![consumer()]);
     play.advance(SESSION);
     play.group.replay(None);
@@ -74,7 +74,7 @@ fn old_records_without_a_rebalance_timeout_use_the_session_timeout() {
 }
 
 #[test]
-fn a_record_that_contradicts_itself_is_loaded_as_far_as_it_goes() {
+fn inconsistent_record_is_loaded_without_a_panic() {
     let (mut play, ids) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
     let mut value = play.last_record().clone();
     value.protocol = None;
@@ -101,7 +101,7 @@ fn a_record_that_contradicts_itself_is_loaded_as_far_as_it_goes() {
 }
 
 #[test]
-fn a_stable_group_is_described_with_its_protocol_and_what_its_members_sent() {
+fn description_includes_protocol_and_metadata_only_when_stable() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
     let description = play.group.describe();
     assert_eq!(description.state, "Stable");
@@ -136,7 +136,7 @@ fn a_group_is_listed_with_its_type_and_state() {
 }
 
 #[test]
-fn everybody_who_waits_can_be_released() {
+fn release_parked_fails_a_parked_join() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     let join = play.join(as_member(&ids[0]));
     let step = play.group.release_parked(&GroupError::RebalanceInProgress);
@@ -149,7 +149,7 @@ fn everybody_who_waits_can_be_released() {
 }
 
 #[test]
-fn a_loaded_member_recalls_protocols_only_if_the_chosen_one_is_among_them() {
+fn restored_protocols_must_include_the_selected_one() {
     let (mut play, ids) = Play::stable(vec![consumer()]);
     play.reload();
     let sticky = protocol("sticky", &["t"]);

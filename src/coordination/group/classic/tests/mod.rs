@@ -1,6 +1,5 @@
-//! A classic group played step by step: [`Play`] is its shell, log and clock.
-//!
-//! After every step the play checks what must always hold.
+//! The harness for the classic group tests. [`Play`] provides the actor, the log and the clock, and
+//! checks the invariants after every step.
 
 mod joining;
 mod leaving;
@@ -25,7 +24,7 @@ use milena_wire::model::{Moment, Timestamp, Uuid};
 use milena_wire::protocol::consumer_offsets::{ClassicGroupValue, Record};
 
 const WALL: i64 = 1_000_000;
-/// Of everybody, unless a test says otherwise.
+/// The default session and rebalance timeouts of test members, in milliseconds.
 const SESSION: u64 = 10_000;
 const REBALANCE: u64 = 60_000;
 
@@ -34,9 +33,9 @@ struct Play {
     config: GroupConfig,
     now: u64,
     log: Vec<Record>,
-    /// Whether the next records are refused by the log.
+    /// Makes the next append fail.
     log_refuses: bool,
-    /// Whether the log lacks what the last refused record said.
+    /// Whether the last append failed, so that the log is behind the live state.
     log_is_behind: bool,
     tickets: u64,
     waiting: BTreeSet<Ticket>,
@@ -45,7 +44,7 @@ struct Play {
 }
 
 impl Play {
-    /// A group that does not wait for latecomers.
+    /// Creates a group without an initial rebalance delay.
     fn new() -> Play {
         Play::with(GroupConfig {
             initial_rebalance_delay: std::time::Duration::ZERO,
@@ -68,7 +67,7 @@ impl Play {
         }
     }
 
-    /// A stable group of static or dynamic members; the first leads. Their ids.
+    /// Forms a stable group and returns its member ids. The first member is the leader.
     fn stable(joins: Vec<Join>) -> (Play, Vec<Arc<str>>) {
         let mut play = Play::new();
         let tickets: Vec<Ticket> = joins.into_iter().map(|join| play.join(join)).collect();
@@ -122,7 +121,7 @@ impl Play {
         ticket
     }
 
-    /// All sync, the leader last. Everybody gets "to <id>".
+    /// Syncs all members, the leader last. Each is assigned "to <id>".
     fn sync_all(&mut self, ids: &[Arc<str>]) {
         let leader = self.group.members.leader().cloned().expect("a leader");
         for member_id in ids.iter().filter(|id| **id != leader) {
@@ -184,7 +183,7 @@ impl Play {
         result
     }
 
-    /// Lets time pass, deadline by deadline.
+    /// Advances the clock, handling each deadline at its own time.
     fn advance(&mut self, ms: u64) {
         let end = self.now + ms;
         for _ in 0..1_000_000 {
@@ -200,10 +199,10 @@ impl Play {
                 }
             }
         }
-        panic!("the deadlines never end");
+        panic!("the group keeps producing deadlines");
     }
 
-    /// Does what a shell does with a step.
+    /// Appends and replays a step's records, and delivers its replies.
     fn play(&mut self, step: Step) {
         assert!(step.records.len() <= 1, "{:?}", step.records);
         if !step.records.is_empty() && std::mem::take(&mut self.log_refuses) {
@@ -231,7 +230,7 @@ impl Play {
         self.answered.insert(ticket, reply);
     }
 
-    /// Another coordinator takes over. Who waits is told so by the shell.
+    /// Simulates a coordinator change. Pending requests are dropped.
     fn reload(&mut self) {
         self.waiting.clear();
         self.group = self.loaded();
@@ -241,7 +240,7 @@ impl Play {
         self.play(step);
     }
 
-    /// What a replay of the log makes.
+    /// Returns a new group built by replaying the log.
     fn loaded(&self) -> ClassicGroup {
         let mut group = ClassicGroup::new(Arc::from("g"));
         for record in &self.log {
@@ -255,7 +254,7 @@ impl Play {
     }
 
     fn reply(&mut self, ticket: Ticket) -> Reply {
-        self.answered.remove(&ticket).expect("an answer")
+        self.answered.remove(&ticket).expect("a reply")
     }
 
     fn is_parked(&self, ticket: Ticket) -> bool {
@@ -290,7 +289,7 @@ impl Play {
         }
     }
 
-    /// What must hold after every step.
+    /// Checks the invariants.
     fn check(&mut self) {
         self.check_tickets();
         self.check_members();
@@ -332,7 +331,7 @@ impl Play {
         assert!(group.pending_sync.iter().all(|id| members.contains(id)));
     }
 
-    /// Between rebalances the live state is what the log makes.
+    /// Between rebalances, the live state must equal a replay of the log.
     fn check_hard_state(&self) {
         let group = &self.group;
         let is_settled = matches!(group.state, State::Stable | State::Empty);
@@ -345,8 +344,7 @@ impl Play {
             assert_eq!(group.describe(), loaded.describe());
             assert_eq!(group.subscribed_topics, loaded.subscribed_topics);
         }
-        let generations = self.log.iter().map(|r| value_of(r).generation);
-        assert!(generations.is_sorted());
+        assert!(self.log.iter().map(|r| value_of(r).generation).is_sorted());
     }
 }
 
@@ -359,7 +357,7 @@ fn value_of(record: &Record) -> &ClassicGroupValue {
     }
 }
 
-/// A dynamic consumer that joins for the first time, in a version that needs no id.
+/// Builds the first join of a dynamic consumer, in a version without MEMBER_ID_REQUIRED.
 fn consumer() -> Join {
     Join {
         client: Client {

@@ -1,32 +1,32 @@
-//! Random histories of a group. What must always hold is checked by [`Play`] after every step.
+//! Randomized histories of a classic group. [`Play`] checks the invariants after every step.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What a client, the time or a failure does. Numbers choose among the ids seen so far.
+/// A client action, a delay or a failure. The indexes select one of the current ids.
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     JoinNew {
         instance: Option<u8>,
         needs_id: bool,
         protocols: u8,
     },
     JoinAgain {
-        who: usize,
+        member: usize,
         protocols: u8,
     },
     Sync {
-        who: usize,
+        member: usize,
     },
     Heartbeat {
-        who: usize,
+        member: usize,
     },
     Commit {
-        who: usize,
+        member: usize,
     },
     Leave {
-        who: usize,
+        member: usize,
     },
     LeaveInstance(u8),
     Wait(u64),
@@ -34,20 +34,20 @@ enum Act {
     LogRefuses,
 }
 
-fn acts() -> impl Strategy<Value = Act> {
-    let who = 0..64usize;
+fn actions() -> impl Strategy<Value = Action> {
+    let member = 0..64usize;
     prop_oneof![
         3 => (proptest::option::of(0..3u8), any::<bool>(), 0..4u8)
-            .prop_map(|(instance, needs_id, protocols)| Act::JoinNew { instance, needs_id, protocols }),
-        8 => (who.clone(), 0..4u8).prop_map(|(who, protocols)| Act::JoinAgain { who, protocols }),
-        8 => who.clone().prop_map(|who| Act::Sync { who }),
-        3 => who.clone().prop_map(|who| Act::Heartbeat { who }),
-        1 => who.clone().prop_map(|who| Act::Commit { who }),
-        1 => who.prop_map(|who| Act::Leave { who }),
-        1 => (0..3u8).prop_map(Act::LeaveInstance),
-        4 => prop_oneof![Just(0), Just(1_000), Just(9_999), Just(60_000), Just(300_000)].prop_map(Act::Wait),
-        1 => Just(Act::Reload),
-        1 => Just(Act::LogRefuses),
+            .prop_map(|(instance, needs_id, protocols)| Action::JoinNew { instance, needs_id, protocols }),
+        8 => (member.clone(), 0..4u8).prop_map(|(member, protocols)| Action::JoinAgain { member, protocols }),
+        8 => member.clone().prop_map(|member| Action::Sync { member }),
+        3 => member.clone().prop_map(|member| Action::Heartbeat { member }),
+        1 => member.clone().prop_map(|member| Action::Commit { member }),
+        1 => member.prop_map(|member| Action::Leave { member }),
+        1 => (0..3u8).prop_map(Action::LeaveInstance),
+        4 => prop_oneof![Just(0), Just(1_000), Just(9_999), Just(60_000), Just(300_000)].prop_map(Action::Wait),
+        1 => Just(Action::Reload),
+        1 => Just(Action::LogRefuses),
     ]
 }
 
@@ -59,24 +59,25 @@ fn protocols(choice: u8) -> Vec<(Arc<str>, Bytes)> {
     }
 }
 
-/// The ids clients have been told, newest last.
+/// Returns the ids of the members, followed by the pending ids.
 fn ids(play: &Play) -> Vec<Arc<str>> {
-    let members = play.group.members.ids();
-    members
+    play.group
+        .members
+        .ids()
         .into_iter()
         .chain(play.group.pending.iter().cloned())
         .collect()
 }
 
-fn act(play: &mut Play, act: Act) {
+fn act(play: &mut Play, act: Action) {
     let known = ids(play);
-    let chosen = |who: usize| match known.len() {
+    let chosen = |member: usize| match known.len() {
         0 => Arc::from("ghost"),
-        count => known[who % count].clone(),
+        count => known[member % count].clone(),
     };
     let generation = play.group.generation;
     match act {
-        Act::JoinNew {
+        Action::JoinNew {
             instance,
             needs_id,
             protocols: choice,
@@ -89,34 +90,34 @@ fn act(play: &mut Play, act: Act) {
                 ..consumer()
             });
         }
-        Act::JoinAgain {
-            who,
+        Action::JoinAgain {
+            member,
             protocols: choice,
         } => {
             play.join(Join {
                 protocols: protocols(choice),
-                ..as_member(&chosen(who))
+                ..as_member(&chosen(member))
             });
         }
-        Act::Sync { who } => {
+        Action::Sync { member } => {
             let assignments: Vec<_> = known.iter().map(|id| (id, "something")).collect();
-            play.sync(&chosen(who), &assignments);
+            play.sync(&chosen(member), &assignments);
         }
-        Act::Heartbeat { who } => {
-            let _ = play.heartbeat(&chosen(who), generation);
+        Action::Heartbeat { member } => {
+            let _ = play.heartbeat(&chosen(member), generation);
         }
-        Act::Commit { who } => {
-            let _ = play.commit(identity(&chosen(who), generation));
+        Action::Commit { member } => {
+            let _ = play.commit(identity(&chosen(member), generation));
         }
-        Act::Leave { who } => {
-            let _ = play.leave(&[leaving(&chosen(who), None), leaving("ghost", None)]);
+        Action::Leave { member } => {
+            let _ = play.leave(&[leaving(&chosen(member), None), leaving("ghost", None)]);
         }
-        Act::LeaveInstance(number) => {
+        Action::LeaveInstance(number) => {
             let _ = play.leave(&[leaving("", Some(&format!("i{number}")))]);
         }
-        Act::Wait(ms) => play.advance(ms),
-        Act::Reload => play.reload(),
-        Act::LogRefuses => play.log_refuses = true,
+        Action::Wait(ms) => play.advance(ms),
+        Action::Reload => play.reload(),
+        Action::LogRefuses => play.log_refuses = true,
     }
 }
 
@@ -124,17 +125,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn whatever_members_do_every_ticket_is_answered_once_and_the_log_makes_the_group(
-        acts in proptest::collection::vec(acts(), 1..80),
+    fn every_request_gets_one_reply_and_the_state_equals_the_log(
+        actions in proptest::collection::vec(actions(), 1..80),
         members_max in prop_oneof![Just(usize::MAX), Just(2usize)],
     ) {
         let mut play = Play::new();
         play.config.members_max = members_max;
-        for next in acts {
+        for next in actions {
             act(&mut play, next);
             play.check();
         }
-        // Left alone, everybody is answered and the group ends.
+        // Without further input, all requests get replies and the group becomes idle.
         play.log_refuses = false;
         play.advance(2_000_000);
         prop_assert!(play.waiting.is_empty());

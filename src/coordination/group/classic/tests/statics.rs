@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn new_life(instance_id: &str, supports_skipping_assignment: bool) -> Join {
+fn restarted(instance_id: &str, supports_skipping_assignment: bool) -> Join {
     Join {
         supports_skipping_assignment,
         ..static_consumer(instance_id)
@@ -10,10 +10,10 @@ fn new_life(instance_id: &str, supports_skipping_assignment: bool) -> Join {
 }
 
 #[test]
-fn a_static_member_that_comes_back_to_a_stable_group_keeps_its_place() {
+fn restarted_static_member_keeps_its_assignment_without_a_rebalance() {
     let (mut play, ids) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
     let before = play.log.len();
-    let ticket = play.join(new_life("b", true));
+    let ticket = play.join(restarted("b", true));
     let joined = play.joined(ticket);
     assert_ne!(joined.member_id, ids[1]);
     assert_eq!((joined.generation, joined.members.len()), (1, 0));
@@ -31,9 +31,9 @@ fn a_static_member_that_comes_back_to_a_stable_group_keeps_its_place() {
 }
 
 #[test]
-fn a_leader_that_comes_back_is_told_to_skip_the_assignment() {
+fn restarted_leader_gets_skip_assignment() {
     let (mut play, _) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
-    let ticket = play.join(new_life("a", true));
+    let ticket = play.join(restarted("a", true));
     let joined = play.joined(ticket);
     assert!(joined.skip_assignment);
     assert_eq!(joined.leader, joined.member_id);
@@ -41,9 +41,9 @@ fn a_leader_that_comes_back_is_told_to_skip_the_assignment() {
 }
 
 #[test]
-fn a_leader_that_comes_back_and_cannot_skip_the_assignment_does_not_learn_that_it_leads() {
+fn restarted_leader_without_skip_assignment_gets_its_old_id_as_leader() {
     let (mut play, ids) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
-    let ticket = play.join(new_life("a", false));
+    let ticket = play.join(restarted("a", false));
     let joined = play.joined(ticket);
     assert!(!joined.skip_assignment);
     assert_eq!(joined.leader, ids[0]);
@@ -52,9 +52,9 @@ fn a_leader_that_comes_back_and_cannot_skip_the_assignment_does_not_learn_that_i
 }
 
 #[test]
-fn the_one_before_is_fenced_in_all_it_asks() {
+fn replaced_member_is_fenced_in_every_request() {
     let (mut play, ids) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
-    play.join(new_life("b", true));
+    play.join(restarted("b", true));
     let ghost = Identity {
         instance_id: Some(Arc::from("b")),
         ..identity(&ids[1], 1)
@@ -82,13 +82,13 @@ fn the_one_before_is_fenced_in_all_it_asks() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_during_a_rebalance_fences_its_parked_join() {
+fn restart_during_the_join_phase_fences_the_parked_join() {
     let (mut play, ids) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
     let parked = play.join(Join {
         member_id: ids[0].clone(),
         ..static_consumer("a")
     });
-    let again = play.join(new_life("a", true));
+    let again = play.join(restarted("a", true));
     assert_eq!(
         play.join_refused(parked),
         (GroupError::FencedInstanceId, ids[0].to_string())
@@ -102,7 +102,7 @@ fn a_static_member_that_comes_back_during_a_rebalance_fences_its_parked_join() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_while_the_leader_assigns_begins_a_rebalance() {
+fn restart_during_the_sync_phase_triggers_a_rebalance() {
     let mut play = Play::new();
     let tickets = [
         play.join(static_consumer("a")),
@@ -111,14 +111,14 @@ fn a_static_member_that_comes_back_while_the_leader_assigns_begins_a_rebalance()
     play.advance(0);
     let ids = tickets.map(|ticket| play.joined(ticket).member_id);
     let sync = play.sync(&ids[1], &[]);
-    let again = play.join(new_life("b", true));
+    let again = play.join(restarted("b", true));
     assert_eq!(play.sync_refused(sync), GroupError::FencedInstanceId);
     assert!(play.is_parked(again));
     assert_eq!(play.group.state(), "PreparingRebalance");
 }
 
 #[test]
-fn a_static_member_that_comes_back_with_another_choice_of_protocols_begins_a_rebalance() {
+fn restart_that_changes_the_selected_protocol_triggers_a_rebalance() {
     let both = |instance_id| Join {
         protocols: vec![protocol("range", &["t"]), protocol("sticky", &["t"])],
         ..static_consumer(instance_id)
@@ -133,10 +133,10 @@ fn a_static_member_that_comes_back_with_another_choice_of_protocols_begins_a_reb
 }
 
 #[test]
-fn a_replacement_that_cannot_be_stored_is_undone() {
+fn failed_replacement_append_is_rolled_back() {
     let (mut play, ids) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
     play.log_refuses = true;
-    let ticket = play.join(new_life("a", true));
+    let ticket = play.join(restarted("a", true));
     assert_eq!(
         play.reply(ticket),
         Reply::Failed(GroupError::CoordinatorNotAvailable)
@@ -174,7 +174,7 @@ fn a_static_member_that_does_not_rejoin_stays_until_it_fails_to_sync() {
 }
 
 #[test]
-fn a_rebalance_that_no_static_member_joins_is_tried_again_until_their_sessions_end() {
+fn join_phase_with_only_absent_static_members_is_retried_until_they_expire() {
     let (mut play, ids) = Play::stable(vec![
         consumer(),
         Join {
@@ -195,7 +195,7 @@ fn a_rebalance_that_no_static_member_joins_is_tried_again_until_their_sessions_e
 }
 
 #[test]
-fn a_replaced_member_that_was_to_sync_is_expected_under_its_new_id() {
+fn pending_sync_moves_to_the_new_member_id() {
     let mut play = Play::new();
     let tickets = [
         play.join(static_consumer("a")),
@@ -204,7 +204,7 @@ fn a_replaced_member_that_was_to_sync_is_expected_under_its_new_id() {
     play.advance(0);
     let ids = tickets.map(|ticket| play.joined(ticket).member_id);
     play.sync(&ids[0], &[]);
-    let ticket = play.join(new_life("b", true));
+    let ticket = play.join(restarted("b", true));
     let member_id = play.joined(ticket).member_id;
     let sync = play.sync(&member_id, &[]);
     play.synced(sync);
@@ -216,13 +216,13 @@ fn a_replaced_member_that_was_to_sync_is_expected_under_its_new_id() {
 }
 
 #[test]
-fn a_static_member_that_came_back_during_a_rebalance_is_not_fenced_by_the_next_coordinator() {
+fn member_restarted_during_a_rebalance_is_not_fenced_by_the_next_coordinator() {
     let (mut play, ids) = Play::stable(vec![static_consumer("a"), static_consumer("b")]);
     play.join(Join {
         member_id: ids[0].clone(),
         ..static_consumer("a")
     });
-    let again = play.join(new_life("b", true));
+    let again = play.join(restarted("b", true));
     let joined = play.joined(again);
     play.reload();
     let new = Identity {

@@ -11,7 +11,7 @@ fn completing(members: usize) -> (Play, Vec<Arc<str>>) {
 }
 
 #[test]
-fn the_leaders_assignment_is_written_and_everybody_is_told_its_own() {
+fn leaders_assignment_is_persisted_and_distributed() {
     let (mut play, ids) = completing(2);
     let follower = play.sync(&ids[1], &[]);
     assert!(play.is_parked(follower));
@@ -34,7 +34,7 @@ fn the_leaders_assignment_is_written_and_everybody_is_told_its_own() {
 }
 
 #[test]
-fn nothing_is_stable_before_the_record_is_replayed() {
+fn group_becomes_stable_only_after_the_record_is_replayed() {
     let (mut play, ids) = completing(1);
     let sync = Sync {
         identity: identity(&ids[0], 1),
@@ -58,7 +58,7 @@ fn nothing_is_stable_before_the_record_is_replayed() {
 }
 
 #[test]
-fn an_assignment_that_cannot_be_stored_makes_everybody_join_again() {
+fn failed_assignment_append_triggers_a_rebalance() {
     let (mut play, ids) = completing(2);
     let follower = play.sync(&ids[1], &[]);
     play.log_refuses = true;
@@ -76,7 +76,7 @@ fn an_assignment_that_cannot_be_stored_makes_everybody_join_again() {
 }
 
 #[test]
-fn who_is_forgotten_by_the_leader_has_nothing() {
+fn member_omitted_by_the_leader_gets_an_empty_assignment() {
     let (mut play, ids) = completing(2);
     let follower = play.sync(&ids[1], &[]);
     play.sync(&ids[0], &[(&ids[0], "one")]);
@@ -85,7 +85,7 @@ fn who_is_forgotten_by_the_leader_has_nothing() {
 }
 
 #[test]
-fn a_stable_group_tells_a_member_its_assignment_as_often_as_it_asks() {
+fn sync_in_a_stable_group_returns_the_stored_assignment() {
     let (mut play, ids) = completing(2);
     play.sync(&ids[0], &[(&ids[1], "two")]);
     for _ in 0..2 {
@@ -95,7 +95,7 @@ fn a_stable_group_tells_a_member_its_assignment_as_often_as_it_asks() {
 }
 
 #[test]
-fn a_sync_of_another_generation_member_type_or_protocol_is_refused() {
+fn sync_with_wrong_generation_member_type_or_protocol_is_rejected() {
     let (mut play, ids) = completing(1);
     let ghost: Arc<str> = Arc::from("ghost");
     let sync = |identity, protocol_type: Option<&str>, protocol_name: Option<&str>| Sync {
@@ -131,7 +131,7 @@ fn a_sync_of_another_generation_member_type_or_protocol_is_refused() {
 }
 
 #[test]
-fn a_sync_while_members_join_is_told_of_the_rebalance() {
+fn sync_during_the_join_phase_returns_rebalance_in_progress() {
     let (mut play, ids) = Play::stable(vec![consumer(), consumer()]);
     play.join(as_member(&ids[0]));
     let ticket = play.sync(&ids[1], &[]);
@@ -139,14 +139,14 @@ fn a_sync_while_members_join_is_told_of_the_rebalance() {
 }
 
 #[test]
-fn a_group_without_members_knows_nobody_who_syncs() {
+fn sync_to_an_empty_group_returns_unknown_member_id() {
     let mut play = Play::new();
     let ticket = play.sync(&Arc::from("m"), &[]);
     assert_eq!(play.sync_refused(ticket), GroupError::UnknownMemberId);
 }
 
 #[test]
-fn a_second_sync_of_a_member_takes_the_place_of_the_first() {
+fn second_sync_of_a_member_replaces_its_parked_sync() {
     let (mut play, ids) = completing(2);
     let first = play.sync(&ids[1], &[]);
     let second = play.sync(&ids[1], &[]);
@@ -156,7 +156,7 @@ fn a_second_sync_of_a_member_takes_the_place_of_the_first() {
 }
 
 #[test]
-fn members_that_do_not_sync_within_the_rebalance_timeout_are_out() {
+fn members_that_do_not_sync_within_the_rebalance_timeout_are_removed() {
     let (mut play, ids) = completing(3);
     let parked = play.sync(&ids[1], &[]);
     let beat = |play: &mut Play, ms: u64| {
@@ -180,7 +180,7 @@ fn members_that_do_not_sync_within_the_rebalance_timeout_are_out() {
 }
 
 #[test]
-fn a_group_in_which_nobody_syncs_is_empty_after_the_rebalance_timeout() {
+fn group_becomes_empty_if_no_member_syncs() {
     let (mut play, ids) = completing(1);
     for _ in 0..11 {
         play.advance(5_000);
@@ -192,7 +192,7 @@ fn a_group_in_which_nobody_syncs_is_empty_after_the_rebalance_timeout() {
 }
 
 #[test]
-fn a_member_that_waits_for_the_leaders_sync_needs_no_heartbeat() {
+fn member_with_a_parked_sync_needs_no_heartbeat() {
     let (mut play, ids) = completing(2);
     let parked = play.sync(&ids[1], &[]);
     for _ in 0..5 {
@@ -208,6 +208,6 @@ fn a_member_that_waits_for_the_leaders_sync_needs_no_heartbeat() {
     assert_eq!(
         play.group.members.len(),
         1,
-        "its session began with the answer"
+        "the session restarts with the sync response"
     );
 }

@@ -1,4 +1,4 @@
-//! What a large group costs. Ignored, for it measures time: run it in release, by name.
+//! Timing of a large group. Ignored by default; run it by name in a release build.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ const MEMBERS: usize = 1_000;
 
 #[test]
 #[ignore = "a measurement, for release builds"]
-#[expect(clippy::disallowed_methods, reason = "it measures")]
+#[expect(clippy::disallowed_methods, reason = "the test measures elapsed time")]
 fn a_thousand_members_with_ten_thousand_partitions() {
     let names: Vec<String> = (0..10).map(|number| format!("topic-{number}")).collect();
     let topics: Vec<(&str, i32)> = names.iter().map(|name| (name.as_str(), 1_000)).collect();
@@ -27,9 +27,9 @@ fn a_thousand_members_with_ten_thousand_partitions() {
     world.milliseconds += 1_000;
     let started = Instant::now();
     epochs.push(apply(&mut world, &joining("one more", &subscription)).member_epoch);
-    println!("one more joins: {:?}", started.elapsed());
+    println!("one more join: {:?}", started.elapsed());
     settle(&mut world, &mut epochs);
-    println!("all in all: {:?}", started.elapsed());
+    println!("including reconciliation: {:?}", started.elapsed());
 
     let request = beating("member-0500", epochs[500]);
     let started = Instant::now();
@@ -55,7 +55,7 @@ fn apply(world: &mut World, request: &ConsumerHeartbeat) -> ConsumerHeartbeatRep
     }
 }
 
-/// Three rounds of heartbeats that report what the members were told to have.
+/// Sends three rounds of heartbeats in which each member acknowledges its assignment.
 fn settle(world: &mut World, epochs: &mut [i32]) {
     world.milliseconds += 1_000;
     for _ in 0..3 {

@@ -23,7 +23,7 @@ fn matched(world: &World, expression: &str) -> Vec<String> {
 }
 
 #[test]
-fn an_expression_is_resolved_when_its_first_member_joins() {
+fn regex_is_resolved_when_its_first_member_joins() {
     let mut world = World::new(&[("foo-1", 1), ("foo-2", 1), ("bar", 1)]);
     let reply = world.ask(&joining_by("a", "foo-.*")).unwrap();
     assert_eq!(
@@ -34,7 +34,7 @@ fn an_expression_is_resolved_when_its_first_member_joins() {
 }
 
 #[test]
-fn an_expression_matches_whole_names_and_no_internal_topic() {
+fn regex_matches_whole_names_and_no_internal_topics() {
     let mut world = World::new(&[
         ("foo", 1),
         ("foobar", 1),
@@ -49,7 +49,7 @@ fn an_expression_matches_whole_names_and_no_internal_topic() {
 }
 
 #[test]
-fn what_is_no_expression_or_too_large_a_one_is_refused() {
+fn invalid_or_oversized_regex_is_rejected() {
     let mut world = World::new(&[("foo", 1)]);
     let long = "a".repeat(40_000);
     for expression in ["(", "a)|(b", "t**a", "(?=a)", "(a{1000}){1000}", &long] {
@@ -63,7 +63,7 @@ fn what_is_no_expression_or_too_large_a_one_is_refused() {
 }
 
 #[test]
-fn a_refused_expression_is_answered_in_the_words_of_kafka() {
+fn invalid_regex_gets_kafkas_error_message() {
     let refused = World::new(&[("ta", 1)]).ask(&joining_by("a", r"\w**a"));
     let sentence = r"SubscribedTopicRegex `\w**a` is not a valid regular expression: invalid nested repetition operator.";
     assert_eq!(
@@ -73,7 +73,7 @@ fn a_refused_expression_is_answered_in_the_words_of_kafka() {
 }
 
 #[test]
-fn an_expression_of_a_member_that_was_let_in_by_other_rules_matches_nothing() {
+fn stored_invalid_regex_matches_nothing() {
     let cluster = Cluster::with(&[("a", 1), ("ta", 1)]);
     let stored = [Arc::from("t**a"), Arc::from("t.")];
     let resolved = expressions::resolve("g", stored.iter(), &cluster, Timestamp(0));
@@ -82,7 +82,7 @@ fn an_expression_of_a_member_that_was_let_in_by_other_rules_matches_nothing() {
 }
 
 #[test]
-fn a_full_heartbeat_by_expression_is_told_its_partitions() {
+fn full_heartbeat_with_a_regex_returns_the_assignment() {
     let mut world = World::new(&[("foo", 1)]);
     let joined = world.ask(&joining_by("a", "foo")).unwrap();
     let full = ConsumerHeartbeat {
@@ -96,7 +96,7 @@ fn a_full_heartbeat_by_expression_is_told_its_partitions() {
 }
 
 #[test]
-fn members_with_the_same_expression_share_its_resolution() {
+fn members_with_the_same_regex_share_its_resolution() {
     let mut world = World::new(&[("foo", 2)]);
     world.ask(&joining_by("a", "foo.*")).unwrap();
     world.ask(&joining_by("b", "foo.*")).unwrap();
@@ -108,7 +108,7 @@ fn members_with_the_same_expression_share_its_resolution() {
 }
 
 #[test]
-fn a_second_expression_waits_until_ten_seconds_after_the_last_resolution() {
+fn second_regex_is_resolved_ten_seconds_after_the_last_resolution() {
     let mut world = World::new(&[("foo", 1), ("bar", 1)]);
     world.ask(&joining_by("a", "foo")).unwrap();
     let reply = world.ask(&joining_by("b", "bar")).unwrap();
@@ -122,12 +122,16 @@ fn a_second_expression_waits_until_ten_seconds_after_the_last_resolution() {
 }
 
 #[test]
-fn a_topic_that_is_created_later_is_found() {
+fn regex_matches_topics_created_later() {
     let mut world = World::new(&[("foo-1", 1)]);
     world.ask(&joining_by("a", "foo-.*")).unwrap();
     world.cluster.put("foo-2", 1);
     world.topics_changed();
-    assert_eq!(matched(&world, "foo-.*"), ["foo-1"], "resolved just before");
+    assert_eq!(
+        matched(&world, "foo-.*"),
+        ["foo-1"],
+        "too early to resolve again"
+    );
     world.pass(10_000);
     assert_eq!(matched(&world, "foo-.*"), ["foo-1", "foo-2"]);
     world.cluster.put("foo-3", 1);
@@ -139,7 +143,7 @@ fn a_topic_that_is_created_later_is_found() {
 }
 
 #[test]
-fn expressions_are_resolved_again_when_their_time_has_come() {
+fn regexes_are_resolved_again_at_the_refresh_interval() {
     let mut world = World::new(&[("foo-1", 1)]);
     world.config.consumer_session_timeout = Duration::from_secs(10_000);
     world.ask(&joining_by("a", "foo-.*")).unwrap();
@@ -153,7 +157,7 @@ fn expressions_are_resolved_again_when_their_time_has_come() {
 }
 
 #[test]
-fn an_expression_nobody_uses_any_more_is_forgotten() {
+fn unused_regex_is_removed() {
     let mut world = World::new(&[("foo", 1), ("bar", 1)]);
     world.ask(&joining_by("a", "foo")).unwrap();
     world.pass(10_000);
@@ -174,7 +178,7 @@ fn an_expression_nobody_uses_any_more_is_forgotten() {
 }
 
 #[test]
-fn an_empty_expression_ends_the_subscription_by_it() {
+fn empty_regex_ends_the_regex_subscription() {
     let mut world = World::new(&[("foo", 1)]);
     world.ask(&joining_by("a", "foo")).unwrap();
     let reply = world.ask(&changing_to("a", 2, "")).unwrap();
@@ -183,7 +187,7 @@ fn an_empty_expression_ends_the_subscription_by_it() {
 }
 
 #[test]
-fn names_and_an_expression_add_up() {
+fn topic_names_and_a_regex_are_combined() {
     let mut world = World::new(&[("foo", 1), ("bar", 1)]);
     let request = ConsumerHeartbeat {
         subscribed_regex: Some(Arc::from("f.*")),
@@ -194,7 +198,7 @@ fn names_and_an_expression_add_up() {
 }
 
 #[test]
-fn a_group_may_have_only_so_many_expressions() {
+fn number_of_regexes_per_group_is_limited() {
     let mut world = World::new(&[]);
     for number in 0..expressions::EXPRESSIONS_MAX {
         world
@@ -210,7 +214,7 @@ fn a_group_may_have_only_so_many_expressions() {
 }
 
 #[test]
-fn expressions_that_could_not_be_stored_are_left_alone_for_a_while() {
+fn resolution_backs_off_after_a_failed_append() {
     let mut world = World::new(&[("foo", 1)]);
     world.ask(&joining_by("a", "foo.*")).unwrap();
     world.milliseconds += 20_000;
@@ -219,6 +223,6 @@ fn expressions_that_could_not_be_stored_are_left_alone_for_a_while() {
     let next = world.group.next_timeout().unwrap();
     assert!(
         next > now.moment,
-        "a log that refuses is not asked in a loop"
+        "a failed append must not be retried immediately"
     );
 }

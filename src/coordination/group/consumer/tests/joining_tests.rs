@@ -39,7 +39,7 @@ fn a_member_without_an_id_is_given_one() {
 }
 
 #[test]
-fn a_heartbeat_without_change_writes_nothing_and_says_nothing_new() {
+fn unchanged_heartbeat_writes_no_record_and_returns_no_assignment() {
     let mut world = World::new(&[("foo", 3)]);
     world.join("a", &["foo"]);
     let reply = world.beat("a", 2).unwrap();
@@ -48,7 +48,7 @@ fn a_heartbeat_without_change_writes_nothing_and_says_nothing_new() {
 }
 
 #[test]
-fn a_full_heartbeat_is_told_its_assignment_again() {
+fn full_heartbeat_returns_the_assignment_again() {
     let mut world = World::new(&[("foo", 3)]);
     world.join("a", &["foo"]);
     let request = ConsumerHeartbeat {
@@ -64,7 +64,7 @@ fn a_full_heartbeat_is_told_its_assignment_again() {
 }
 
 #[test]
-fn a_join_whose_answer_was_lost_may_be_repeated() {
+fn retried_join_returns_the_same_response() {
     let mut world = World::new(&[("foo", 3)]);
     let first = world.join("a", &["foo"]);
     let second = world.join("a", &["foo"]);
@@ -73,7 +73,7 @@ fn a_join_whose_answer_was_lost_may_be_repeated() {
 }
 
 #[test]
-fn only_members_are_answered() {
+fn heartbeat_from_an_unknown_group_or_member_is_rejected() {
     let mut world = World::new(&[("foo", 3)]);
     let not_found = world.beat("a", 1);
     assert_eq!(
@@ -88,7 +88,7 @@ fn only_members_are_answered() {
 }
 
 #[test]
-fn an_epoch_that_is_not_the_members_is_fenced() {
+fn wrong_member_epoch_is_fenced() {
     let mut world = World::new(&[("foo", 4)]);
     world.join("a", &["foo"]);
     assert!(matches!(
@@ -102,7 +102,7 @@ fn an_epoch_that_is_not_the_members_is_fenced() {
 }
 
 #[test]
-fn the_epoch_before_is_accepted_from_a_member_that_has_no_more_than_it_should() {
+fn previous_epoch_is_accepted_if_the_owned_partitions_are_a_subset() {
     let mut world = World::new(&[("foo", 4), ("bar", 1)]);
     world.join("a", &["foo"]);
     let request = ConsumerHeartbeat {
@@ -110,7 +110,7 @@ fn the_epoch_before_is_accepted_from_a_member_that_has_no_more_than_it_should() 
         ..beating("a", 2)
     };
     assert_eq!(world.ask(&request).unwrap().member_epoch, 3);
-    // That answer is lost.
+    // That response is lost.
     let without_partitions = world.beat("a", 2);
     assert!(matches!(
         without_partitions,
@@ -123,7 +123,7 @@ fn the_epoch_before_is_accepted_from_a_member_that_has_no_more_than_it_should() 
 }
 
 #[test]
-fn a_request_that_makes_no_sense_is_refused() {
+fn invalid_heartbeat_is_rejected() {
     let mut world = World::new(&[("foo", 1)]);
     let refused = |world: &mut World, request: &ConsumerHeartbeat| {
         matches!(world.ask(request), Err(GroupError::InvalidRequest(_)))
@@ -171,7 +171,7 @@ fn a_request_that_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn an_assignor_that_is_not_offered_is_refused() {
+fn unsupported_assignor_is_rejected() {
     let mut world = World::new(&[("foo", 1)]);
     let request = ConsumerHeartbeat {
         server_assignor: Some(Arc::from("sticky")),
@@ -187,7 +187,7 @@ fn an_assignor_that_is_not_offered_is_refused() {
 }
 
 #[test]
-fn the_assignor_with_most_votes_decides_and_the_first_one_without_any() {
+fn most_preferred_assignor_is_used_and_the_first_is_the_default() {
     let mut world = World::new(&[("foo", 3), ("bar", 3)]);
     world.join("a", &["foo", "bar"]);
     assert_eq!(&*world.group.describe(&world.config).assignor, "uniform");
@@ -202,7 +202,7 @@ fn the_assignor_with_most_votes_decides_and_the_first_one_without_any() {
 }
 
 #[test]
-fn a_full_group_takes_nobody_new() {
+fn full_group_rejects_new_members() {
     let mut world = World::new(&[("foo", 3)]);
     world.config.consumer_members_max = 1;
     world.join("a", &["foo"]);
@@ -214,7 +214,7 @@ fn a_full_group_takes_nobody_new() {
 }
 
 #[test]
-fn a_member_that_leaves_is_gone_and_raises_the_epoch() {
+fn leave_removes_the_member_and_bumps_the_group_epoch() {
     let mut world = World::new(&[("foo", 2)]);
     world.join("a", &["foo"]);
     let reply = world.beat("a", -1).unwrap();
@@ -226,7 +226,7 @@ fn a_member_that_leaves_is_gone_and_raises_the_epoch() {
 }
 
 #[test]
-fn the_tombstones_of_a_group_leave_nothing() {
+fn tombstones_clear_the_whole_state() {
     let mut world = World::new(&[("foo", 2)]);
     world.join("a", &["foo"]);
     world.beat("a", -1).unwrap();
@@ -239,7 +239,7 @@ fn the_tombstones_of_a_group_leave_nothing() {
 }
 
 #[test]
-fn a_silent_member_is_given_up_after_its_session() {
+fn member_is_removed_at_its_session_timeout() {
     let mut world = World::new(&[("foo", 2)]);
     world.join("a", &["foo"]);
     world.pass(30_000);
@@ -252,7 +252,7 @@ fn a_silent_member_is_given_up_after_its_session() {
 }
 
 #[test]
-fn members_that_are_given_up_together_cost_one_epoch() {
+fn members_that_expire_together_cause_one_epoch_bump() {
     let mut world = World::new(&[("foo", 2)]);
     for member in ["a", "b", "c"] {
         world.join(member, &["foo"]);
@@ -264,7 +264,7 @@ fn members_that_are_given_up_together_cost_one_epoch() {
 }
 
 #[test]
-fn sessions_start_anew_when_the_group_is_loaded() {
+fn sessions_restart_when_the_group_is_loaded() {
     let mut world = World::new(&[("foo", 2)]);
     world.join("a", &["foo"]);
     world.milliseconds += 44_000;
@@ -276,7 +276,7 @@ fn sessions_start_anew_when_the_group_is_loaded() {
 }
 
 #[test]
-fn a_static_member_that_is_away_finds_its_partitions_again_without_a_rebalance() {
+fn static_member_regains_its_partitions_without_a_rebalance() {
     let mut world = World::new(&[("foo", 2)]);
     world.ask(&joining_static("a", "one", &["foo"])).unwrap();
     let leaving = ConsumerHeartbeat {
@@ -304,7 +304,7 @@ fn a_static_member_that_is_away_finds_its_partitions_again_without_a_rebalance()
 }
 
 #[test]
-fn a_static_member_that_stays_away_is_given_up_after_its_session() {
+fn static_member_that_does_not_return_is_removed_at_its_session_timeout() {
     let mut world = World::new(&[("foo", 2)]);
     world.ask(&joining_static("a", "one", &["foo"])).unwrap();
     let leaving = ConsumerHeartbeat {
@@ -317,7 +317,7 @@ fn a_static_member_that_stays_away_is_given_up_after_its_session() {
 }
 
 #[test]
-fn an_instance_id_in_use_is_not_given_away() {
+fn instance_id_in_use_cannot_be_taken_over() {
     let mut world = World::new(&[("foo", 2)]);
     world.ask(&joining_static("a", "one", &["foo"])).unwrap();
     let other = world.ask(&joining_static("b", "one", &["foo"]));
@@ -343,7 +343,7 @@ fn a_static_member_may_repeat_its_join_under_the_same_id() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_under_its_old_id_is_a_member_again() {
+fn static_member_can_return_with_its_old_member_id() {
     let mut world = World::new(&[("foo", 2)]);
     world.ask(&joining_static("a", "one", &["foo"])).unwrap();
     let leaving = ConsumerHeartbeat {
@@ -360,7 +360,7 @@ fn a_static_member_that_comes_back_under_its_old_id_is_a_member_again() {
 }
 
 #[test]
-fn what_a_member_says_about_itself_is_recorded_without_a_new_epoch() {
+fn metadata_update_is_stored_without_an_epoch_bump() {
     let mut world = World::new(&[("foo", 2)]);
     world.join("a", &["foo"]);
     let request = ConsumerHeartbeat {
@@ -375,7 +375,7 @@ fn what_a_member_says_about_itself_is_recorded_without_a_new_epoch() {
 }
 
 #[test]
-fn a_refused_append_leaves_no_member_behind() {
+fn failed_append_leaves_no_member_behind() {
     let mut world = World::new(&[("foo", 2)]);
     let now = world.now();
     let request = joining("a", &["foo"]);
@@ -391,7 +391,7 @@ fn a_refused_append_leaves_no_member_behind() {
 }
 
 #[test]
-fn members_that_fall_silent_together_are_put_out_in_steps_that_fit_a_batch() {
+fn mass_expiry_is_split_into_steps_that_fit_a_batch() {
     let mut world = World::new(&[("foo", 1)]);
     for member in 0..60 {
         world.join(&format!("member-{member}"), &["foo"]);

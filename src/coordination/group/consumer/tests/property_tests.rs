@@ -1,4 +1,5 @@
-//! Whatever members, clocks, topics and brokers do: a partition has one owner.
+//! Randomized test with heartbeats, crashes, topic changes and coordinator changes. A partition
+//! must never have two owners.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,6 @@ const TOPICS: [&str; 3] = ["foo-1", "foo-2", "bar"];
 const EXPRESSIONS: [&str; 3] = ["foo-.*", ".*", "bar|none"];
 const CLIENTS: usize = 4;
 
-/// Something that happens.
 #[derive(Debug, Clone)]
 enum Event {
     /// A client sends its heartbeat, or joins if it is not in the group.
@@ -19,22 +19,22 @@ enum Event {
         client: usize,
         answer: Answer,
     },
-    /// A client that must give something up does so.
+    /// A client applies its latest assignment, revoking partitions if necessary.
     Follow {
         client: usize,
     },
-    /// A client subscribes otherwise.
+    /// A client changes its subscription.
     Subscribe {
         client: usize,
         topics: u8,
         expression: Option<usize>,
     },
-    /// A client leaves: for good, or as a static member that will be back under another id.
+    /// A client leaves permanently, or temporarily as a static member that returns under a new id.
     Leave {
         client: usize,
         for_good: bool,
     },
-    /// A client stops without a word, and starts anew under another id.
+    /// A client crashes and restarts under a new id.
     Crash {
         client: usize,
     },
@@ -51,12 +51,12 @@ enum Event {
     Reload,
 }
 
-/// What becomes of an answer.
+/// The outcome of a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Answer {
     Arrives,
     IsLost,
-    /// The log refuses the records.
+    /// The append fails.
     Refused,
 }
 
@@ -84,21 +84,21 @@ fn any_event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// A consumer, as honest as the protocol wants it.
+/// A consumer that follows the protocol.
 #[derive(Debug, Clone, Default)]
 struct Client {
     number: usize,
-    /// How often it started: part of its id.
+    /// The restart count, which is part of its id.
     starts: usize,
     epoch: i32,
     topics: Vec<Arc<str>>,
     expression: Option<Arc<str>>,
-    /// Whether the group has heard of its subscription.
+    /// Whether the coordinator has acknowledged its subscription.
     is_subscribed: bool,
-    /// What it works on.
+    /// The partitions it is consuming.
     holds: Assignment,
-    /// What it was told last.
-    told: Assignment,
+    /// The last assignment it received.
+    received: Assignment,
 }
 
 impl Client {
@@ -113,7 +113,7 @@ impl Client {
             .then(|| Arc::from(format!("instance-{}", self.number)))
     }
 
-    fn start_anew(&mut self) {
+    fn restart(&mut self) {
         self.starts += 1;
         self.forget();
     }
@@ -122,7 +122,7 @@ impl Client {
         self.epoch = 0;
         self.is_subscribed = false;
         self.holds.clear();
-        self.told.clear();
+        self.received.clear();
     }
 
     fn request(&self) -> ConsumerHeartbeat {
@@ -138,48 +138,45 @@ impl Client {
         }
     }
 
-    /// Takes what it was given, unless it must give something up first. What it reports is then
-    /// never less than what it may come to work on.
+    /// Adopts the received assignment unless it requires a revocation. The reported partitions thus
+    /// always include those that the client may consume.
     fn take(&mut self) {
-        let told = OwnedPartitions::at_epoch(&self.told, 0);
-        if told.includes(&self.holds) {
-            self.holds.clone_from(&self.told);
+        let received = OwnedPartitions::at_epoch(&self.received, 0);
+        if received.includes(&self.holds) {
+            self.holds.clone_from(&self.received);
         }
     }
 
-    fn hear(&mut self, reply: Result<ConsumerHeartbeatReply, GroupError>) {
+    fn handle_reply(&mut self, reply: Result<ConsumerHeartbeatReply, GroupError>) {
         match reply {
             Ok(reply) => {
-                assert!(
-                    reply.member_epoch >= self.epoch,
-                    "a member's epoch went back"
-                );
+                assert!(reply.member_epoch >= self.epoch, "a member epoch decreased");
                 self.epoch = reply.member_epoch;
                 self.is_subscribed = true;
                 if let Some(assignment) = reply.assignment {
-                    self.told = assignment;
+                    self.received = assignment;
                     self.take();
                 }
             }
             Err(GroupError::UnreleasedInstanceId) => {}
-            Err(GroupError::FencedInstanceId) => self.start_anew(),
+            Err(GroupError::FencedInstanceId) => self.restart(),
             Err(
                 GroupError::FencedMemberEpoch(_)
                 | GroupError::UnknownMemberId
                 | GroupError::GroupIdNotFound(_),
             ) => self.forget(),
-            Err(error) => panic!("an honest client was refused: {error:?}"),
+            Err(error) => panic!("a correct client was rejected: {error:?}"),
         }
     }
 }
 
-struct Play {
+struct Simulation {
     world: World,
     clients: Vec<Client>,
 }
 
-impl Play {
-    fn new(interval_ms: u64) -> Play {
+impl Simulation {
+    fn new(interval_ms: u64) -> Simulation {
         let mut world = World::new(&[("foo-1", 3), ("bar", 2)]);
         world.config.consumer_assignment_interval = Duration::from_millis(interval_ms);
         let client = |number| Client {
@@ -187,13 +184,13 @@ impl Play {
             topics: vec![Arc::from(TOPICS[0])],
             ..Client::default()
         };
-        Play {
+        Simulation {
             world,
             clients: (0..CLIENTS).map(client).collect(),
         }
     }
 
-    fn happen(&mut self, event: &Event) {
+    fn apply(&mut self, event: &Event) {
         let before = self.world.group.state.clone();
         match event {
             Event::Beat { client, answer } => self.beat(*client, *answer),
@@ -213,7 +210,7 @@ impl Play {
                 client.is_subscribed = false;
             }
             Event::Leave { client, for_good } => self.leave(*client, *for_good),
-            Event::Crash { client } => self.clients[*client].start_anew(),
+            Event::Crash { client } => self.clients[*client].restart(),
             Event::Pass { milliseconds } => self.world.pass(*milliseconds),
             Event::Grow { topic } => {
                 let name = TOPICS[*topic];
@@ -249,16 +246,16 @@ impl Play {
         }
         let reply = self.world.ask(&request);
         if answer == Answer::Arrives {
-            self.clients[client].hear(reply);
+            self.clients[client].handle_reply(reply);
         } else {
-            // It asks again, in full.
+            // The client retries with a full heartbeat.
             self.clients[client].is_subscribed = false;
         }
     }
 
     fn follow(&mut self, client: usize) {
         let client = &mut self.clients[client];
-        client.holds = client.told.clone();
+        client.holds = client.received.clone();
     }
 
     fn leave(&mut self, client: usize, for_good: bool) {
@@ -273,14 +270,14 @@ impl Play {
             ..beating(&client.id(), epoch)
         };
         let is_member = client.epoch != 0;
-        client.start_anew();
+        client.restart();
         if is_member {
-            // Who was put out already is told so.
+            // This fails if the member was already removed.
             let _ = self.world.ask(&request);
         }
     }
 
-    /// Nobody works on what another may work on too, nor on what the group does not know of.
+    /// Asserts that no partition has two owners, and that clients consume only partitions they own.
     fn check_owners(&self) {
         let mut seen = BTreeMap::new();
         for (id, member) in &self.world.group.state.members {
@@ -292,38 +289,39 @@ impl Play {
                 let other = seen.insert((topic, partition), id);
                 assert!(
                     other.is_none(),
-                    "{id} and {other:?} have {topic}-{partition}"
+                    "{id} and {other:?} both own {topic}-{partition}"
                 );
             }
         }
         for client in &self.clients {
             let Some(member) = self.world.group.state.members.get(client.id().as_str()) else {
-                // Put out without knowing it yet: its session is over, and it stopped by then.
+                // Removed without knowing it yet. A real client stops consuming when its session
+                // expires.
                 continue;
             };
             let mut all = member.assigned.clone();
             all.add(&member.pending_revocation);
             assert!(
                 all.includes(&client.holds),
-                "{} holds what was given away",
+                "{} consumes a partition that it does not own",
                 client.id()
             );
         }
     }
 
-    /// Everybody follows what it is told until nothing changes.
+    /// Lets all clients follow their assignments until nothing changes.
     fn settle(&mut self) {
-        // Long enough for the silent to be put out; then until a round passes without records.
+        // Run until crashed members have expired, and then until a round writes no records.
         for round in 0..40 {
             let before = self.world.log.len();
             for client in 0..CLIENTS {
-                self.happen(&Event::Beat {
+                self.apply(&Event::Beat {
                     client,
                     answer: Answer::Arrives,
                 });
-                self.happen(&Event::Follow { client });
+                self.apply(&Event::Follow { client });
             }
-            self.happen(&Event::Pass {
+            self.apply(&Event::Pass {
                 milliseconds: 5_000,
             });
             if round > 12 && self.world.log.len() == before {
@@ -350,8 +348,8 @@ impl Play {
         let wanted = state
             .topics
             .keys()
-            .filter_map(|name| self.world.cluster.by_name(name));
-        let wanted = wanted.flat_map(|t| (0..t.partitions).map(move |partition| (t.id, partition)));
+            .filter_map(|name| self.world.cluster.by_name(name))
+            .flat_map(|t| (0..t.partitions).map(move |partition| (t.id, partition)));
         assert_eq!(held, wanted.collect());
     }
 }
@@ -360,20 +358,20 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_partition_never_has_two_owners_and_in_the_end_it_has_one(
+    fn partition_never_has_two_owners_and_eventually_has_one(
         events in prop::collection::vec(any_event(), 1..80),
         interval_ms in prop_oneof![Just(0u64), Just(1_000)],
     ) {
-        let mut play = Play::new(interval_ms);
+        let mut simulation = Simulation::new(interval_ms);
         for event in &events {
-            play.happen(event);
+            simulation.apply(event);
         }
-        play.settle();
-        play.check_settled();
-        let before = play.world.log.len();
-        play.settle();
+        simulation.settle();
+        simulation.check_settled();
+        let before = simulation.world.log.len();
+        simulation.settle();
         let expressions = |record: &&Record| matches!(record, Record::RegularExpression { .. });
-        let later = &play.world.log[before..];
-        prop_assert_eq!(later.iter().filter(expressions).count(), later.len(), "the group is at rest");
+        let later = &simulation.world.log[before..];
+        prop_assert_eq!(later.iter().filter(expressions).count(), later.len(), "the group is stable");
     }
 }

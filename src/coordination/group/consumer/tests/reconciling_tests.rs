@@ -1,10 +1,10 @@
-//! From target to members, offsets, topics that change, the interval between assignments.
+//! Reconciliation, offset validation, topic changes and the assignment interval.
 
 use super::*;
 use crate::messages::{CommitOffset, CommitOffsets, Identity};
 use milena_wire::model::{LeaderEpoch, Offset};
 
-/// `a` and `b` in a group of one topic with four partitions; `b` waits for what `a` must give up.
+/// Forms a group on a topic with four partitions, in which `b` waits for `a` to revoke two.
 fn handing_over() -> World {
     let mut world = World::new(&[("foo", 4)]);
     world.join("a", &["foo"]);
@@ -14,7 +14,7 @@ fn handing_over() -> World {
 }
 
 #[test]
-fn a_partition_is_handed_over_only_after_its_owner_gave_it_up() {
+fn partition_is_reassigned_only_after_its_owner_revoked_it() {
     let mut world = handing_over();
     assert_eq!(world.state_of("b"), MemberState::UnreleasedPartitions);
     assert_eq!(world.group.state_name(), "Reconciling");
@@ -27,7 +27,7 @@ fn a_partition_is_handed_over_only_after_its_owner_gave_it_up() {
     );
     assert_eq!(world.state_of("a"), MemberState::UnrevokedPartitions);
 
-    // Still at work on them.
+    // `a` has not revoked them yet.
     assert_eq!(
         world
             .report("a", 2, &[("foo", &[0, 1, 2, 3])])
@@ -48,7 +48,7 @@ fn a_partition_is_handed_over_only_after_its_owner_gave_it_up() {
 }
 
 #[test]
-fn a_member_that_does_not_give_up_in_time_is_put_out() {
+fn member_that_does_not_revoke_in_time_is_removed() {
     let mut world = handing_over();
     world.beat("a", 2).unwrap();
     for _ in 0..6 {
@@ -65,7 +65,7 @@ fn a_member_that_does_not_give_up_in_time_is_put_out() {
 }
 
 #[test]
-fn a_member_that_gave_up_in_time_is_not_put_out() {
+fn member_that_revokes_in_time_stays() {
     let mut world = handing_over();
     world.beat("a", 2).unwrap();
     world.report("a", 2, &[("foo", &[0, 1])]).unwrap();
@@ -75,7 +75,7 @@ fn a_member_that_gave_up_in_time_is_not_put_out() {
 }
 
 #[test]
-fn who_must_give_up_starts_anew_with_its_time_when_the_group_is_loaded() {
+fn revocation_timeout_restarts_when_the_group_is_loaded() {
     let mut world = handing_over();
     world.beat("a", 2).unwrap();
     world.milliseconds += 29_000;
@@ -87,7 +87,7 @@ fn who_must_give_up_starts_anew_with_its_time_when_the_group_is_loaded() {
 }
 
 #[test]
-fn a_member_that_rejoins_has_given_up_everything() {
+fn rejoin_counts_as_revoking_all_partitions() {
     let mut world = handing_over();
     world.beat("a", 2).unwrap();
     let reply = world.join("a", &["foo"]);
@@ -104,7 +104,7 @@ fn a_member_that_rejoins_has_given_up_everything() {
 }
 
 #[test]
-fn what_a_departed_member_had_is_free_at_once() {
+fn partitions_of_a_departed_member_are_free_immediately() {
     let mut world = handing_over();
     world.beat("a", -1).unwrap();
     let reply = world.beat("b", 3).unwrap();
@@ -116,7 +116,7 @@ fn what_a_departed_member_had_is_free_at_once() {
 }
 
 #[test]
-fn a_topic_no_longer_subscribed_to_is_taken_away_at_once() {
+fn unsubscribed_topic_is_revoked_immediately() {
     let mut world = World::new(&[("foo", 1), ("bar", 1)]);
     world.config.consumer_assignment_interval = Duration::from_secs(1);
     world.join("a", &["foo", "bar"]);
@@ -124,14 +124,14 @@ fn a_topic_no_longer_subscribed_to_is_taken_away_at_once() {
         subscribed_topics: Some(vec![Arc::from("foo")]),
         ..beating("a", 2)
     };
-    // The target may not be computed yet, and still has it.
+    // The interval has not elapsed, so the target still contains `bar`.
     let reply = world.ask(&request).unwrap();
     assert_eq!(reply.assignment, Some(world.assignment(&[("foo", &[0])])));
     assert_eq!(world.state_of("a"), MemberState::UnrevokedPartitions);
 }
 
 #[test]
-fn targets_are_computed_no_more_often_than_the_interval_says() {
+fn target_is_computed_at_most_once_per_assignment_interval() {
     let mut world = World::new(&[("foo", 4)]);
     world.config.consumer_assignment_interval = Duration::from_secs(1);
     world.join("a", &["foo"]);
@@ -169,12 +169,12 @@ fn a_clock_that_is_set_back_does_not_stop_assignments() {
 }
 
 #[test]
-fn a_topic_that_grows_raises_the_epoch_and_is_assigned() {
+fn partition_increase_bumps_the_epoch_and_is_assigned() {
     let mut world = World::new(&[("foo", 1), ("bar", 1)]);
     world.join("a", &["foo"]);
     world.cluster.put("bar", 2);
     world.topics_changed();
-    assert_eq!(world.epoch(), 2, "nobody subscribed to it");
+    assert_eq!(world.epoch(), 2, "no member subscribes to it");
     world.cluster.put("foo", 2);
     world.topics_changed();
     assert_eq!(world.epoch(), 3);
@@ -209,7 +209,7 @@ fn a_topic_may_be_subscribed_to_before_it_is_created_and_after_it_is_deleted() {
 }
 
 #[test]
-fn topics_that_changed_while_nobody_listened_are_found_at_the_next_heartbeat() {
+fn topic_changes_during_a_failover_are_found_at_the_next_heartbeat() {
     let mut world = World::new(&[("foo", 1)]);
     world.join("a", &["foo"]);
     world.cluster.put("foo", 2);
@@ -220,7 +220,7 @@ fn topics_that_changed_while_nobody_listened_are_found_at_the_next_heartbeat() {
 }
 
 #[test]
-fn a_state_of_a_later_kafka_is_left_by_rejoining_with_nothing() {
+fn member_in_an_unknown_state_must_rejoin_without_partitions() {
     let mut world = handing_over();
     let mut value = world.group.state.members["a"].current();
     value.state = MemberState::Unknown(9);
@@ -265,8 +265,8 @@ fn commit(world: &World, member: &str, epoch: i32, partition: i32, version: i16)
 #[test]
 fn offsets_are_committed_by_members_at_their_epoch() {
     let mut world = World::new(&[("foo", 4)]);
-    let nobody = commit(&world, "", -1, 0, 9);
-    assert_eq!(world.group.check_commit(&nobody), Ok(()));
+    let no_member = commit(&world, "", -1, 0, 9);
+    assert_eq!(world.group.check_commit(&no_member), Ok(()));
     world.join("a", &["foo"]);
     let check = |member, epoch, version| {
         world
@@ -284,7 +284,7 @@ fn offsets_are_committed_by_members_at_their_epoch() {
 }
 
 #[test]
-fn an_older_epoch_may_commit_what_the_member_has_had_since_then() {
+fn older_epoch_can_commit_partitions_owned_since_then() {
     let mut world = handing_over();
     world.beat("a", 2).unwrap();
     world.report("a", 2, &[("foo", &[0, 1])]).unwrap();
@@ -300,7 +300,7 @@ fn an_older_epoch_may_commit_what_the_member_has_had_since_then() {
 }
 
 #[test]
-fn what_must_be_given_up_may_still_be_committed() {
+fn partitions_pending_revocation_can_be_committed() {
     let mut world = handing_over();
     world.beat("a", 2).unwrap();
     assert_eq!(
@@ -310,7 +310,7 @@ fn what_must_be_given_up_may_still_be_committed() {
 }
 
 #[test]
-fn a_fetch_of_offsets_that_names_a_member_is_checked() {
+fn offset_fetch_validates_member_id_and_epoch() {
     let mut world = World::new(&[("foo", 4)]);
     world.join("a", &["foo"]);
     assert_eq!(world.group.check_fetch("a", 2), Ok(()));
@@ -325,7 +325,7 @@ fn a_fetch_of_offsets_that_names_a_member_is_checked() {
 }
 
 #[test]
-fn a_description_shows_what_members_have_and_are_to_have() {
+fn description_shows_current_and_target_assignments() {
     let mut world = handing_over();
     world.beat("a", 2).unwrap();
     let description = world.group.describe(&world.config);
