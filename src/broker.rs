@@ -97,15 +97,15 @@ use tokio::sync::{mpsc, watch};
 
 use crate::config::ServerConfig;
 use milena_actors::cleaner::StopCleaning;
-use milena_actors::partition::isr_changes::{AlterIsr, ask_controller};
-use milena_actors::partition::opening::Opening;
+use milena_actors::partition::isr_changes::{AlterIsr, send_isr_changes};
+use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::quorum::metadata::{MetadataActor, MetadataChanged, TakeDeletedTopics};
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::runtime::placement::Placement;
 use milena_api::authorization::Authorization;
-use milena_api::throttling::Arrivals;
+use milena_api::throttling::ConnectionRateLimiter;
 use milena_metadata::Image;
 use milena_net::listener::Listener;
 use milena_net::{Network, Shutdown};
@@ -281,7 +281,7 @@ impl Broker {
 }
 
 /// The settings, and nothing else of it: whoever has the rest keeps log directories from being given back.
-fn only_settings(opening: Opening) -> SettingsSource {
+fn only_settings(opening: PartitionOpener) -> SettingsSource {
     opening.settings
 }
 
@@ -329,9 +329,9 @@ fn start_metadata(
 }
 
 /// Asks the controller, from now on, for the replicas in sync that leaders want.
-fn ask_for_isrs(quorum: &Quorum, opening: &Opening, wanted: mpsc::UnboundedReceiver<AlterIsr>) {
-    let (controller, told) = (quorum.controller.downgrade(), Arc::clone(&opening.told));
-    actix_rt::spawn(ask_controller(opening.broker, told, controller, wanted));
+fn ask_for_isrs(quorum: &Quorum, opening: &PartitionOpener, wanted: mpsc::UnboundedReceiver<AlterIsr>) {
+    let (controller, told) = (quorum.controller.downgrade(), Arc::clone(&opening.latest_image));
+    actix_rt::spawn(send_isr_changes(opening.broker, told, controller, wanted));
 }
 
 /// One acceptor of connections per place.
@@ -391,7 +391,7 @@ impl Running {
             &self.shutdown,
         );
         self.monitoring.require_token_keys(&parts.token_keys);
-        self.quota.be_admitted_by(Arrivals {
+        self.quota.set_admission(ConnectionRateLimiter {
             quotas: Arc::clone(&parts.quotas),
             image: Arc::clone(&self.image),
             clock: world.clock,

@@ -12,7 +12,7 @@ pub mod fetcher;
 pub mod groups;
 pub mod log;
 pub mod log_dir;
-pub mod moving;
+pub mod mover;
 pub mod partition;
 pub mod quorum;
 pub mod runtime;

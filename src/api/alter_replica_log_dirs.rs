@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use super::errors::not_moved_code;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use milena_actors::moving::{NotMoved, RequestedDirectory};
+use milena_actors::mover::{NotMoved, RequestedDirectory};
 use milena_metadata::Image;
 use milena_storage::log_dir::{DirectoryRole, suffixed_directory_name};
 use milena_wire::message;
@@ -52,7 +52,7 @@ pub(super) async fn handle(
             Err(error) => results.push(((topic, partition), error)),
             Ok(()) => {
                 requested.push(RequestedDirectory {
-                    key: replica_here(&image, &name, gateway.facts.broker_id),
+                    key: replica_here(&image, &name, gateway.config.broker_id),
                     name,
                     to: PathBuf::from(&*path),
                 });

@@ -3,7 +3,7 @@
 //! The matches are exhaustive, so a new error variant does not compile until it has a code here.
 
 use super::fetch_session::SessionError;
-use milena_actors::moving::NotMoved;
+use milena_actors::mover::NotMoved;
 use milena_actors::partition::messages::{DeleteRecordsError, ReadFailure, WriteError};
 use milena_actors::quorum::controller::ControllerUnavailable;
 use milena_coordination::messages::GroupError;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::data_path::find_topic;
 use super::errors;
-use super::fetch_session::{FetchContext, PartitionAsk, PartitionKey};
+use super::fetch_session::{FetchContext, FetchParams, PartitionKey};
 use super::gateway::Gateway;
 use super::leaders::new_leader;
 use super::partition_queries::{Target, find_permitted, send};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::messages::{FetchingReplica, Read, ReadReply};
-use milena_actors::partition::opening::find;
+use milena_actors::partition::opener::find;
 use milena_actors::partition::replica_watch::{ReplicaWatch, WatchedBy};
 use milena_actors::partition::throttles::Throttles;
 use milena_actors::runtime::disk_threads::DiskThreads;
@@ -24,7 +24,7 @@ use milena_wire::protocol::CurrentLeader;
 use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset};
 
 /// The parameters of one fetch that apply to all of its partitions.
-pub(super) struct Reading<'a> {
+pub(super) struct FetchReader<'a> {
     pub(super) gateway: &'a Gateway,
     pub(super) context: &'a RequestContext,
     /// The fetching replica; `None` for a consumer.
@@ -40,7 +40,7 @@ pub(super) struct Reading<'a> {
 
 /// The result of reading one partition.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct PartitionRead {
     pub(super) error: ErrorCode,
     pub(super) high_watermark: Offset,
     pub(super) last_stable_offset: Offset,
@@ -66,14 +66,14 @@ pub(super) struct Found {
     /// Whether the partition notifies the follower's session of changes.
     pub(super) is_watched: bool,
     /// Whether a new leader has not established its high watermark yet.
-    pub(super) is_settling: bool,
+    pub(super) has_stale_high_watermark: bool,
     /// Whether the partition is in the metadata image and the client may read it.
     pub(super) is_known: bool,
 }
 
-impl Found {
-    pub(super) fn failed(error: ErrorCode) -> Found {
-        Found {
+impl PartitionRead {
+    pub(super) fn failed(error: ErrorCode) -> PartitionRead {
+        PartitionRead {
             error,
             high_watermark: Offset::NONE,
             last_stable_offset: Offset::NONE,
@@ -91,7 +91,7 @@ impl Found {
             counters: None,
             throttles: None,
             is_watched: false,
-            is_settling: false,
+            has_stale_high_watermark: false,
             is_known: true,
         }
     }
@@ -104,7 +104,7 @@ impl Found {
     /// Whether a consumer would mistake the result for the end of the log, although committed
     /// records may follow.
     fn only_looks_like_the_end(&self) -> bool {
-        self.is_settling && self.available == 0 && !self.redirects()
+        self.has_stale_high_watermark && self.available == 0 && !self.redirects()
     }
 
     /// Adds the returned bytes to a topic metric.
@@ -123,17 +123,17 @@ impl Found {
     }
 }
 
-impl Reading<'_> {
+impl FetchReader<'_> {
     /// Replaces empty results with OFFSET_NOT_AVAILABLE while a new leader's high watermark is
     /// stale, as KIP-207 does for ListOffsets. Otherwise the consumer would see the high watermark
     /// decrease.
-    pub(super) fn be_honest(&self, found: &mut [Found]) {
+    pub(super) fn mask_stale_high_watermark(&self, found: &mut [PartitionRead]) {
         // Clients that predate fetching from followers do not handle this error.
         if !self.any_replica {
             return;
         }
         for found in found.iter_mut().filter(|it| it.only_looks_like_the_end()) {
-            *found = Found::failed(ErrorCode::OffsetNotAvailable);
+            *found = PartitionRead::failed(ErrorCode::OffsetNotAvailable);
         }
     }
 
@@ -145,7 +145,7 @@ impl Reading<'_> {
             Some(_) => authorize(self.context, Operation::ClusterAction, Resource::Cluster),
             None => true,
         };
-        let target = |(key, _): &(PartitionKey, PartitionAsk)| {
+        let target = |(key, _): &(PartitionKey, FetchParams)| {
             if may {
                 self.target(&image, key)
             } else {
@@ -161,7 +161,7 @@ impl Reading<'_> {
         context: &FetchContext,
         targets: &[Target],
         waiter: Option<&DelayedFetch>,
-    ) -> Vec<Found> {
+    ) -> Vec<PartitionRead> {
         let all_params = context.partitions.iter().map(|(_, params)| params);
         let reads = targets
             .iter()
@@ -182,11 +182,11 @@ impl Reading<'_> {
             .iter()
             .zip(&context.partitions)
             .map(|(target, (key, _))| match target {
-                Err(error) => Found {
+                Err(error) => PartitionRead {
                     // The error completes a follower's fetch. The follower retries when metadata
                     // has caught up.
                     is_known: self.replica.is_some(),
-                    ..Found::failed(*error)
+                    ..PartitionRead::failed(*error)
                 },
                 Ok(_) => self.found(&image, key, replies.next().flatten()),
             })
@@ -206,7 +206,7 @@ impl Reading<'_> {
     }
 
     /// The byte limit for one partition.
-    pub(super) fn bytes_max_of(&self, params: &PartitionAsk) -> usize {
+    pub(super) fn bytes_max_of(&self, params: &FetchParams) -> usize {
         let bytes_max = usize::try_from(params.max_bytes).unwrap_or(0);
         bytes_max.min(self.bytes_max)
     }
@@ -234,7 +234,7 @@ impl Reading<'_> {
 
     fn read_message(
         &self,
-        params: &PartitionAsk,
+        params: &FetchParams,
         waker: Option<FetchWaker>,
         watch: Option<WatchedBy>,
         slot: Slot<ReadReply>,
@@ -257,20 +257,20 @@ impl Reading<'_> {
         }
     }
 
-    fn found(&self, image: &Image, key: &PartitionKey, reply: Option<ReadReply>) -> Found {
+    fn found(&self, image: &Image, key: &PartitionKey, reply: Option<ReadReply>) -> PartitionRead {
         let read = match reply {
             Some(Ok(read)) => read,
             Some(Err(failure)) => return refused(image, key, errors::read_code(&failure)),
             None => {
                 let error = errors::absent_partition_code(image, &key.topic, key.partition);
-                return Found::failed(error);
+                return PartitionRead::failed(error);
             }
         };
         let diverging = read
             .diverging
             .map(|(epoch, end_offset)| EpochEndOffset { epoch, end_offset });
         let aborted = self.committed_only.then_some(read.aborted);
-        Found {
+        PartitionRead {
             error: ErrorCode::None,
             high_watermark: read.high_watermark,
             last_stable_offset: read.last_stable_offset,
@@ -287,17 +287,17 @@ impl Reading<'_> {
             counters: Some(read.counters),
             throttles: read.throttles,
             is_watched: read.is_watched,
-            is_settling: read.is_settling,
+            has_stale_high_watermark: read.has_stale_high_watermark,
             is_known: true,
         }
     }
 }
 
 /// Returns an error result, with a leader hint if the error calls for one.
-fn refused(image: &Image, key: &PartitionKey, error: ErrorCode) -> Found {
-    Found {
+fn refused(image: &Image, key: &PartitionKey, error: ErrorCode) -> PartitionRead {
+    PartitionRead {
         current_leader: new_leader(image, &key.topic, key.partition, error),
         aborted: None,
-        ..Found::failed(error)
+        ..PartitionRead::failed(error)
     }
 }

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 
 use super::errors;
 use super::gateway::Gateway;
-use super::partition_queries::{find_named, look, target};
+use super::partition_queries::{find_named, partition_views, target};
 use super::request_context::{Operation, RequestContext};
 use milena_actors::partition::messages::View;
 use milena_storage::{StorageError, TimestampedOffset};
@@ -71,7 +71,7 @@ pub(super) async fn handle(
     };
     let mut places = Vec::with_capacity(queries.len());
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let views = look(
+    let views = partition_views(
         gateway,
         &queries,
         request.replica_id == DEBUGGING_REPLICA_ID,
@@ -157,14 +157,14 @@ async fn find(view: View, timestamp: i64, options: Options) -> Result<Option<Pla
         (false, true) => view.last_stable_offset,
         (false, false) => view.high_watermark,
     };
-    let is_settling = view.is_settling && !options.replica;
+    let has_stale_high_watermark = view.has_stale_high_watermark && !options.replica;
     // A matching record may exist above a new leader's stale high watermark.
     let found_or_settling = |found: Option<Place>| match found {
-        None if is_settling => Err(not_settled(options.version)),
+        None if has_stale_high_watermark => Err(not_settled(options.version)),
         found => Ok(found),
     };
     match (timestamp, options.version) {
-        (LATEST, _) if is_settling => Err(not_settled(options.version)),
+        (LATEST, _) if has_stale_high_watermark => Err(not_settled(options.version)),
         (LATEST, _) => Ok(Some((Timestamp::NONE, bound, view.leader_epoch))),
         (EARLIEST, _) | (EARLIEST_LOCAL, 8..) => at(log.log_start_offset()),
         // Without tiered storage, no segment is uploaded or pending upload.

@@ -1,6 +1,6 @@
 //! Looks up partitions and sends messages to many of them at once.
 //!
-//! Produce and Fetch use [`send`]. [`ask`] also awaits the replies with a timeout, for ListOffsets,
+//! Produce and Fetch use [`send`]. [`query`] also awaits the replies with a timeout, for ListOffsets,
 //! OffsetForLeaderEpoch, DeleteRecords and DescribeProducers.
 
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use super::errors;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::PartitionActor;
-use milena_actors::partition::host::questions::Question;
-use milena_actors::partition::messages::{Look, PartitionKey, View};
+use milena_actors::partition::host::requests::PartitionRequest;
+use milena_actors::partition::messages::{GetView, PartitionKey, View};
 use milena_actors::runtime::gather::{Gathered, Slot, gather};
 use milena_metadata::{Image, TopicImage};
 use milena_wire::model::{ErrorCode, LeaderEpoch};
@@ -72,7 +72,7 @@ pub(super) fn send<A, M, T>(
     mut message: impl FnMut(A, Slot<T>) -> M,
 ) -> Gathered<T>
 where
-    M: Question,
+    M: PartitionRequest,
     PartitionActor: Handler<M>,
     <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
 {
@@ -86,7 +86,7 @@ where
 
 /// Sends one message to each valid target and returns the results in target order. A partition that
 /// does not reply is offline or deleted. `code` maps the errors that partitions return.
-pub(super) async fn ask<A, M, T, E>(
+pub(super) async fn query<A, M, T, E>(
     gateway: &Gateway,
     queries: &[(Target, A)],
     message: impl FnMut(A, Slot<Result<T, E>>) -> M,
@@ -94,7 +94,7 @@ pub(super) async fn ask<A, M, T, E>(
 ) -> Vec<Result<T, ErrorCode>>
 where
     A: Copy,
-    M: Question,
+    M: PartitionRequest,
     PartitionActor: Handler<M>,
     <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
 {
@@ -103,7 +103,7 @@ where
         queries.filter_map(|(target, queries)| Some((target.ok()?, *queries)))
     };
     let gathered = send(gateway, there().count(), there(), message);
-    let replies = tokio::time::timeout(gateway.data.limits.question_timeout, gathered.all()).await;
+    let replies = tokio::time::timeout(gateway.data.limits.query_timeout, gathered.all()).await;
     let mut replies = replies
         .map(Vec::into_iter)
         .map_err(|_| ErrorCode::RequestTimedOut);
@@ -124,12 +124,12 @@ where
 
 /// Returns a view of each target's log, after checking the client's leader epoch. Only the leader
 /// responds, unless `any_replica` is set.
-pub(super) async fn look(
+pub(super) async fn partition_views(
     gateway: &Gateway,
     queries: &[(Target, LeaderEpoch)],
     any_replica: bool,
 ) -> Vec<Result<View, ErrorCode>> {
-    let message = |epoch: LeaderEpoch, slot| Look {
+    let message = |epoch: LeaderEpoch, slot| GetView {
         current_epoch: (epoch != LeaderEpoch::NONE).then_some(epoch),
         any_replica,
         slot,
@@ -141,5 +141,5 @@ pub(super) async fn look(
         _ => (*target, *epoch),
     };
     let queries: Vec<_> = queries.iter().map(unless_suspended).collect();
-    ask(gateway, &queries, message, errors::fetch_refusal_code).await
+    query(gateway, &queries, message, errors::fetch_refusal_code).await
 }

@@ -18,7 +18,7 @@ use milena::simulation::Simulation;
 use milena_actors::fetcher::test_support::Panic;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::messages::{
-    Append, DeleteRecords, DeleteRecordsError, Look, PartitionKey, View,
+    Append, DeleteRecords, DeleteRecordsError, GetView, PartitionKey, View,
 };
 use milena_actors::runtime::gather::gather;
 use milena_metadata::PartitionImage;
@@ -56,7 +56,7 @@ fn batch(value: &str) -> ValidBatch {
 
 async fn look(router: &PartitionRouter, key: PartitionKey) -> Option<View> {
     let (mut slots, gathered) = gather(1);
-    let look = Look {
+    let look = GetView {
         current_epoch: None,
         any_replica: true,
         slot: slots.pop().unwrap(),

@@ -17,12 +17,12 @@ use super::data_path::{DataLimits, DataPath};
 use super::dispatch::dispatch;
 use super::fetch_session::FetchSessions;
 use super::gateway::{
-    AskController, AskGroups, AskLogDirs, AskQuorum, AskTransactions, BrokerFacts, Gateway,
-    LogDirReport, Loggers, NoListenerSettings, TransactionQuestion,
+    ControllerClient, Gateway, GroupClient, LogDirClient, LogDirReport, Loggers,
+    NoListenerSettings, QuorumClient, StaticConfig, TransactionCall, TransactionClient,
 };
 use super::request_context::Connection;
 use super::throttling::ClientQuotas;
-use milena_actors::moving::{NotMoved, RequestedDirectory};
+use milena_actors::mover::{NotMoved, RequestedDirectory};
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::quorum::controller::ControllerUnavailable;
 use milena_actors::quorum::{ChangeMember, MemberError, QuorumDescription};
@@ -52,7 +52,7 @@ pub(super) struct FakeController {
     image: Arc<ArcSwap<Image>>,
     random: Cell<u8>,
     pub(super) unavailable: Cell<Option<ControllerUnavailable>>,
-    pub(super) asked: Cell<usize>,
+    pub(super) request_count: Cell<usize>,
 }
 
 impl FakeController {
@@ -73,13 +73,13 @@ impl FakeController {
     }
 }
 
-impl AskController for FakeController {
-    fn ask(
+impl ControllerClient for FakeController {
+    fn send(
         &self,
         request: Request,
         _timeout: Duration,
     ) -> LocalBoxFuture<'_, Result<Reply, ControllerUnavailable>> {
-        self.asked.set(self.asked.get() + 1);
+        self.request_count.set(self.request_count.get() + 1);
         let reply = match self.unavailable.get() {
             Some(unavailable) => Err(unavailable),
             None => Ok(self.plan(request)),
@@ -96,7 +96,7 @@ pub(super) struct FakeNode {
     pub(super) levels: RefCell<BTreeMap<String, Option<Level>>>,
 }
 
-impl AskQuorum for FakeNode {
+impl QuorumClient for FakeNode {
     fn status(&self) -> LocalBoxFuture<'_, QuorumDescription> {
         Box::pin(std::future::ready(self.quorum.borrow().clone()))
     }
@@ -106,7 +106,7 @@ impl AskQuorum for FakeNode {
     }
 }
 
-impl AskLogDirs for FakeNode {
+impl LogDirClient for FakeNode {
     fn log_dirs(&self) -> LocalBoxFuture<'_, Vec<LogDirReport>> {
         Box::pin(std::future::ready(self.log_dirs.borrow().clone()))
     }
@@ -144,26 +144,26 @@ impl Loggers for FakeNode {
 /// A group coordinator that returns scripted replies and records its requests.
 #[derive(Default)]
 pub(super) struct FakeGroups {
-    pub(super) asked: RefCell<Vec<(String, group::Request)>>,
+    pub(super) requests: RefCell<Vec<(String, group::Request)>>,
     /// The next replies. If there is none, the reply is `NotCoordinator`.
-    pub(super) answers: RefCell<VecDeque<group::Reply>>,
+    pub(super) replies: RefCell<VecDeque<group::Reply>>,
     pub(super) list: RefCell<Option<Result<Vec<Summary>, GroupError>>>,
 }
 
 impl FakeGroups {
     fn reply(&self, group: &str, request: group::Request) -> group::Reply {
-        self.asked.borrow_mut().push((group.to_owned(), request));
-        let response = self.answers.borrow_mut().pop_front();
+        self.requests.borrow_mut().push((group.to_owned(), request));
+        let response = self.replies.borrow_mut().pop_front();
         response.unwrap_or(group::Reply::Failed(GroupError::NotCoordinator))
     }
 }
 
-impl AskGroups for FakeGroups {
-    fn ask(&self, group: &str, request: group::Request) -> LocalBoxFuture<'_, group::Reply> {
+impl GroupClient for FakeGroups {
+    fn send(&self, group: &str, request: group::Request) -> LocalBoxFuture<'_, group::Reply> {
         Box::pin(std::future::ready(self.reply(group, request)))
     }
 
-    fn ask_many(
+    fn send_many(
         &self,
         requests: Vec<(Arc<str>, group::Request)>,
     ) -> LocalBoxFuture<'_, Vec<group::Reply>> {
@@ -190,11 +190,11 @@ pub(super) struct FakeTransactions {
     ids: RefCell<BTreeMap<Arc<str>, transaction::Transaction>>,
 }
 
-impl AskTransactions for FakeTransactions {
-    fn ask(
+impl TransactionClient for FakeTransactions {
+    fn send(
         &self,
         id: &str,
-        call: TransactionQuestion,
+        call: TransactionCall,
     ) -> LocalBoxFuture<'static, transaction_messages::Reply> {
         let mut ids = self.ids.borrow_mut();
         let machine = ids.entry(Arc::from(id)).or_default();
@@ -253,7 +253,7 @@ fn no_partitions(tables: ConfigTables) -> DataPath {
         decompressed_bytes_max: 1 << 20,
         sendfile_bytes_min: 1 << 18,
         fetch_bytes_max: 1 << 20,
-        question_timeout: Duration::from_secs(1),
+        query_timeout: Duration::from_secs(1),
     };
     DataPath::new(
         PartitionRouter::new(Vec::new(), Arc::default()),
@@ -306,7 +306,7 @@ impl Fixture {
             image: Arc::clone(&image),
             random: Cell::new(0),
             unavailable: Cell::new(None),
-            asked: Cell::new(0),
+            request_count: Cell::new(0),
         });
         let node = Rc::new(FakeNode::default());
         let groups = Rc::new(FakeGroups::default());
@@ -314,13 +314,13 @@ impl Fixture {
             image,
             data: Rc::new(no_partitions(tables.clone())),
             quotas: Arc::new(ClientQuotas::new(&tables)),
-            facts: Arc::new(BrokerFacts::new("cluster".into(), BrokerId(1), tables)),
+            config: Arc::new(StaticConfig::new("cluster".into(), BrokerId(1), tables)),
             authorization: None,
-            controller: Rc::clone(&controller) as Rc<dyn AskController>,
-            quorum: Rc::clone(&node) as Rc<dyn AskQuorum>,
+            controller: Rc::clone(&controller) as Rc<dyn ControllerClient>,
+            quorum: Rc::clone(&node) as Rc<dyn QuorumClient>,
             changes: None,
-            log_dirs: Rc::clone(&node) as Rc<dyn AskLogDirs>,
-            groups: Rc::clone(&groups) as Rc<dyn AskGroups>,
+            log_dirs: Rc::clone(&node) as Rc<dyn LogDirClient>,
+            groups: Rc::clone(&groups) as Rc<dyn GroupClient>,
             transactions: Rc::new(FakeTransactions::default()),
             loggers: Rc::clone(&node) as Rc<dyn Loggers>,
             listeners: Rc::new(NoListenerSettings),
@@ -417,7 +417,7 @@ impl Fixture {
     }
 
     /// Sends a request and decodes its response, as a client does.
-    pub(super) fn ask<R: messages::Request, A: Answer>(&self, version: i16, request: R) -> A {
+    pub(super) fn request<R: messages::Request, A: Answer>(&self, version: i16, request: R) -> A {
         let frame = encode_request(7, version, Some("test"), &request).unwrap();
         match self.send(frame.slice(4..)) {
             milena_net::Reply::Respond(response) => {
@@ -445,7 +445,7 @@ impl Fixture {
                 }))
                 .collect(),
         });
-        let response: CreateTopicsResponse = self.ask(
+        let response: CreateTopicsResponse = self.request(
             7,
             message!(CreateTopicsRequest {
                 topics: vec![topic],

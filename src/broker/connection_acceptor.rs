@@ -17,7 +17,7 @@ use super::tls::{ChangedListeners, Tls};
 use crate::config::ServerConfig;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::log_dir::assignment::LogDirs;
-use milena_actors::moving::Mover;
+use milena_actors::mover::Mover;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::quorum::controller::AskController;
@@ -32,7 +32,7 @@ use milena_api::data_path::{DataLimits, DataPath};
 use milena_api::dispatch::Dispatcher;
 use milena_api::fetch_session::FetchSessions;
 use milena_api::gateway::{
-    BrokerFacts, Controller, Directories, Gateway, Groups, Levels, QuorumState, Transactions,
+    StaticConfig, Controller, Directories, Gateway, Groups, Levels, QuorumState, Transactions,
 };
 use milena_api::request_context::{Connection, IN_PROCESS};
 use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
@@ -62,7 +62,7 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 #[derive(Clone)]
 pub(super) struct AcceptorParts {
     pub(super) image: Arc<ArcSwap<Image>>,
-    pub(super) facts: Arc<BrokerFacts>,
+    pub(super) facts: Arc<StaticConfig>,
     pub(super) authorization: Option<Arc<Authorization>>,
     pub(super) quotas: Arc<ClientQuotas>,
     pub(super) controller: Recipient<AskController>,
@@ -96,7 +96,7 @@ pub(super) fn data_limits(config: &ServerConfig) -> DataLimits {
             .unwrap_or(usize::MAX),
         sendfile_bytes_min: config.engine.sendfile_bytes_min,
         fetch_bytes_max: config.limits.fetch_bytes_max,
-        question_timeout: PARTITION_TIMEOUT,
+        query_timeout: PARTITION_TIMEOUT,
     }
 }
 
@@ -199,7 +199,7 @@ impl ConnectionAcceptor {
         };
         let gateway = Gateway {
             image: parts.image,
-            facts: parts.facts,
+            config: parts.facts,
             authorization: parts.authorization,
             quotas: parts.quotas,
             controller: Rc::new(Controller(parts.controller)),

@@ -13,9 +13,9 @@ use super::quorum::Quorum;
 use super::{Environment, Fatal, ending};
 use crate::config::ServerConfig;
 use milena_actors::log_dir::reporter::{
-    CordonedSource, Failures, LogDirReporter, ServedBy, StopReporting, TellTo,
+    CordonedSource, Failures, LogDirReporter, SetHosts, StopReporting, SetController,
 };
-use milena_actors::moving::{Mover, MoverParts, RateSource};
+use milena_actors::mover::{Mover, MoverParts, RateSource};
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::quorum::metadata::MetadataChanged;
 use milena_actors::runtime::clock::Clock;
@@ -84,10 +84,10 @@ impl DirectoryServices {
 
     /// Makes them known to those they tell.
     pub(super) fn meet(&self, quorum: &Quorum, router: &PartitionRouter) {
-        self.reporter.do_send(TellTo(quorum.controller.clone()));
+        self.reporter.do_send(SetController(quorum.controller.clone()));
         let hosts = router.hosts().iter();
         let hosts = hosts.map(|host| host.clone().recipient());
-        self.reporter.do_send(ServedBy(hosts.collect()));
+        self.reporter.do_send(SetHosts(hosts.collect()));
     }
 }
 

@@ -13,13 +13,13 @@ use super::{Environment, StartError};
 use crate::config::ServerConfig;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::device::{Device, DeviceParts, LogDirLimits};
-use milena_actors::log_dir::opening::{
-    ConfiguredDirectories, FoundDirectories, TakenDirectory, take_directories,
+use milena_actors::log_dir::setup::{
+    ConfiguredDirectories, FoundDirectories, OpenedDirectory, open_directories,
 };
-use milena_actors::log_dir::scrubber::{ScrubPace, Scrubber};
+use milena_actors::log_dir::scrubber::{ScrubSettings, Scrubber};
 use milena_actors::log_dir::startup::LastRun;
-use milena_actors::log_dir::{EndRounds, LastCheckpoint, LogDir, LogDirActor, LogDirIntervals};
-use milena_actors::moving::LeftCopy;
+use milena_actors::log_dir::{StopMaintenance, LastCheckpoint, LogDir, LogDirActor, LogDirIntervals};
+use milena_actors::mover::UnfinishedCopy;
 use milena_metadata::Image;
 use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::{OpenFiles, StorageError, log_dir};
@@ -46,7 +46,7 @@ pub(super) struct Disks {
     /// The oldest epoch that a broker left in a directory: one that was put back from a copy has an old one.
     pub(super) last_epoch: Option<i64>,
     /// Copies that moves of the last broker have left.
-    pub(super) copies: Vec<LeftCopy>,
+    pub(super) copies: Vec<UnfinishedCopy>,
     pub(super) watchdog: DiskWatchdog,
     disk: Arc<dyn Disk>,
     random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
@@ -91,7 +91,7 @@ impl Disks {
             unusable,
             gone,
             metadata_lock,
-        } = take_directories(
+        } = open_directories(
             disk.as_ref(),
             ConfiguredDirectories {
                 log_dirs: &config.log_dirs.absolute(),
@@ -102,8 +102,8 @@ impl Disks {
             &|| random(),
         )?;
         let unusable = tell_unusable(unusable);
-        let unclean = taken.iter().any(TakenDirectory::may_lack_records);
-        let last_epoch = taken.iter().filter_map(TakenDirectory::last_epoch).min();
+        let unclean = taken.iter().any(OpenedDirectory::may_lack_records);
+        let last_epoch = taken.iter().filter_map(OpenedDirectory::last_epoch).min();
         let open_files = Arc::new(OpenFiles::new(config.limits.open_files_max));
         let mut locks: Vec<_> = metadata_lock.into_iter().collect();
         let (mut dirs, mut copies) = (Vec::new(), Vec::new());
@@ -115,7 +115,7 @@ impl Disks {
                 "is nothing of this broker's; it is left alone",
             );
             let (dir, left) = (taken.path.clone(), taken.copies.clone());
-            copies.extend(left.iter().cloned().map(|(name, path)| LeftCopy {
+            copies.extend(left.iter().cloned().map(|(name, path)| UnfinishedCopy {
                 name,
                 dir: dir.clone(),
                 path,
@@ -123,7 +123,7 @@ impl Disks {
             locks.push(Arc::clone(&taken.lock));
             let open_files = Arc::clone(&open_files);
             let dir = start_directory(config, environment, world, taken, open_files)?;
-            dir.startup.note_left(left, unclean);
+            dir.startup.set_previous_run(left, unclean);
             dirs.push(dir);
         }
         let watchdog = DiskWatchdog::start(config, world, disk.as_ref(), &locks, &dirs);
@@ -131,7 +131,7 @@ impl Disks {
         let metrics = &environment.metrics;
         let start = |(index, dir)| start_rounds(config, dir, index == 0, metrics, world);
         let rounds = dirs.iter().enumerate().map(start).collect();
-        let log_dirs = LogDirs::new(dirs, found.first).with_trouble(unusable, found.again, gone);
+        let log_dirs = LogDirs::new(dirs, found.first).with_faults(unusable, found.again, gone);
         Ok(Disks {
             cluster_id,
             log_dirs: Arc::new(log_dirs),
@@ -151,7 +151,7 @@ impl Disks {
         let mut left = Ok(());
         for (dir, rounds) in self.log_dirs.all().iter().zip(&self.rounds) {
             if dir.device.is_offline() {
-                rounds.do_send(EndRounds);
+                rounds.do_send(StopMaintenance);
                 log::warn!(
                     "{} has failed and is left as it is",
                     dir.device.path().display()
@@ -264,7 +264,7 @@ impl Drop for Disks {
     /// Also when the broker did not come to run: rounds would go on for ever.
     fn drop(&mut self) {
         for rounds in &self.rounds {
-            rounds.do_send(EndRounds);
+            rounds.do_send(StopMaintenance);
         }
     }
 }
@@ -273,7 +273,7 @@ fn start_directory(
     config: &ServerConfig,
     environment: &Environment,
     world: &World,
-    taken: TakenDirectory,
+    taken: OpenedDirectory,
     open_files: Arc<OpenFiles>,
 ) -> Result<Arc<LogDir>, StartError> {
     let disk = Arc::clone(&environment.disk);
@@ -286,7 +286,7 @@ fn start_directory(
         threads.run_unwatched(move || {
             for path in deleted {
                 if let Err(error) = disk.remove_dir_all(&path) {
-                    log::warn!("the remains of a deleted partition stay: {error}");
+                    log::warn!("could not remove the directory of a deleted partition: {error}");
                 }
             }
         });
@@ -336,7 +336,7 @@ fn start_rounds(
         first_retention: Duration::from_millis(upkeep.first_retention_check_ms),
         close_unused: is_first.then_some(FILES_CLOSED_AFTER),
     };
-    let pace = ScrubPace {
+    let pace = ScrubSettings {
         bytes_per_second: config.engine.scrub_bytes_per_second,
         interval: Duration::from_millis(config.engine.scrub_interval_ms),
     };

@@ -98,7 +98,7 @@ pub(super) fn fatal_news(
         };
         let distrusting = async {
             for device in devices.iter().filter_map(Weak::upgrade) {
-                device.distrust().await;
+                device.mark_unclean_durably().await;
             }
         };
         if tokio::time::timeout(DISTRUST_TIMEOUT, distrusting)

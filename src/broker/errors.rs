@@ -1,6 +1,6 @@
 //! Why a broker did not start, ended by itself, or did not stop cleanly.
 
-use milena_actors::log_dir::opening::DirectoryRefused;
+use milena_actors::log_dir::setup::DirectoryRefused;
 use milena_net::NetError;
 use milena_storage::StorageError;
 

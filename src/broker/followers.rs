@@ -17,7 +17,7 @@ use milena_actors::fetcher::ReplicaFetchers;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::isr_changes::AlterIsr;
-use milena_actors::partition::opening::Opening;
+use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::quorum::metadata::MetadataChanged;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::transactions::router::TransactionRouter;
@@ -26,7 +26,7 @@ use milena_wire::model::Uuid;
 
 /// See the module.
 pub(super) struct Followers {
-    pub(super) opening: Opening,
+    pub(super) opening: PartitionOpener,
     pub(super) router: PartitionRouter,
     pub(super) groups: GroupRouter,
     pub(super) transactions: TransactionRouter,
@@ -55,7 +55,7 @@ impl Followers {
         let mut opening =
             starting::opening(config, environment, disks, clock, &tables, isr_changes);
         let transactions = TransactionRouter::default();
-        let (told, coordinators) = (&opening.told, &transactions);
+        let (told, coordinators) = (&opening.latest_image, &transactions);
         let verifier = transactions::start_verifier(
             config,
             environment,
@@ -87,7 +87,7 @@ impl Followers {
             &tables,
             (&router, &opening.throttles),
             places,
-            (disks, &opening.told),
+            (disks, &opening.latest_image),
         );
         let hosts = router.hosts().iter();
         let hosts = hosts.map(|host| host.clone().recipient()).collect();

@@ -18,8 +18,8 @@ use super::{AppendError, Fetched, ProducerRecord, ReadError, RecordStream};
 use milena_actors::partition::PartitionActor;
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::host::PartitionRouter;
-use milena_actors::partition::host::questions::Question;
-use milena_actors::partition::messages::{Append, Look, PartitionKey, Read, ReadAnswer};
+use milena_actors::partition::host::requests::PartitionRequest;
+use milena_actors::partition::messages::{Append, GetView, PartitionKey, Read, PlannedRead};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::{Slot, gather};
@@ -51,7 +51,7 @@ impl PartitionContext {
         question: impl FnOnce(Slot<T>) -> M,
     ) -> impl Future<Output = Option<T>>
     where
-        M: Question,
+        M: PartitionRequest,
         PartitionActor: Handler<M>,
         <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
     {
@@ -200,7 +200,7 @@ impl PartitionHandle {
     /// When the partition is not here.
     pub async fn offsets(&self) -> Result<Range<Offset>, ReadError> {
         let key = self.find()?;
-        let asked = self.context.ask(key, |slot| Look {
+        let asked = self.context.ask(key, |slot| GetView {
             current_epoch: None,
             any_replica: false,
             slot,
@@ -213,7 +213,7 @@ impl PartitionHandle {
     }
 
     fn deadline(&self) -> Moment {
-        self.context.clock.now() + self.context.limits.question_timeout
+        self.context.clock.now() + self.context.limits.query_timeout
     }
 
     /// The time of now, as records are stamped.
@@ -314,7 +314,7 @@ impl PartitionHandle {
         offset: Offset,
         bytes_max: usize,
         waker: Option<FetchWaker>,
-    ) -> Result<ReadAnswer, ReadError> {
+    ) -> Result<PlannedRead, ReadError> {
         let asked = self.context.ask(key, |slot| Read {
             offset,
             bytes_max,
@@ -337,8 +337,8 @@ impl PartitionHandle {
         }
     }
 
-    async fn carry_out(&self, asked: Offset, answer: ReadAnswer) -> Result<Fetched, ReadError> {
-        let ReadAnswer { plan, threads, .. } = answer;
+    async fn carry_out(&self, asked: Offset, answer: PlannedRead) -> Result<Fetched, ReadError> {
+        let PlannedRead { plan, threads, .. } = answer;
         let next_offset = match plan.is_empty() {
             true => asked,
             false => plan.next_offset(),

@@ -28,7 +28,7 @@ use milena_actors::fetcher::{ReplicaFetchers, StopFetching};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::log_dir::device::Device;
 use milena_actors::log_dir::reporter::Registered;
-use milena_actors::moving::{LeftCopy, Resume, StopMoves};
+use milena_actors::mover::{UnfinishedCopy, Resume, StopMoves};
 use milena_actors::partition::host::{CloseAll, PartitionRouter};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::quorum::controller::{AskController, ControllerUnavailable};
@@ -39,7 +39,7 @@ use milena_actors::runtime::probe::{self, Point};
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
 use milena_api::authorization::Authorization;
-use milena_api::gateway::BrokerFacts;
+use milena_api::gateway::StaticConfig;
 use milena_api::throttling::ClientQuotas;
 use milena_metadata::Image;
 use milena_metadata::controller::{BrokerRegistration, Reply, Request};
@@ -271,7 +271,7 @@ impl Running {
         self.disks
             .look_at_others(Arc::clone(&image), broker, deleted);
         let copies = std::mem::take(&mut self.disks.copies).into_iter();
-        let known = |copy: LeftCopy| {
+        let known = |copy: UnfinishedCopy| {
             let key = replica_here(&image, &copy.name, broker);
             (copy, key)
         };
@@ -311,14 +311,14 @@ impl Running {
         let metrics = environment.metrics.clone();
         AcceptorParts {
             image: Arc::clone(&self.image),
-            facts: Arc::new(BrokerFacts::new(
+            facts: Arc::new(StaticConfig::new(
                 self.disks.cluster_id.clone(),
                 config.node.id,
                 config.tables(),
             )),
             authorization: self.authorization.clone(),
             quotas: Arc::new(
-                ClientQuotas::new(&config.tables()).counted_in(metrics.quotas.clone()),
+                ClientQuotas::new(&config.tables()).with_metrics(metrics.quotas.clone()),
             ),
             controller: self.quorum.controller.clone(),
             quorum: self.quorum.status.clone(),

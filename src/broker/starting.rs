@@ -18,7 +18,7 @@ use crate::config::ServerConfig;
 use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};
 use milena_actors::partition::isr_changes::IsrChanges;
 use milena_actors::partition::leader_lease::LeaderLease;
-use milena_actors::partition::opening::Opening;
+use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::{BrokerRules, BrokerRulesSource, SettingsSource};
 use milena_actors::quorum::metadata::{AwaitPublished, BrokerStarted, MetadataActor};
 use milena_actors::runtime::clock::Clock;
@@ -40,18 +40,18 @@ pub(super) fn opening(
     clock: Clock,
     tables: &ConfigTables,
     isr_changes: IsrChanges,
-) -> Opening {
+) -> PartitionOpener {
     let of_broker = broker_rules(tables.clone(), config.node.id);
     let (tables, node) = (tables.clone(), config.node.id);
     let settings: SettingsSource =
         Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, node, topic));
     let metrics = environment.metrics.clone();
-    Opening {
+    PartitionOpener {
         broker: node,
         clock,
         dirs: Arc::clone(&disks.log_dirs),
         settings,
-        told: Arc::default(),
+        latest_image: Arc::default(),
         of_broker,
         isr_changes,
         verifier: None,
@@ -74,18 +74,18 @@ fn broker_rules(tables: ConfigTables, node: BrokerId) -> BrokerRulesSource {
 }
 
 /// One host of partitions per place.
-pub(super) fn start_hosts(threads: &[Placement], opening: &Opening) -> PartitionRouter {
+pub(super) fn start_hosts(threads: &[Placement], opening: &PartitionOpener) -> PartitionRouter {
     let count = threads.len();
     let hosts = threads.iter().enumerate().map(|(index, place)| {
         let (opening, share) = (opening.clone(), Share { index, count });
         place.start(move |_| PartitionHost::new(opening, share))
     });
-    PartitionRouter::new(hosts.collect(), Arc::clone(&opening.told))
+    PartitionRouter::new(hosts.collect(), Arc::clone(&opening.latest_image))
 }
 
 /// The lease under which the broker leads. A follower has a third of the session timeout for its next fetch, beyond
 /// the time for which the last one may have waited.
-pub(super) fn leader_lease(tables: &ConfigTables, opening: &Opening) -> LeaderLease {
+pub(super) fn leader_lease(tables: &ConfigTables, opening: &PartitionOpener) -> LeaderLease {
     let file = EffectiveConfig::of_file(tables);
     let fetch_timeout =
         file.millis("replica.fetch.wait.max.ms") + file.millis("broker.session.timeout.ms") / 3;

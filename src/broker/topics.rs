@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::BrokerHandle;
 use super::running::Order;
-use milena_actors::partition::messages::{Look, View};
+use milena_actors::partition::messages::{GetView, View};
 use milena_actors::quorum::controller::ControllerUnavailable;
 use milena_metadata::controller::{
     ConfigOperation, NewPartitions, NewTopic, Operation, Reply, Request, TopicRef,
@@ -241,7 +241,7 @@ impl BrokerHandle {
 
     async fn describe_partitions(&self, topic: &TopicImage) -> Vec<PartitionDescription> {
         let look = |partition| {
-            self.context.ask((topic.id, partition), |slot| Look {
+            self.context.ask((topic.id, partition), |slot| GetView {
                 current_epoch: None,
                 any_replica: true,
                 slot,

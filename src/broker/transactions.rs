@@ -12,7 +12,7 @@ use crate::config::ServerConfig;
 use milena_actors::coordinator::places::Places;
 use milena_actors::groups::context::CoordinatorSettings;
 use milena_actors::partition::host::{PartitionRouter, Share};
-use milena_actors::partition::verifying::Verify;
+use milena_actors::partition::txn_verification::Verify;
 use milena_actors::quorum::metadata::MetadataChanged;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::transactions::context::TransactionSettings;

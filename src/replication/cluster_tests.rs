@@ -208,7 +208,8 @@ impl Cluster {
                 if role.role == Role::Leader {
                     let end = offset(node.log.len());
                     node.led_from = Some((role.epoch, end));
-                    node.machine.handle_led(role.epoch, end, &mut effects);
+                    node.machine
+                        .handle_epoch_started(role.epoch, end, &mut effects);
                 }
             }
             Some(Task::Append(write, number)) => {
@@ -322,7 +323,7 @@ impl Cluster {
         } else {
             let machine = &mut node.machine;
             let high_watermark = response.high_watermark;
-            machine.handle_leader_told(epoch, high_watermark, Offset(0), &mut effects);
+            machine.handle_leader_offsets(epoch, high_watermark, Offset(0), &mut effects);
             node.tasks
                 .push_back(Task::Replicate(epoch, response.records));
         }
@@ -402,7 +403,7 @@ impl Cluster {
         for effect in effects {
             match effect {
                 Effect::AlterIsr(change) => self.isr_requests.push((id, *change)),
-                Effect::Answer(ticket, outcome) => {
+                Effect::Respond(ticket, outcome) => {
                     let written = self.waiting.remove(&ticket);
                     if let (WriteOutcome::Done, Some((at, record))) = (outcome, written) {
                         self.check_acknowledged(at, record);

@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use self::messages::{
-    Fetch, FetchAnswer, FetchEnd, FetchLimits, FetchSession, PartitionKey, Position, Step, Task,
+    Fetch, FetchLimits, FetchOutcome, FetchSession, PartitionKey, PartitionResponse, Position,
+    Step, Task,
 };
 use milena_wire::model::{ErrorCode, LeaderEpoch, Moment};
 
@@ -158,7 +159,7 @@ impl Fetcher {
             session_position: None,
         };
         self.queues.enter(key, &followed);
-        let task = followed.task(key, Step::Look);
+        let task = followed.task(key, Step::ReadPosition);
         self.followed.insert(key, followed);
         task
     }
@@ -198,7 +199,7 @@ impl Fetcher {
     }
 
     /// Delays the next fetch of a ready partition, without counting a failure.
-    pub fn hold_back(&mut self, key: PartitionKey, until: Moment) {
+    pub fn delay(&mut self, key: PartitionKey, until: Moment) {
         let state = self.followed.get(&key).map(|followed| followed.state);
         if let Some(State::Ready(position)) = state {
             let position = Some(position);
@@ -224,7 +225,7 @@ impl Fetcher {
         for key in std::mem::take(&mut self.stale) {
             match self.followed.get(&key).map(|followed| followed.state) {
                 Some(State::Ready(_) | State::InSession(_)) => {
-                    tasks.extend(self.start_task(key, Step::Look, None, now));
+                    tasks.extend(self.start_task(key, Step::ReadPosition, None, now));
                 }
                 _ => {
                     self.stale.insert(key);
@@ -250,7 +251,7 @@ impl Fetcher {
                     position: Some(position),
                     ..
                 }) => self.set_state(key, State::Ready(position)),
-                _ => tasks.extend(self.start_task(key, Step::Look, None, now)),
+                _ => tasks.extend(self.start_task(key, Step::ReadPosition, None, now)),
             }
         }
         tasks
@@ -299,7 +300,7 @@ impl Fetcher {
 
     /// Whether the leader should be prompted to complete the fetch in flight, because more
     /// partitions have become ready. Returns `true` at most once per fetch.
-    pub fn hurries(&mut self, now: Moment) -> bool {
+    pub fn should_wake_fetch(&mut self, now: Moment) -> bool {
         let waits = self.has_unsent_positions() && !self.awaits_busy_log(now);
         if let Some(in_flight) = self.in_flight.as_mut().filter(|_| waits) {
             in_flight.is_woken = true;
@@ -309,10 +310,10 @@ impl Fetcher {
     }
 
     /// Handles one partition of a fetch response. Returns the task for its log, if there is one.
-    pub fn handle_answer(
+    pub fn handle_partition_response(
         &mut self,
         key: PartitionKey,
-        response: &FetchAnswer,
+        response: &PartitionResponse,
         now: Moment,
     ) -> Option<Task> {
         let followed = self.followed.get_mut(&key)?;
@@ -352,10 +353,10 @@ impl Fetcher {
     }
 
     /// Ends the fetch in flight, after each partition in the response has been passed to
-    /// [`Self::handle_answer`]. Partitions that were not in the response are unchanged.
-    pub fn handle_fetched(&mut self, end: FetchEnd, now: Moment) {
+    /// [`Self::handle_partition_response`]. Partitions that were not in the response are unchanged.
+    pub fn handle_fetched(&mut self, end: FetchOutcome, now: Moment) {
         self.in_flight = None;
-        if let FetchEnd::Answered(session_id) = end {
+        if let FetchOutcome::Response(session_id) = end {
             self.failures = 0;
             self.session = self.session.next(session_id);
             return;
@@ -363,7 +364,7 @@ impl Fetcher {
         self.failures = self.failures.saturating_add(1);
         // The next request is a full fetch, which closes the session if the leader still has it.
         self.session.epoch = 0;
-        let is_forgotten = end == FetchEnd::SessionLost;
+        let is_forgotten = end == FetchOutcome::SessionLost;
         if is_forgotten {
             self.session.id = 0;
         }

@@ -24,8 +24,8 @@ fn at(log_end: i64) -> Position {
     }
 }
 
-fn response(has_records: bool, high_watermark: i64) -> FetchAnswer {
-    FetchAnswer {
+fn response(has_records: bool, high_watermark: i64) -> PartitionResponse {
+    PartitionResponse {
         error: ErrorCode::None,
         high_watermark: Offset(high_watermark),
         log_start: Offset(0),
@@ -34,8 +34,8 @@ fn response(has_records: bool, high_watermark: i64) -> FetchAnswer {
     }
 }
 
-fn failure(error: ErrorCode) -> FetchAnswer {
-    FetchAnswer {
+fn failure(error: ErrorCode) -> PartitionResponse {
+    PartitionResponse {
         error,
         ..response(false, -1)
     }
@@ -46,7 +46,7 @@ fn ready(count: i32) -> Fetcher {
     let mut fetcher = Fetcher::new(LIMITS);
     for index in 0..count {
         let look = fetcher.follow(key(index), LeaderEpoch(1), Moment(0));
-        assert_eq!(look.step, Step::Look);
+        assert_eq!(look.step, Step::ReadPosition);
         fetcher.handle_done(&look, Some(at(0)), Moment(0));
     }
     fetcher
@@ -58,7 +58,7 @@ fn indexes(fetch: Option<Fetch>) -> Vec<i32> {
 }
 
 /// A successful response in session 7.
-const ANSWERED: FetchEnd = FetchEnd::Answered(7);
+const RESPONDED: FetchOutcome = FetchOutcome::Response(7);
 
 #[test]
 fn the_next_fetch_waits_for_the_previous_response_to_be_appended() {
@@ -67,14 +67,14 @@ fn the_next_fetch_waits_for_the_previous_response_to_be_appended() {
     assert_eq!(fetch.partitions, [(key(0), LeaderEpoch(1), at(0))]);
     assert_eq!(fetcher.next_fetch(Moment(9_000)), None);
     let append = fetcher
-        .handle_answer(key(0), &response(true, 3), Moment(5))
+        .handle_partition_response(key(0), &response(true, 3), Moment(5))
         .unwrap();
     let expected = Step::Append {
         high_watermark: Offset(3),
         log_start: Offset(0),
     };
     assert_eq!((append.step, append.epoch), (expected, LeaderEpoch(1)));
-    fetcher.handle_fetched(ANSWERED, Moment(5));
+    fetcher.handle_fetched(RESPONDED, Moment(5));
     assert_eq!(fetcher.next_fetch(Moment(5_000)), None);
     fetcher.handle_done(&append, Some(at(4)), Moment(5_000));
     let fetch = fetcher.next_fetch(Moment(5_000)).unwrap();
@@ -87,10 +87,11 @@ fn an_incremental_fetch_lists_only_changed_partitions() {
     let mut names = |with_records: &[i32]| {
         let fetch = fetcher.next_fetch(Moment(0)).unwrap();
         for index in with_records {
-            let task = fetcher.handle_answer(key(*index), &response(true, 0), Moment(0));
+            let task =
+                fetcher.handle_partition_response(key(*index), &response(true, 0), Moment(0));
             fetcher.handle_done(&task.unwrap(), Some(at(1)), Moment(0));
         }
-        fetcher.handle_fetched(ANSWERED, Moment(0));
+        fetcher.handle_fetched(RESPONDED, Moment(0));
         assert_eq!(fetch.forgotten, []);
         (fetch.session.id, fetch.session.epoch, indexes(Some(fetch)))
     };
@@ -107,7 +108,7 @@ fn every_fetch_is_full_if_the_leader_opens_no_session() {
         let fetch = fetcher.next_fetch(Moment(0)).unwrap();
         assert_eq!(fetch.session, FetchSession::default());
         assert_eq!(indexes(Some(fetch)), [0, 1]);
-        fetcher.handle_fetched(FetchEnd::Answered(0), Moment(0));
+        fetcher.handle_fetched(FetchOutcome::Response(0), Moment(0));
     }
 }
 
@@ -123,29 +124,29 @@ fn a_lost_session_is_reopened_immediately_and_then_with_backoff() {
             fetch.partitions.len(),
         ))
     };
-    assert_eq!(fetch(ANSWERED, 0), Some((0, 0, 2)));
-    assert_eq!(fetch(FetchEnd::SessionLost, 0), Some((7, 1, 0)));
-    assert_eq!(fetch(FetchEnd::SessionLost, 0), Some((0, 0, 2)));
-    assert_eq!(fetch(ANSWERED, 9), None);
-    assert_eq!(fetch(ANSWERED, 10), Some((0, 0, 2)));
+    assert_eq!(fetch(RESPONDED, 0), Some((0, 0, 2)));
+    assert_eq!(fetch(FetchOutcome::SessionLost, 0), Some((7, 1, 0)));
+    assert_eq!(fetch(FetchOutcome::SessionLost, 0), Some((0, 0, 2)));
+    assert_eq!(fetch(RESPONDED, 9), None);
+    assert_eq!(fetch(RESPONDED, 10), Some((0, 0, 2)));
     // The state of the leader's session is unknown after a failure, so the fetcher closes it.
-    assert_eq!(fetch(FetchEnd::Failed, 10), Some((7, 1, 0)));
-    assert_eq!(fetch(ANSWERED, 14), None);
-    assert_eq!(fetch(ANSWERED, 15), Some((7, 0, 2)));
+    assert_eq!(fetch(FetchOutcome::Failed, 10), Some((7, 1, 0)));
+    assert_eq!(fetch(RESPONDED, 14), None);
+    assert_eq!(fetch(RESPONDED, 15), Some((7, 0, 2)));
 }
 
 #[test]
 fn busy_and_unfollowed_partitions_are_removed_from_the_session() {
     let mut fetcher = ready(3);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let slow = fetcher.handle_answer(key(0), &response(true, 1), Moment(0));
-    fetcher.handle_fetched(ANSWERED, Moment(0));
+    let slow = fetcher.handle_partition_response(key(0), &response(true, 1), Moment(0));
+    fetcher.handle_fetched(RESPONDED, Moment(0));
     fetcher.unfollow(&key(1));
     let fetch = fetcher.next_fetch(Moment(10)).unwrap();
     assert_eq!(fetch.forgotten, [key(0), key(1)]);
     assert_eq!(indexes(Some(fetch)), [0; 0]);
     fetcher.handle_done(&slow.unwrap(), Some(at(0)), Moment(20));
-    fetcher.handle_fetched(ANSWERED, Moment(20));
+    fetcher.handle_fetched(RESPONDED, Moment(20));
     // The position is unchanged, but the session no longer contains it.
     assert_eq!(indexes(fetcher.next_fetch(Moment(20))), [0]);
 }
@@ -156,11 +157,11 @@ fn a_partition_with_a_new_epoch_leaves_the_session_before_it_is_added_again() {
     fetcher.next_fetch(Moment(0)).unwrap();
     let look = fetcher.follow(key(0), LeaderEpoch(2), Moment(0));
     fetcher.handle_done(&look, Some(at(0)), Moment(0));
-    fetcher.handle_fetched(ANSWERED, Moment(0));
+    fetcher.handle_fetched(RESPONDED, Moment(0));
     let fetch = fetcher.next_fetch(Moment(0)).unwrap();
     assert_eq!((fetch.forgotten, fetch.partitions), (vec![key(0)], vec![]));
-    assert!(fetcher.hurries(Moment(0)));
-    fetcher.handle_fetched(ANSWERED, Moment(0));
+    assert!(fetcher.should_wake_fetch(Moment(0)));
+    fetcher.handle_fetched(RESPONDED, Moment(0));
     let fetch = fetcher.next_fetch(Moment(0)).unwrap();
     assert_eq!(fetch.partitions, [(key(0), LeaderEpoch(2), at(0))]);
 }
@@ -170,8 +171,8 @@ fn a_response_without_changes_creates_no_task() {
     let mut fetcher = ready(1);
     let mut round_trip = |response| {
         fetcher.next_fetch(Moment(0)).unwrap();
-        let task = fetcher.handle_answer(key(0), &response, Moment(0));
-        fetcher.handle_fetched(ANSWERED, Moment(0));
+        let task = fetcher.handle_partition_response(key(0), &response, Moment(0));
+        fetcher.handle_fetched(RESPONDED, Moment(0));
         task.map(|task| {
             fetcher.handle_done(&task, Some(at(0)), Moment(0));
             task.step
@@ -184,7 +185,7 @@ fn a_response_without_changes_creates_no_task() {
         "it has nothing to commit"
     );
     let log_start = Offset(2);
-    let moved = round_trip(FetchAnswer {
+    let moved = round_trip(PartitionResponse {
         log_start,
         ..response(false, 7)
     });
@@ -199,11 +200,11 @@ fn the_most_recently_served_partition_is_listed_last() {
     assert_eq!(indexes(fetcher.next_fetch(Moment(0))), [0, 1, 2]);
     for (index, has_records) in [(0, true), (1, true), (2, false)] {
         let response = response(has_records, 0);
-        if let Some(task) = fetcher.handle_answer(key(index), &response, Moment(0)) {
+        if let Some(task) = fetcher.handle_partition_response(key(index), &response, Moment(0)) {
             fetcher.handle_done(&task, Some(at(1)), Moment(0));
         }
     }
-    fetcher.handle_fetched(FetchEnd::Answered(0), Moment(0));
+    fetcher.handle_fetched(FetchOutcome::Response(0), Moment(0));
     assert_eq!(indexes(fetcher.next_fetch(Moment(0))), [2, 0, 1]);
 }
 
@@ -211,16 +212,16 @@ fn the_most_recently_served_partition_is_listed_last() {
 fn a_slow_log_delays_no_other_and_wakes_the_fetch_when_it_is_done() {
     let mut fetcher = ready(2);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let slow = fetcher.handle_answer(key(0), &response(true, 1), Moment(100));
-    fetcher.handle_fetched(ANSWERED, Moment(100));
+    let slow = fetcher.handle_partition_response(key(0), &response(true, 1), Moment(100));
+    fetcher.handle_fetched(RESPONDED, Moment(100));
     assert_eq!(fetcher.next_fetch(Moment(101)), None, "it may be done soon");
     assert_eq!(fetcher.next_timeout(), Some(Moment(110)));
     assert!(fetcher.next_fetch(Moment(110)).is_some());
-    assert!(!fetcher.hurries(Moment(150)));
+    assert!(!fetcher.should_wake_fetch(Moment(150)));
     fetcher.handle_done(&slow.unwrap(), Some(at(1)), Moment(200));
-    let hurries = [200, 201].map(|now| fetcher.hurries(Moment(now)));
-    assert_eq!(hurries, [true, false], "once is enough");
-    fetcher.handle_fetched(ANSWERED, Moment(202));
+    let should_wake_fetch = [200, 201].map(|now| fetcher.should_wake_fetch(Moment(now)));
+    assert_eq!(should_wake_fetch, [true, false], "once is enough");
+    fetcher.handle_fetched(RESPONDED, Moment(202));
     assert_eq!(indexes(fetcher.next_fetch(Moment(202))), [0]);
 }
 
@@ -229,17 +230,17 @@ fn an_expired_deadline_is_not_scheduled_again() {
     let mut fetcher = ready(2);
     fetcher.next_fetch(Moment(0)).unwrap();
     let appends = [0, 1].map(|index| {
-        let append = fetcher.handle_answer(key(index), &response(true, 1), Moment(0));
+        let append = fetcher.handle_partition_response(key(index), &response(true, 1), Moment(0));
         append.unwrap()
     });
-    fetcher.handle_fetched(FetchEnd::Failed, Moment(0));
+    fetcher.handle_fetched(FetchOutcome::Failed, Moment(0));
     // The appends take longer than the backoff.
     assert_eq!(fetcher.next_fetch(Moment(500)), None);
     assert_eq!(fetcher.next_timeout(), None);
     fetcher.handle_done(&appends[0], Some(at(1)), Moment(500));
     assert_eq!(indexes(fetcher.next_fetch(Moment(500))), [0]);
     // Now the backoff is longer than the wait for the other log.
-    fetcher.handle_fetched(FetchEnd::Failed, Moment(500));
+    fetcher.handle_fetched(FetchOutcome::Failed, Moment(500));
     assert_eq!(fetcher.next_fetch(Moment(501)), None);
     assert_eq!(fetcher.next_timeout(), Some(Moment(510)));
 }
@@ -258,8 +259,11 @@ fn a_failing_partition_is_retried_with_exponential_backoff() {
         let mut pauses = Vec::new();
         for _ in 0..10 {
             fetcher.next_fetch(now).unwrap();
-            assert_eq!(fetcher.handle_answer(key(0), &failure(error), now), None);
-            fetcher.handle_fetched(ANSWERED, now);
+            assert_eq!(
+                fetcher.handle_partition_response(key(0), &failure(error), now),
+                None
+            );
+            fetcher.handle_fetched(RESPONDED, now);
             let due = fetcher.next_timeout().unwrap();
             assert_eq!(fetcher.next_fetch(now), None);
             assert_eq!(fetcher.due(due), [], "the position is still known");
@@ -268,8 +272,8 @@ fn a_failing_partition_is_retried_with_exponential_backoff() {
         }
         assert_eq!(pauses, [5, 10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
         fetcher.next_fetch(now).unwrap();
-        fetcher.handle_answer(key(0), &response(false, 0), now);
-        fetcher.handle_answer(key(0), &failure(error), now);
+        fetcher.handle_partition_response(key(0), &response(false, 0), now);
+        fetcher.handle_partition_response(key(0), &failure(error), now);
         assert_eq!(fetcher.next_timeout(), Some(now + Duration::from_millis(5)));
     }
 }
@@ -278,11 +282,11 @@ fn a_failing_partition_is_retried_with_exponential_backoff() {
 fn the_position_is_read_again_after_a_failed_task() {
     let mut fetcher = ready(1);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let append = fetcher.handle_answer(key(0), &response(true, 3), Moment(0));
+    let append = fetcher.handle_partition_response(key(0), &response(true, 3), Moment(0));
     fetcher.handle_done(&append.unwrap(), None, Moment(0));
     assert_eq!(fetcher.due(Moment(4)), []);
     let looks: Vec<_> = fetcher.due(Moment(5));
-    assert_eq!((looks[0].key, looks[0].step), (key(0), Step::Look));
+    assert_eq!((looks[0].key, looks[0].step), (key(0), Step::ReadPosition));
 }
 
 #[test]
@@ -291,13 +295,15 @@ fn a_diverging_log_is_truncated_and_backs_off_without_progress() {
     let diverge = |fetcher: &mut Fetcher, end| {
         fetcher.next_fetch(Moment(0)).unwrap();
         let diverging = Some((LeaderEpoch(0), Offset(end)));
-        let response = FetchAnswer {
+        let response = PartitionResponse {
             diverging,
             ..response(false, 9)
         };
-        let task = fetcher.handle_answer(key(0), &response, Moment(0)).unwrap();
+        let task = fetcher
+            .handle_partition_response(key(0), &response, Moment(0))
+            .unwrap();
         assert_eq!(task.step, Step::Truncate((LeaderEpoch(0), Offset(end))));
-        fetcher.handle_fetched(ANSWERED, Moment(0));
+        fetcher.handle_fetched(RESPONDED, Moment(0));
         task
     };
     let truncation = diverge(&mut fetcher, 5);
@@ -314,7 +320,9 @@ fn an_offset_outside_the_leaders_log_is_realigned() {
     let mut fetcher = ready(1);
     fetcher.next_fetch(Moment(0)).unwrap();
     let response = failure(ErrorCode::OffsetOutOfRange);
-    let task = fetcher.handle_answer(key(0), &response, Moment(0)).unwrap();
+    let task = fetcher
+        .handle_partition_response(key(0), &response, Moment(0))
+        .unwrap();
     assert_eq!(task.step, Step::Realign);
 }
 
@@ -324,10 +332,10 @@ fn results_from_before_a_leader_change_are_ignored() {
     fetcher.next_fetch(Moment(0)).unwrap();
     let look = fetcher.follow(key(0), LeaderEpoch(2), Moment(1));
     assert_eq!(
-        fetcher.handle_answer(key(0), &response(true, 1), Moment(2)),
+        fetcher.handle_partition_response(key(0), &response(true, 1), Moment(2)),
         None
     );
-    fetcher.handle_fetched(FetchEnd::Answered(0), Moment(2));
+    fetcher.handle_fetched(FetchOutcome::Response(0), Moment(2));
     // The same holds within one epoch, when the replica is removed and added again.
     let again = fetcher.follow(key(0), LeaderEpoch(2), Moment(3));
     fetcher.handle_done(&look, Some(at(7)), Moment(3));
@@ -338,7 +346,7 @@ fn results_from_before_a_leader_change_are_ignored() {
     fetcher.unfollow(&key(0));
     assert!(fetcher.is_empty());
     assert_eq!(
-        fetcher.handle_answer(key(0), &response(true, 1), Moment(60)),
+        fetcher.handle_partition_response(key(0), &response(true, 1), Moment(60)),
         None
     );
 }

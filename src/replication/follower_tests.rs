@@ -30,7 +30,7 @@ fn leader_reports(
 ) -> Vec<Effect> {
     let epoch = LeaderEpoch(epoch);
     let mut effects = Vec::new();
-    follower.handle_leader_told(epoch, Offset(committed), Offset(log_start), &mut effects);
+    follower.handle_leader_offsets(epoch, Offset(committed), Offset(log_start), &mut effects);
     effects
 }
 

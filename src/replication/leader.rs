@@ -101,7 +101,7 @@ impl Followers {
 
     /// Whether a follower has refetched the same batches so often that they may be corrupt. Resets
     /// the count if so.
-    pub(super) fn take_refusals(&mut self, follower: BrokerId) -> bool {
+    pub(super) fn take_repeated_fetches(&mut self, follower: BrokerId) -> bool {
         let follower = self.states.get_mut(&follower);
         follower
             .filter(|follower| follower.repeats >= REPEATS_MAX)

@@ -11,20 +11,20 @@ pub mod first_sequences;
 mod follower;
 #[cfg(test)]
 mod follower_tests;
-pub mod gate;
 mod leader;
 #[cfg(test)]
 mod leader_tests;
 mod messages;
-mod parked;
 pub mod partition;
+mod purgatory;
 mod transactions;
+pub mod txn_verification;
 
 pub use follower::truncation_offset;
 pub use messages::{
     Acks, AppendRefusal, Assignment, Effect, FetchRefusal, FollowerFetch, IsrChange, Leadership,
     PartitionConfig, Reader, Role, WaitingWrite, WriteOutcome,
 };
-pub use parked::Ticket;
 pub use partition::Partition;
+pub use purgatory::Ticket;
 pub use transactions::{EndedTransaction, Transactions};

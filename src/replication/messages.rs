@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::parked::Ticket;
+use super::purgatory::Ticket;
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
 /// The condition under which a write is acknowledged.
@@ -164,7 +164,7 @@ pub enum WriteOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Respond to this caller.
-    Answer(Ticket, WriteOutcome),
+    Respond(Ticket, WriteOutcome),
     /// The high watermark advanced to this offset: wake delayed fetches and notify listeners.
     Committed(Offset),
     /// Advance the follower's log start offset to follow the leader's.

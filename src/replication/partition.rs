@@ -13,7 +13,7 @@ use super::messages::{
     Acks, AppendRefusal, Assignment, Effect, FetchRefusal, FollowerFetch, IsrChange, Leadership,
     PartitionConfig, Reader, Role, WaitingWrite, WriteOutcome,
 };
-use super::parked::{Need, Parked, Ticket};
+use super::purgatory::{Need, Purgatory, Ticket};
 use super::transactions::Transactions;
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
@@ -37,7 +37,7 @@ pub struct Partition {
     leader_offsets: LeaderOffsets,
     /// The partition epoch in which this replica requested to leave the ISR.
     leave_requested_in: Option<i32>,
-    parked: Parked,
+    purgatory: Purgatory,
 }
 
 impl Partition {
@@ -67,7 +67,7 @@ impl Partition {
             followers,
             leader_offsets: LeaderOffsets::default(),
             leave_requested_in: None,
-            parked: Parked::default(),
+            purgatory: Purgatory::default(),
         };
         partition.advance(&mut Vec::new());
         partition
@@ -170,18 +170,18 @@ impl Partition {
         };
         if !self.retains_write(acks, epoch) {
             // The delayed writes of that epoch got the same response when it ended.
-            return effects.push(Effect::Answer(ticket, WriteOutcome::LeaderChanged));
+            return effects.push(Effect::Respond(ticket, WriteOutcome::LeaderChanged));
         }
         let (need, reached) = match acks {
             Acks::None | Acks::Leader => (Need::Stored(end), self.stored_end_offset()),
             Acks::All => (Need::Committed(end), self.high_watermark),
-            Acks::Appended => return effects.push(Effect::Answer(ticket, WriteOutcome::Done)),
+            Acks::Appended => return effects.push(Effect::Respond(ticket, WriteOutcome::Done)),
         };
         let met = end <= reached;
         if met {
-            effects.push(Effect::Answer(ticket, self.outcome_of(acks == Acks::All)));
+            effects.push(Effect::Respond(ticket, self.outcome_of(acks == Acks::All)));
         } else {
-            self.parked.push(need, ticket, deadline);
+            self.purgatory.push(need, ticket, deadline);
         }
     }
 
@@ -204,9 +204,9 @@ impl Partition {
         effects: &mut Vec<Effect>,
     ) {
         if self.followers.is_none() {
-            return effects.push(Effect::Answer(ticket, WriteOutcome::LeaderChanged));
+            return effects.push(Effect::Respond(ticket, WriteOutcome::LeaderChanged));
         }
-        self.parked.push(Need::Deleted(before), ticket, deadline);
+        self.purgatory.push(Need::Deleted(before), ticket, deadline);
         self.release_deleted(effects);
     }
 
@@ -221,13 +221,13 @@ impl Partition {
         if let Some(followers) = self
             .followers
             .as_ref()
-            .filter(|_| self.parked.awaits_deletion())
+            .filter(|_| self.purgatory.awaits_deletion())
         {
-            let released = self.parked.release_deleted(followers.log_start());
+            let released = self.purgatory.release_deleted(followers.log_start());
             effects.extend(
                 released
                     .into_iter()
-                    .map(|ticket| Effect::Answer(ticket, WriteOutcome::Done)),
+                    .map(|ticket| Effect::Respond(ticket, WriteOutcome::Done)),
             );
         }
     }
@@ -249,7 +249,12 @@ impl Partition {
 
     /// Records that the log has finished its queued follower operations and switched to leader
     /// `epoch` at offset `end`. The high watermark does not advance before this.
-    pub fn handle_led(&mut self, epoch: LeaderEpoch, end: Offset, effects: &mut Vec<Effect>) {
+    pub fn handle_epoch_started(
+        &mut self,
+        epoch: LeaderEpoch,
+        end: Offset,
+        effects: &mut Vec<Effect>,
+    ) {
         if epoch != self.assignment.leader_epoch {
             return;
         }
@@ -312,10 +317,10 @@ impl Partition {
 
     /// Whether a follower has refetched the same batches so often that they may be corrupt. Resets
     /// the count if so.
-    pub fn take_refusals(&mut self, follower: BrokerId) -> bool {
+    pub fn take_repeated_fetches(&mut self, follower: BrokerId) -> bool {
         self.followers
             .as_mut()
-            .is_some_and(|followers| followers.take_refusals(follower))
+            .is_some_and(|followers| followers.take_repeated_fetches(follower))
     }
 
     /// Whether `replica` is in the ISR.
@@ -368,7 +373,7 @@ impl Partition {
 
     /// Applies the high watermark and log start offset of the leader's fetch response. Call this
     /// before appending the records of that response.
-    pub fn handle_leader_told(
+    pub fn handle_leader_offsets(
         &mut self,
         epoch: LeaderEpoch,
         high_watermark: Offset,
@@ -444,10 +449,10 @@ impl Partition {
             if !(led && leads) {
                 self.leads_since = self.assignment.leader_epoch;
                 let responses = self
-                    .parked
+                    .purgatory
                     .drain()
                     .into_iter()
-                    .map(|ticket| Effect::Answer(ticket, WriteOutcome::LeaderChanged));
+                    .map(|ticket| Effect::Respond(ticket, WriteOutcome::LeaderChanged));
                 effects.extend(responses);
             }
         }
@@ -455,11 +460,11 @@ impl Partition {
 
     /// Expires delayed requests, and requests the removal of lagging followers from the ISR.
     pub fn handle_timeout(&mut self, now: Moment, effects: &mut Vec<Effect>) {
-        let expired = self.parked.expire(now);
+        let expired = self.purgatory.expire(now);
         effects.extend(
             expired
                 .into_iter()
-                .map(|ticket| Effect::Answer(ticket, WriteOutcome::TimedOut)),
+                .map(|ticket| Effect::Respond(ticket, WriteOutcome::TimedOut)),
         );
         if let Some(followers) = &mut self.followers
             && !followers.is_empty()
@@ -477,7 +482,7 @@ impl Partition {
             .followers
             .as_ref()
             .and_then(|each| each.next_timeout(&self.assignment, self.log_end, lag_max));
-        self.parked.next_deadline().into_iter().chain(lags).min()
+        self.purgatory.next_deadline().into_iter().chain(lags).min()
     }
 
     /// Returns the first offset that `reader` must not see on the leader.
@@ -524,7 +529,7 @@ impl Partition {
 
     /// Whether this is a new leader whose high watermark has not reached the start of its epoch.
     /// Until then it may be stale, and must not be reported as the latest offset.
-    pub fn is_settling(&self) -> bool {
+    pub fn has_stale_high_watermark(&self) -> bool {
         self.followers
             .as_ref()
             .is_some_and(|followers| !followers.has_settled(self.high_watermark))
@@ -604,15 +609,15 @@ impl Partition {
                 .log_start_to_move_to(self.high_watermark);
             effects.extend(log_start.map(Effect::MoveLogStart));
         }
-        if self.parked.is_empty() {
+        if self.purgatory.is_empty() {
             return;
         }
         let stored = self.stored_end_offset();
-        let released = self.parked.release(stored, self.high_watermark);
+        let released = self.purgatory.release(stored, self.high_watermark);
         effects.extend(
             released
                 .into_iter()
-                .map(|ticket| Effect::Answer(ticket, WriteOutcome::Done)),
+                .map(|ticket| Effect::Respond(ticket, WriteOutcome::Done)),
         );
         self.release_deleted(effects);
     }

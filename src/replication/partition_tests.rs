@@ -87,7 +87,7 @@ fn a_single_replica_acknowledges_acks_all_regardless_of_min_insync_replicas() {
         append(&mut partition, (0, 3), Acks::All, 1),
         [
             Effect::Committed(Offset(3)),
-            Effect::Answer(Ticket(1), WriteOutcome::Done)
+            Effect::Respond(Ticket(1), WriteOutcome::Done)
         ]
     );
 }
@@ -97,7 +97,7 @@ fn acks_all_waits_for_every_replica_in_sync_and_acks_one_does_not() {
     let mut partition = three(&[1, 2]);
     assert_eq!(
         append(&mut partition, (0, 3), Acks::Leader, 1),
-        [Effect::Answer(Ticket(1), WriteOutcome::Done)]
+        [Effect::Respond(Ticket(1), WriteOutcome::Done)]
     );
     assert_eq!(append(&mut partition, (3, 5), Acks::All, 2), []);
     assert_eq!(
@@ -108,7 +108,7 @@ fn acks_all_waits_for_every_replica_in_sync_and_acks_one_does_not() {
         fetched(&mut partition, 2, 5),
         [
             Effect::Committed(Offset(5)),
-            Effect::Answer(Ticket(2), WriteOutcome::Done)
+            Effect::Respond(Ticket(2), WriteOutcome::Done)
         ]
     );
 }
@@ -135,7 +135,7 @@ fn the_high_watermark_does_not_advance_below_min_isr() {
     let mut effects = Vec::new();
     let caller = waiting(7, Acks::Leader, LATER);
     partition.handle_appended(Offset(0), Offset(5), false, caller, &mut effects);
-    let answer = |ticket| Effect::Answer(Ticket(ticket), WriteOutcome::Done);
+    let answer = |ticket| Effect::Respond(Ticket(ticket), WriteOutcome::Done);
     assert_eq!(effects, [answer(7)], "acks=1 needs only the leader");
     assert_eq!(fetched(&mut partition, 2, 5), []);
     let bound = partition.read_bound(Reader::Consumer, None);
@@ -162,7 +162,7 @@ fn a_pending_flush_delays_the_response_and_the_high_watermark() {
         effects,
         [
             Effect::Committed(Offset(2)),
-            Effect::Answer(Ticket(1), WriteOutcome::Done)
+            Effect::Respond(Ticket(1), WriteOutcome::Done)
         ]
     );
     effects.clear();
@@ -171,7 +171,7 @@ fn a_pending_flush_delays_the_response_and_the_high_watermark() {
         effects,
         [
             Effect::Committed(Offset(4)),
-            Effect::Answer(Ticket(2), WriteOutcome::Done)
+            Effect::Respond(Ticket(2), WriteOutcome::Done)
         ]
     );
 }
@@ -185,7 +185,10 @@ fn a_timed_out_write_gets_no_second_response_on_commit() {
     partition.handle_timeout(Moment(29_999), &mut effects);
     assert_eq!(effects, []);
     partition.handle_timeout(LATER, &mut effects);
-    assert_eq!(effects, [Effect::Answer(Ticket(7), WriteOutcome::TimedOut)]);
+    assert_eq!(
+        effects,
+        [Effect::Respond(Ticket(7), WriteOutcome::TimedOut)]
+    );
     assert_eq!(
         fetched(&mut partition, 2, 1),
         [Effect::Committed(Offset(1))]
@@ -204,7 +207,7 @@ fn a_leader_change_fails_all_delayed_writes() {
     partition.handle_assignment(theirs, Moment(0), &mut effects);
     assert_eq!(
         effects,
-        [Effect::Answer(Ticket(7), WriteOutcome::LeaderChanged)]
+        [Effect::Respond(Ticket(7), WriteOutcome::LeaderChanged)]
     );
     assert_eq!(
         partition.handle_append(Acks::Leader, None),
@@ -221,9 +224,9 @@ fn delayed_writes_survive_an_epoch_bump_with_the_same_leader() {
     assert_eq!(effects, []);
     // Accepted in the previous epoch, but reported by the log only now.
     assert_eq!(append(&mut partition, (1, 2), Acks::All, 2), []);
-    let done = |ticket| Effect::Answer(Ticket(ticket), WriteOutcome::Done);
+    let done = |ticket| Effect::Respond(Ticket(ticket), WriteOutcome::Done);
     assert_eq!(append(&mut partition, (2, 3), Acks::Leader, 3), [done(3)]);
-    partition.handle_led(LeaderEpoch(6), Offset(3), &mut effects);
+    partition.handle_epoch_started(LeaderEpoch(6), Offset(3), &mut effects);
     assert_eq!(effects, []);
     let committed = Effect::Committed(Offset(3));
     assert_eq!(fetched(&mut partition, 2, 3), [committed, done(1), done(2)]);
@@ -250,7 +253,7 @@ fn a_write_accepted_before_another_broker_led_fails_with_leader_changed() {
     for (ticket, acks) in [(1, Acks::Leader), (2, Acks::All), (3, Acks::Appended)] {
         assert_eq!(
             append(&mut partition, (0, 1), acks, ticket),
-            [Effect::Answer(Ticket(ticket), WriteOutcome::LeaderChanged)]
+            [Effect::Respond(Ticket(ticket), WriteOutcome::LeaderChanged)]
         );
     }
 }
@@ -336,7 +339,7 @@ proptest! {
             prop_assert!(partition.high_watermark() >= before);
             prop_assert!(partition.high_watermark().0 <= follower);
             for effect in effects {
-                if let Effect::Answer(ticket, _) = effect {
+                if let Effect::Respond(ticket, _) = effect {
                     prop_assert!(answered.insert(ticket), "{ticket:?} was answered twice");
                 }
             }
@@ -344,7 +347,7 @@ proptest! {
         let mut effects = Vec::new();
         partition.handle_flushed(Offset(end), &mut effects);
         effects.extend(fetched(&mut partition, 2, end));
-        let rest = effects.iter().filter(|effect| matches!(effect, Effect::Answer(..))).count();
+        let rest = effects.iter().filter(|effect| matches!(effect, Effect::Respond(..))).count();
         prop_assert_eq!(answered.len() + rest, usize::try_from(tickets).unwrap());
     }
 }

@@ -8,12 +8,12 @@
 //! Invariants: a log is cleaned by at most one thread; a log that fails is logged, counted and
 //! retried; no thread is running once a stop has been acknowledged.
 
+mod jobs;
 mod schedule;
 pub mod settings;
 #[cfg(test)]
 mod tests;
 mod throttle;
-mod work;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ use crate::log_dir::assignment::LogDirs;
 use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::ThreadSource;
+use jobs::{Candidate, Cleaned, CleanerPool, Outcome, ScannedLog};
 use milena_metadata::{Image, ResourceKind};
 use milena_storage::CleaningStats;
 use milena_telemetry::cleaner_metrics::CleanerMetrics;
@@ -33,7 +34,6 @@ use milena_wire::model::TopicPartition;
 use schedule::{Dirt, Schedule};
 use settings::{CleanerSettings, CleanerSettingsSource};
 use throttle::SharedThrottle;
-use work::{Candidate, Cleaned, CleanerPool, Outcome, ScannedLog};
 
 /// The dependencies of a [`CleanerActor`].
 pub struct CleanerParts {
@@ -91,7 +91,7 @@ impl CleanerActor {
         let threads = self
             .parts
             .threads
-            .start_behind("milena-cleaner", settings.threads);
+            .start_low_priority("milena-cleaner", settings.threads);
         let threads = threads
             .inspect_err(|error| log::error!("could not start a log cleaner thread: {error}"))
             .ok()?;
@@ -147,7 +147,7 @@ impl CleanerActor {
             return self.arm(ctx);
         };
         self.scanning = true;
-        let scan = work::scan(pool, candidates, wall).into_actor(self);
+        let scan = jobs::scan(pool, candidates, wall).into_actor(self);
         ctx.spawn(scan.map(|scanned, actor, ctx| actor.handle_scan(scanned, ctx)));
     }
 
@@ -236,7 +236,7 @@ impl CleanerActor {
         let name = candidate.name.clone();
         let bytes = cleanable.cleanable_bytes;
         let seed = (self.parts.random)();
-        let cleaning = work::clean(pool, candidate, cleanable, seed, self.parts.clock);
+        let cleaning = jobs::clean(pool, candidate, cleanable, seed, self.parts.clock);
         ctx.spawn(cleaning.into_actor(self).map(move |outcome, actor, ctx| {
             actor.cleaned(&name, bytes, outcome);
             if !actor.ended(ctx) {
@@ -272,7 +272,7 @@ impl CleanerActor {
         let backoff = self.parts.settings.backoff;
         let wait = self.schedule.failed(name, bytes, now, backoff);
         self.parts.metrics.failures.inc();
-        if why == work::PANICKED {
+        if why == jobs::PANICKED {
             self.parts.metrics.panics.inc();
         }
         log::warn!("compaction of {name} failed and will be retried in {wait:?}: {why}");

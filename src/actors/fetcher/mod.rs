@@ -6,11 +6,11 @@
 //! to the same one. A fetcher exists only while it has partitions, so a broker that follows nothing
 //! opens no connection. A fetcher that panics is restarted.
 
-mod copying;
 mod lags;
-mod repairing;
+mod repairer;
 mod replica_fetcher;
 mod requests;
+mod tasks;
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;
 
@@ -22,11 +22,11 @@ use std::time::Duration;
 use actix::prelude::*;
 use prometheus_client::metrics::gauge::Gauge;
 
-pub use self::repairing::{Repairer, RepairerParts};
+pub use self::repairer::{Repairer, RepairerParts};
 use self::replica_fetcher::{Change, Follow, Leader, ReplicaFetcher, Stop};
 use super::partition::host::{PartitionRouter, Share};
 use super::partition::messages::PartitionKey;
-use super::partition::opening::find;
+use super::partition::opener::find;
 use super::partition::throttles::{Rates, Throttles};
 use super::quorum::metadata::MetadataChanged;
 use super::runtime::clock::Clock;

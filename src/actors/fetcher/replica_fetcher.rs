@@ -13,16 +13,16 @@ use std::time::Duration;
 use actix::prelude::*;
 use bytes::Bytes;
 
-use super::copying::{FollowedLog, task_result};
 use super::lags::Lags;
 use super::requests::DecodedFetch;
+use super::tasks::{FollowedLog, task_result};
 use super::{Address, FetcherParts, requests};
-use crate::log::following::Replicate;
+use crate::log::follower::Replicate;
 use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
-use milena_replication::fetcher::{Fetch, FetchEnd, Fetcher, Position, Step, Task};
+use milena_replication::fetcher::{Fetch, FetchOutcome, Fetcher, Position, Step, Task};
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment};
 use milena_wire::record::BatchHeader;
 
@@ -103,7 +103,7 @@ impl ReplicaFetcher {
             client_id: format!("broker-{}-fetcher-{}", parts.broker, leader.index),
             request_timeout: parts.timeout,
             // The first batch is returned whole, and only the leader's limits bound its size.
-            answer_bytes_max: i32::MAX as usize,
+            response_bytes_max: i32::MAX as usize,
             ..ConnectorOptions::default()
         };
         let network = Arc::clone(&parts.network);
@@ -146,7 +146,7 @@ impl ReplicaFetcher {
         }
         if let Some(fetch) = self.fetcher.next_fetch(now) {
             self.fetch(&fetch, ctx);
-        } else if self.fetcher.hurries(now) {
+        } else if self.fetcher.should_wake_fetch(now) {
             let connector = self.connector.clone();
             let timeout = self.parts.timeout;
             actix_rt::spawn(async move {
@@ -243,7 +243,7 @@ impl ReplicaFetcher {
             && let Some(free_at) = throttles.follower.free_at(now)
         {
             let until = free_at.min(now + THROTTLE_RECHECK);
-            self.fetcher.hold_back(*key, until);
+            self.fetcher.delay(*key, until);
             self.throttled_until.insert((until, *key));
         }
     }
@@ -304,13 +304,13 @@ impl Handler<Fetched> for ReplicaFetcher {
                 "replica fetch from broker {leader} failed and will be retried: {why}"
             ));
             DecodedFetch {
-                end: FetchEnd::Failed,
+                end: FetchOutcome::Failed,
                 partitions: Vec::new(),
             }
         });
         let mut replicates = Vec::new();
         for (key, response, records) in decoded.partitions {
-            let Some(task) = self.fetcher.handle_answer(key, &response, now) else {
+            let Some(task) = self.fetcher.handle_partition_response(key, &response, now) else {
                 continue;
             };
             if !records.is_empty() && self.is_throttled(&key) {

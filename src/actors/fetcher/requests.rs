@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::partition::messages::{FetchingReplica, PartitionKey};
-use milena_net::connector::{CallError, Connector, EncodedAnswer, EncodedRequest};
-use milena_replication::fetcher::{Fetch, FetchAnswer, FetchEnd, FetchLimits};
+use milena_net::connector::{CallError, Connector, EncodedRequest, EncodedResponse};
+use milena_replication::fetcher::{Fetch, FetchLimits, FetchOutcome, PartitionResponse};
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
 use milena_wire::protocol::fetch::{FetchResponse, FetchedPartition};
@@ -116,23 +116,23 @@ fn encoded(request: FetchRequest, bytes: usize) -> EncodedRequest {
 
 /// A decoded fetch response.
 pub(super) struct DecodedFetch {
-    pub(super) end: FetchEnd,
-    pub(super) partitions: Vec<(PartitionKey, FetchAnswer, Bytes)>,
+    pub(super) end: FetchOutcome,
+    pub(super) partitions: Vec<(PartitionKey, PartitionResponse, Bytes)>,
 }
 
 /// Decodes a fetch response. Returns an error message if it is malformed or rejects the whole
 /// request.
 pub(super) fn decode_fetch(
-    response: Result<EncodedAnswer, CallError>,
+    response: Result<EncodedResponse, CallError>,
 ) -> Result<DecodedFetch, String> {
     let response = response.map_err(|error| error.to_string())?;
     let response = FetchResponse::decode(response.body, response.version);
     let response = response.map_err(|error: ProtocolError| error.to_string())?;
     let end = match response.error_code {
-        ErrorCode::None => FetchEnd::Answered(response.session_id),
+        ErrorCode::None => FetchOutcome::Response(response.session_id),
         ErrorCode::FetchSessionIdNotFound
         | ErrorCode::InvalidFetchSessionEpoch
-        | ErrorCode::FetchSessionTopicIdError => FetchEnd::SessionLost,
+        | ErrorCode::FetchSessionTopicIdError => FetchOutcome::SessionLost,
         other => return Err(other.to_string()),
     };
     let partitions = response
@@ -143,9 +143,9 @@ pub(super) fn decode_fetch(
     Ok(DecodedFetch { end, partitions })
 }
 
-fn decode_partition(partition: FetchedPartition) -> (PartitionKey, FetchAnswer, Bytes) {
+fn decode_partition(partition: FetchedPartition) -> (PartitionKey, PartitionResponse, Bytes) {
     let diverging = partition.diverging_epoch;
-    let response = FetchAnswer {
+    let response = PartitionResponse {
         error: partition.error_code,
         high_watermark: partition.high_watermark,
         log_start: partition.log_start_offset,
@@ -157,7 +157,7 @@ fn decode_partition(partition: FetchedPartition) -> (PartitionKey, FetchAnswer, 
 }
 
 /// Returns the batches of a single-partition fetch response, or an error message.
-pub(super) fn batches(response: Result<EncodedAnswer, CallError>) -> Result<Bytes, String> {
+pub(super) fn batches(response: Result<EncodedResponse, CallError>) -> Result<Bytes, String> {
     let found = decode_fetch(response)?.partitions.pop();
     match found {
         Some((_, response, batches)) if response.error == ErrorCode::None => Ok(batches),

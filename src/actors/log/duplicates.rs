@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::opening::LogSite;
+use super::loader::LogLoader;
 use crate::log_dir::LogDir;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
 use milena_storage::partition_metadata::read_partition_metadata;
@@ -18,7 +18,7 @@ use milena_wire::model::{LeaderEpoch, Offset, Uuid};
 /// The last leader epoch and the end offset of a log. `None` if it belongs to another topic id.
 type LogEnd = Option<(LeaderEpoch, Offset)>;
 
-impl LogSite {
+impl LogLoader {
     /// Selects the directory with the most recent log, and sets the other logs aside.
     pub(crate) fn settle_duplicates(&mut self) -> Result<(), StorageError> {
         if self.duplicates.is_empty() {
@@ -51,7 +51,7 @@ impl LogSite {
         if read_partition_metadata(disk.as_ref(), &path)?.is_some_and(|id| id != self.topic_id) {
             return Ok(None);
         }
-        let site = LogSite {
+        let site = LogLoader {
             dir: Arc::clone(dir),
             duplicates: Vec::new(),
             name: self.name.clone(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 
-use super::following::Stepped;
+use super::follower::StepResult;
 use super::messages::AppendMarker;
 use super::{LogActor, Ownership, written};
 use milena_storage::Log;
@@ -27,7 +27,7 @@ impl Handler<AppendMarker> for LogActor {
         let step = move |log: &mut Log| {
             let batch = &marker.append.batch;
             let result = log.append_marker_as_leader(batch, is_raised, marker.epoch, now);
-            Stepped::Written(Box::new(written(log, marker, result, &gauges)))
+            StepResult::Written(Box::new(written(log, marker, result, &gauges)))
         };
         let blocks = makes_files || !self.device.keeps_up();
         self.take_step(blocks, Box::new(step), ctx);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 
-use super::following::FollowerReply;
-use crate::partition::messages::{Append, AppendAnswer, AppendReply, DeleteRecordsError};
+use super::follower::FollowerReply;
+use crate::partition::messages::{Append, AppendInfo, AppendReply, DeleteRecordsError};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use milena_replication::{Acks, EndedTransaction, Leadership, Transactions};
@@ -63,11 +63,11 @@ pub struct MoveLogStart {
     /// The new log start offset.
     pub before: Offset,
     /// The DeleteRecords request, if one caused this.
-    pub caller: Option<Deleter>,
+    pub caller: Option<PendingDelete>,
 }
 
 /// A DeleteRecords request that waits for the leader and its followers to delete the records.
-pub struct Deleter {
+pub struct PendingDelete {
     /// When the request times out.
     pub deadline: Moment,
     pub slot: Slot<Result<Offset, DeleteRecordsError>>,
@@ -119,7 +119,7 @@ pub enum FromLog {
         before: Offset,
         /// The resulting log start offset.
         start: Offset,
-        caller: Deleter,
+        caller: PendingDelete,
     },
     /// Retention has deleted segments, which moves the log start offset.
     SegmentsDeleted,
@@ -154,7 +154,7 @@ pub struct Appended {
     pub bytes: usize,
     pub slot: Slot<AppendReply>,
     /// The reply to send once the write meets its `acks`.
-    pub answer: AppendAnswer,
+    pub info: AppendInfo,
 }
 
 /// Batches appended by a follower. The partition decides when to reply to the fetcher.

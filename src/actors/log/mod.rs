@@ -8,18 +8,18 @@
 //! Invariant: the [`Log`] is either held by the actor, which then drains its queue by the end of
 //! the turn, or lent to exactly one disk job, which returns it.
 
-pub mod cleaning;
+pub mod compaction;
+mod data_loss;
 mod duplicates;
-mod flushing;
-pub mod following;
-mod hanging;
-mod losses;
+mod flush;
+pub mod follower;
+mod hanging_transactions;
+pub mod lifecycle;
+pub(crate) mod loader;
 mod markers;
 pub mod messages;
-pub(crate) mod opening;
-pub mod repairing;
+pub mod repair;
 pub mod switch;
-pub mod upkeep;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,9 +27,9 @@ use std::sync::Arc;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use self::flushing::FlushState;
-use self::following::{Step, Stepped};
-use self::hanging::HangingTransaction;
+use self::flush::FlushState;
+use self::follower::{Step, StepResult};
+use self::hanging_transactions::HangingTransaction;
 use self::messages::{
     AppendToLog, Appended, ChangeRole, FromLog, MoveLogStart, Reconfigure, ReportTo,
     transactions_of,
@@ -37,7 +37,7 @@ use self::messages::{
 use crate::log_dir::device::Device;
 use crate::partition::gauges::PartitionGauges;
 use crate::partition::messages::{
-    Append, AppendAnswer, DescribedProducer, ListProducers, WriteError,
+    Append, AppendInfo, DescribedProducer, ListProducers, WriteError,
 };
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::PanicWatch;
@@ -262,7 +262,7 @@ impl LogActor {
                     written.count(&mut appended);
                     self.report_append(written, ctx);
                 }
-                Done::Stepped(stepped) => self.report_step(stepped, ctx),
+                Done::StepResult(stepped) => self.report_step(stepped, ctx),
             }
         }
         self.device.metrics().records.appended(appended);
@@ -307,7 +307,7 @@ impl LogActor {
                 epoch,
                 bytes,
                 slot: append.slot,
-                answer: AppendAnswer {
+                info: AppendInfo {
                     base_offset: appended.first_offset,
                     log_append_time,
                     log_start_offset: appended.log_start_offset,
@@ -362,7 +362,7 @@ impl LogActor {
 /// The result of a queued operation.
 enum Done {
     Written(Written),
-    Stepped(Stepped),
+    StepResult(StepResult),
 }
 
 /// The result of an append.
@@ -409,7 +409,7 @@ fn step(
 ) -> Vec<Done> {
     let Some(Queued::Append(first)) = queue.front() else {
         return match queue.pop_front() {
-            Some(Queued::Step(step)) => vec![Done::Stepped(step(log))],
+            Some(Queued::Step(step)) => vec![Done::StepResult(step(log))],
             Some(Queued::Other(action)) => {
                 action(log);
                 Vec::new()
@@ -613,7 +613,7 @@ impl Handler<ChangeRole> for LogActor {
             // Queue this behind the appends that were accepted in the previous epoch.
             let lead = move |log: &mut Log| {
                 log.assign_epoch(epoch);
-                Stepped::Led(epoch, log.log_end_offset())
+                StepResult::Led(epoch, log.log_end_offset())
             };
             self.take_step(false, Box::new(lead), ctx);
         }

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
+use super::lifecycle::{remove_later, rename_away};
 use super::messages::FromLog;
-use super::upkeep::{remove_later, rename_away};
 use super::{LogActor, Ownership, publish_gauges};
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;

@@ -85,21 +85,21 @@ pub(crate) struct Location {
     /// Other directories with a log of this partition, left by an interrupted move.
     pub(crate) duplicates: Vec<Arc<LogDir>>,
     /// The log starts empty, because its previous directory is permanently lost.
-    pub(crate) begins_anew: bool,
+    pub(crate) starts_empty: bool,
 }
 
 /// The records that other brokers have of a partition, should the local replica have lost some.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Elsewhere {
+pub(crate) enum OtherReplicas {
     /// Others have all committed records, and this broker is neither in the ISR nor an eligible
     /// leader.
-    All,
+    Complete,
     /// Others have all committed records, but this broker is also assumed to have them.
-    InSync,
+    AlsoElectable,
     /// The other replicas may lack committed records.
-    Some,
+    MaybeBehind,
     /// This broker has the only replica.
-    Nothing,
+    None,
 }
 
 /// The reason why a partition cannot be opened now.
@@ -159,7 +159,7 @@ impl LogDirs {
 
     /// Adds the unusable directories, the partitions that were found more than once, and the
     /// permanently lost directories.
-    pub fn with_trouble(
+    pub fn with_faults(
         mut self,
         unusable: Vec<PathBuf>,
         duplicates: BTreeMap<TopicPartition, Vec<usize>>,
@@ -256,7 +256,7 @@ impl LogDirs {
         name: &TopicPartition,
         recorded: DirectoryId,
         others: &[DirectoryId],
-        elsewhere: Elsewhere,
+        elsewhere: OtherReplicas,
     ) -> Result<Location, NotLocated> {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get(name).copied() {
@@ -284,7 +284,7 @@ impl LogDirs {
         Ok(Location {
             dir: Arc::clone(dir),
             duplicates: Vec::new(),
-            begins_anew: can_be_lost && !recorded.is_zero(),
+            starts_empty: can_be_lost && !recorded.is_zero(),
         })
     }
 
@@ -332,7 +332,7 @@ impl LogDirs {
                 .iter()
                 .map(|at| Arc::clone(&self.dirs[*at]))
                 .collect(),
-            begins_anew: false,
+            starts_empty: false,
         })
     }
 
@@ -348,13 +348,15 @@ impl LogDirs {
     /// Whether a partition whose directory is missing may start empty: either no records are lost,
     /// or the operator has accepted the loss. If the other replicas may lack records, it waits for
     /// an unclean election.
-    fn can_lose(&self, recorded: DirectoryId, elsewhere: Elsewhere) -> bool {
+    fn can_lose(&self, recorded: DirectoryId, elsewhere: OtherReplicas) -> bool {
         let is_gone = self.gone.contains(&recorded);
         let works = |dir: &Arc<LogDir>| !dir.device.is_offline();
         match elsewhere {
-            Elsewhere::All => is_gone || self.unusable.is_empty() && self.dirs.iter().all(works),
-            Elsewhere::InSync | Elsewhere::Some => false,
-            Elsewhere::Nothing => is_gone,
+            OtherReplicas::Complete => {
+                is_gone || self.unusable.is_empty() && self.dirs.iter().all(works)
+            }
+            OtherReplicas::AlsoElectable | OtherReplicas::MaybeBehind => false,
+            OtherReplicas::None => is_gone,
         }
     }
 
@@ -406,10 +408,10 @@ impl LogDirs {
     ) {
         let cleaned = from.logs.cleaned(name);
         to.logs.end_future(name);
-        to.logs.move_in(name.clone(), open_log);
+        to.logs.add(name.clone(), open_log);
         to.logs.set_cleaned(name, cleaned);
         self.relocate(name, to);
-        from.logs.move_out(name);
+        from.logs.remove(name);
     }
 
     /// Records that a partition is in another directory.
@@ -457,7 +459,7 @@ impl LogDirs {
     }
 
     /// Returns the directory of a partition, unless it is being moved.
-    pub(crate) fn resting_in(&self, name: &TopicPartition) -> Option<DirectoryId> {
+    pub(crate) fn settled_directory(&self, name: &TopicPartition) -> Option<DirectoryId> {
         let locations = self.locations();
         let dir = self.dirs.get(locations.by_name.get(name)?.dir())?;
         (!locations.moves.contains_key(name)).then(|| dir.device.id())

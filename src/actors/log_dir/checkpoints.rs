@@ -49,7 +49,7 @@ impl OpenLogs {
     ///
     /// # Errors
     /// As [`OpenLogs::write_checkpoints`].
-    pub async fn keep_bounds(self: &Arc<Self>) -> Result<(), StorageError> {
+    pub async fn checkpoint_bounds(self: &Arc<Self>) -> Result<(), StorageError> {
         let own = self.bounds_moved.fetch_add(1, Ordering::AcqRel) + 1;
         let mut kept = self.bounds_kept.lock().await;
         if *kept >= own {

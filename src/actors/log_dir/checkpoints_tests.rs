@@ -48,7 +48,7 @@ async fn only_changed_checkpoints_are_written() {
     fixture.dir.logs.set_cleaned(&name, Some(Offset(1)));
     assert_eq!(round(&fixture)[0], Some(1));
     assert_eq!(round(&fixture), [None; 3]);
-    fixture.dir.logs.move_out(&name);
+    fixture.dir.logs.remove(&name);
     fixture.dir.logs.write_checkpoints(false).unwrap();
     let empty = |file: &&str| {
         let path = Path::new(DIRECTORY).join(file);

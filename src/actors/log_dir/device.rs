@@ -127,7 +127,7 @@ impl Device {
     }
 
     /// Counts `bytes` as being flushed until the guard is dropped.
-    pub fn count_on_its_way(self: &Arc<Self>, bytes: u64) -> InFlightBytes {
+    pub fn count_in_flight(self: &Arc<Self>, bytes: u64) -> InFlightBytes {
         self.bytes_in_flight.fetch_add(bytes, Ordering::Relaxed);
         InFlightBytes {
             device: Arc::clone(self),
@@ -214,7 +214,7 @@ impl Device {
     }
 
     /// Like [`Self::mark_unclean`], but waits until the mark is on disk.
-    pub async fn distrust(&self) {
+    pub async fn mark_unclean_durably(&self) {
         self.unclean.store(true, Ordering::Release);
         let disk = Arc::clone(&self.parts.disk);
         let path = self.parts.path.clone();

@@ -8,22 +8,22 @@
 pub mod assignment;
 mod checkpoints;
 pub mod device;
+mod maintenance;
 pub mod open_logs;
-pub mod opening;
-pub(crate) mod opening_progress;
+mod ownership_check;
 mod presence;
+pub(crate) mod recovery_progress;
 pub mod reporter;
-mod rounds;
 pub mod scrubber;
+pub mod setup;
 pub mod startup;
 mod strays;
-mod survey;
 mod suspects;
 
 use std::sync::Arc;
 
 pub use checkpoints::write_checkpoints;
-pub use rounds::{EndRounds, LastCheckpoint, LogDirActor, LogDirIntervals};
+pub use maintenance::{LastCheckpoint, LogDirActor, LogDirIntervals, StopMaintenance};
 
 use self::device::{Device, DeviceParts};
 use self::open_logs::OpenLogs;

@@ -49,7 +49,7 @@ pub struct OpenLogs {
     pub(super) carried: Mutex<Checkpoints>,
     /// The contents of the checkpoint files. Only disk threads lock it, while they write them.
     pub(super) written: Mutex<Checkpoints>,
-    /// The number of `keep_bounds` calls. `bounds_kept` is how many of them a completed write
+    /// The number of `checkpoint_bounds` calls. `bounds_kept` is how many of them a completed write
     /// covers.
     pub(super) bounds_moved: AtomicU64,
     pub(super) bounds_kept: tokio::sync::Mutex<u64>,
@@ -101,12 +101,12 @@ impl OpenLogs {
     }
 
     /// Visits up to `at_most` logs after `partition`, in name order, until `look` returns a value.
-    pub fn look_behind<T>(
+    pub fn find_after<T>(
         &self,
         partition: Option<&TopicPartition>,
         at_most: usize,
         mut look: impl FnMut(&LogReader) -> Option<T>,
-    ) -> Looked<T> {
+    ) -> SearchResult<T> {
         let open_logs = self.by_name();
         let from = partition.map_or(Bound::Unbounded, Bound::Excluded);
         let mut last: Option<&TopicPartition> = None;
@@ -115,14 +115,14 @@ impl OpenLogs {
             .take(at_most)
         {
             if let Some(found) = look(&log.reader) {
-                return Looked {
+                return SearchResult {
                     last: last.cloned(),
                     found: Some((name.clone(), found)),
                 };
             }
             last = Some(name);
         }
-        Looked {
+        SearchResult {
             last: last.cloned(),
             found: None,
         }
@@ -141,7 +141,7 @@ impl OpenLogs {
     }
 
     /// Adds a log that was opened or moved here.
-    pub fn move_in(&self, partition: TopicPartition, log: OpenLog) {
+    pub fn add(&self, partition: TopicPartition, log: OpenLog) {
         let cleaned = lock(&self.carried).cleaned.get(&partition).copied();
         // Drop a cleaner checkpoint beyond the log end. The log has lost records, and new ones
         // would count as clean.
@@ -159,7 +159,7 @@ impl OpenLogs {
     }
 
     /// Removes a log that was deleted or moved away.
-    pub fn move_out(&self, partition: &TopicPartition) {
+    pub fn remove(&self, partition: &TopicPartition) {
         self.by_name().remove(partition);
         self.set_cleaned(partition, None);
     }
@@ -216,7 +216,7 @@ impl OpenLogs {
 
     /// Lowers the cleaner checkpoint after a truncation to `end`, so that new records count as
     /// dirty.
-    pub fn note_cut(&self, partition: &TopicPartition, end: Offset) {
+    pub fn note_truncated(&self, partition: &TopicPartition, end: Offset) {
         if let Some(upto) = lock(&self.cleaned).get_mut(partition) {
             *upto = end.min(*upto);
         }
@@ -288,8 +288,8 @@ impl OpenLogs {
     }
 }
 
-/// The result of [`OpenLogs::look_behind`].
-pub struct Looked<T> {
+/// The result of [`OpenLogs::find_after`].
+pub struct SearchResult<T> {
     /// The last log that was visited without a match.
     pub last: Option<TopicPartition>,
     /// The log that matched, with its value.

@@ -244,12 +244,12 @@ impl Actor for LogDirReporter {
 /// Sets the controller to report to.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct TellTo(pub Recipient<AskController>);
+pub struct SetController(pub Recipient<AskController>);
 
-impl Handler<TellTo> for LogDirReporter {
+impl Handler<SetController> for LogDirReporter {
     type Result = ();
 
-    fn handle(&mut self, TellTo(controller): TellTo, ctx: &mut Context<Self>) {
+    fn handle(&mut self, SetController(controller): SetController, ctx: &mut Context<Self>) {
         self.controller = Some(controller);
         self.send_next_report(ctx);
     }
@@ -299,12 +299,12 @@ impl Handler<Assign> for LogDirReporter {
 /// Sets the partition hosts to notify when a directory fails.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct ServedBy(pub Vec<Recipient<DirectoryFailed>>);
+pub struct SetHosts(pub Vec<Recipient<DirectoryFailed>>);
 
-impl Handler<ServedBy> for LogDirReporter {
+impl Handler<SetHosts> for LogDirReporter {
     type Result = ();
 
-    fn handle(&mut self, ServedBy(hosts): ServedBy, _: &mut Context<Self>) {
+    fn handle(&mut self, SetHosts(hosts): SetHosts, _: &mut Context<Self>) {
         for id in &self.failed {
             for host in &hosts {
                 host.do_send(DirectoryFailed(*id));

@@ -52,7 +52,7 @@ async fn reporter(responds: bool) -> (Addr<LogDirReporter>, Rc<Cell<usize>>) {
     let reporter = LogDirReporter::new(NODE, Arc::clone(&fixture.dirs), cordoned, failures, watch);
     let reporter = reporter.start();
     let controller = Controller { responds }.start();
-    reporter.do_send(TellTo(controller.recipient()));
+    reporter.do_send(SetController(controller.recipient()));
     reporter.send(Registered(1)).await.unwrap();
     (reporter, ended)
 }

@@ -36,7 +36,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 /// The rate and interval of scrubbing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ScrubPace {
+pub struct ScrubSettings {
     /// `milena.scrub.max.bytes.per.second`. Zero disables rounds.
     pub bytes_per_second: u64,
     /// `milena.scrub.interval.ms`: the time between the starts of two rounds.
@@ -46,7 +46,7 @@ pub struct ScrubPace {
 /// The background task that verifies the segments of one log directory.
 pub struct Scrubber {
     dir: Arc<LogDir>,
-    pace: ScrubPace,
+    settings: ScrubSettings,
     clock: Clock,
     metrics: Metrics,
     /// When rounds may begin.
@@ -67,13 +67,18 @@ struct Round {
 }
 
 impl Scrubber {
-    pub fn new(dir: Arc<LogDir>, pace: ScrubPace, clock: Clock, metrics: Metrics) -> Scrubber {
-        let not_before = clock.now() + STARTUP_DELAY.min(pace.interval);
+    pub fn new(
+        dir: Arc<LogDir>,
+        settings: ScrubSettings,
+        clock: Clock,
+        metrics: Metrics,
+    ) -> Scrubber {
+        let not_before = clock.now() + STARTUP_DELAY.min(settings.interval);
         let written = dir.logs.expected_damages();
         metrics.damaged_ranges.inc_by(count(&written));
         Scrubber {
             dir,
-            pace,
+            settings,
             clock,
             metrics,
             not_before,
@@ -108,7 +113,7 @@ impl Scrubber {
             }
             match self.next_segment(&mut round) {
                 Next::Segment(log, segment) => {
-                    self.inspect(&log, segment, self.pace.bytes_per_second)
+                    self.inspect(&log, segment, self.settings.bytes_per_second)
                         .await?;
                 }
                 Next::KeepSearching => tokio::task::yield_now().await,
@@ -143,7 +148,7 @@ impl Scrubber {
 
     /// Returns how long to sleep, or `None` if a round is in progress or has just been started.
     fn wait_before(&self, round: &mut Round) -> Option<Duration> {
-        if self.pace.bytes_per_second == 0 {
+        if self.settings.bytes_per_second == 0 {
             return Some(SLEEP_MAX);
         }
         let delay = self.clock.until(self.not_before);
@@ -155,7 +160,7 @@ impl Scrubber {
         }
         let now = self.clock.wall();
         let passed = now.0.saturating_sub(round.progress.begun.0);
-        let interval = i64::try_from(self.pace.interval.as_millis()).unwrap_or(i64::MAX);
+        let interval = i64::try_from(self.settings.interval.as_millis()).unwrap_or(i64::MAX);
         // A start time in the future means that the clock was set back. Start a new round then.
         if (0..interval).contains(&passed) {
             let left = u64::try_from(interval - passed).unwrap_or(0);
@@ -188,7 +193,7 @@ impl Scrubber {
             round.progress.done_with = Some(name);
         }
         let behind = round.progress.done_with.as_ref();
-        let looked = self.dir.logs.look_behind(behind, LOGS_A_TURN, |log| {
+        let looked = self.dir.logs.find_after(behind, LOGS_A_TURN, |log| {
             log.rolled_segment_behind(None)
                 .map(|segment| (log.clone(), segment))
         });

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::device::{Device, lock};
-use super::opening_progress::OpeningProgress;
+use super::recovery_progress::RecoveryProgress;
 use crate::partition::messages::PartitionKey;
 use crate::runtime::disk_threads::DiskThreads;
 use milena_storage::closed_logs::{ClosedLogs, write_closed_logs};
@@ -37,7 +37,7 @@ pub struct Startup {
     copies: Mutex<Vec<(TopicPartition, PathBuf)>>,
     lost: Mutex<BTreeSet<PartitionKey>>,
     may_lack_records: AtomicBool,
-    progress: OpeningProgress,
+    progress: RecoveryProgress,
     /// The threads that open logs during startup. The disk threads take over afterwards.
     recovery_threads: Mutex<Option<DiskThreads>>,
     has_ended: AtomicBool,
@@ -50,7 +50,7 @@ impl Startup {
             checkpoints: last_run.checkpoints,
             stopped_cleanly: last_run.stopped_cleanly,
             closed: Mutex::new(last_run.closed_logs),
-            progress: OpeningProgress::new(last_run.stopped_cleanly),
+            progress: RecoveryProgress::new(last_run.stopped_cleanly),
             copies: Mutex::default(),
             lost: Mutex::default(),
             may_lack_records: AtomicBool::new(true),
@@ -75,7 +75,7 @@ impl Startup {
     }
 
     /// Records the previous run's unfinished copies, and whether its writes may have been lost.
-    pub fn note_left(&self, copies: Vec<(TopicPartition, PathBuf)>, may_lack_records: bool) {
+    pub fn set_previous_run(&self, copies: Vec<(TopicPartition, PathBuf)>, may_lack_records: bool) {
         *lock(&self.copies) = copies;
         self.may_lack_records
             .store(may_lack_records, Ordering::Release);
@@ -107,7 +107,7 @@ impl Startup {
         own.unwrap_or_else(|| self.device.threads().clone())
     }
 
-    pub(crate) fn progress(&self) -> &OpeningProgress {
+    pub(crate) fn progress(&self) -> &RecoveryProgress {
         &self.progress
     }
 

@@ -38,7 +38,7 @@ impl Suspects {
     }
 
     /// Queues a repaired segment for a forced inspection, ahead of the others.
-    pub(crate) fn look_again(&self, suspect: Suspect) {
+    pub(crate) fn reinspect(&self, suspect: Suspect) {
         let mut queue = self.queue();
         queue.retain(|(other, _)| !other.is(&suspect));
         queue.push_front((suspect, true));

@@ -4,10 +4,10 @@
 //! The submodules apply metadata changes and route requests. Invariant: a request for an offline or
 //! deleted partition is dropped, which its reply slot reports to the caller.
 
-mod following;
 mod gauges;
-pub mod questions;
+mod metadata;
 pub(super) mod replica_gauges;
+pub mod requests;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 
-use self::following::PendingPartition;
 use self::gauges::HostGauges;
-use self::questions::{AwaitOpen, Question, ToPartitions};
+use self::metadata::PendingPartition;
 use self::replica_gauges::{ReplicaGauges, ReplicaState};
+use self::requests::{AwaitOpen, PartitionRequest, ToPartitions};
 use super::PartitionActor;
-use super::closing::close_all;
 use super::leader_lease::LeaderLease;
 use super::messages::PartitionKey;
-use super::opening::{HostedPartition, Opening};
+use super::opener::{HostedPartition, PartitionOpener};
+use super::shutdown::close_all;
 use crate::log_dir::device::DirectoryFailed;
 use crate::runtime::unfinished::unfinished;
 use milena_metadata::Image;
@@ -39,7 +39,7 @@ pub struct PartitionHost {
     pending: HashMap<PartitionKey, PendingPartition>,
     /// The number of deletion batches in progress.
     deletions: usize,
-    opening: Opening,
+    opener: PartitionOpener,
     share: Share,
     /// The newest image that this host has received.
     image: Arc<Image>,
@@ -81,14 +81,14 @@ impl Share {
 
 impl PartitionHost {
     /// Creates a host without partitions.
-    pub fn new(opening: Opening, share: Share) -> PartitionHost {
+    pub fn new(opener: PartitionOpener, share: Share) -> PartitionHost {
         PartitionHost {
             partitions: HashMap::new(),
             pending: HashMap::new(),
             deletions: 0,
-            gauges: HostGauges::new(&opening.metrics),
-            replicas: ReplicaGauges::new(&opening.metrics.replication),
-            opening,
+            gauges: HostGauges::new(&opener.metrics),
+            replicas: ReplicaGauges::new(&opener.metrics.replication),
+            opener,
             share,
             image: Arc::default(),
             closing: None,
@@ -166,17 +166,20 @@ impl Handler<DirectoryFailed> for PartitionHost {
 #[derive(Clone)]
 pub struct PartitionRouter {
     hosts: Arc<[Addr<PartitionHost>]>,
-    told: Arc<ArcSwap<Image>>,
+    latest_image: Arc<ArcSwap<Image>>,
     lease: Arc<LeaderLease>,
 }
 
 impl PartitionRouter {
     /// Creates a router over `hosts`, ordered by share index, and the newest image that they have
     /// received.
-    pub fn new(hosts: Vec<Addr<PartitionHost>>, told: Arc<ArcSwap<Image>>) -> PartitionRouter {
+    pub fn new(
+        hosts: Vec<Addr<PartitionHost>>,
+        latest_image: Arc<ArcSwap<Image>>,
+    ) -> PartitionRouter {
         PartitionRouter {
             hosts: hosts.into(),
-            told,
+            latest_image,
             lease: Arc::default(),
         }
     }
@@ -196,9 +199,9 @@ impl PartitionRouter {
     /// handler whose request was dropped uses it to find out whether the partition was deleted.
     pub fn newest(&self, published: &ArcSwap<Image>) -> Arc<Image> {
         let published = published.load_full();
-        let told = self.told.load();
-        if told.version > published.version {
-            Arc::clone(&told)
+        let latest_image = self.latest_image.load();
+        if latest_image.version > published.version {
+            Arc::clone(&latest_image)
         } else {
             published
         }
@@ -207,12 +210,12 @@ impl PartitionRouter {
     /// Sends requests with one message per host. Order is preserved per partition.
     pub fn send<M>(&self, mut requests: Vec<(PartitionKey, M)>)
     where
-        M: Question,
+        M: PartitionRequest,
         PartitionActor: Handler<M>,
         <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
     {
         if self.lease.is_expired() {
-            let image = self.told.load();
+            let image = self.latest_image.load();
             requests
                 .extract_if(.., |(key, request)| {
                     request.needs_lease() && self.lease.suspends_key(&image, key)

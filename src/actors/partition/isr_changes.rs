@@ -72,7 +72,7 @@ impl Handler<IsrRefused> for PartitionActor {
 
 /// Sends a broker's ISR changes to the controller until the channel closes. The broker epoch is
 /// read from the metadata image.
-pub async fn ask_controller(
+pub async fn send_isr_changes(
     broker: BrokerId,
     image: Arc<ArcSwap<Image>>,
     controller: WeakRecipient<AskController>,

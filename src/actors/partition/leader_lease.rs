@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::messages::PartitionKey;
-use super::opening::find;
+use super::opener::find;
 use crate::runtime::clock::Clock;
 use milena_metadata::{Image, PartitionImage};
 use milena_wire::model::{BrokerId, Moment};

@@ -7,8 +7,8 @@
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::host::questions::Question;
-use super::messages::{Append, HandMarkersTo, Marker, WriteHandedMarker, WriteMarker};
+use super::host::requests::PartitionRequest;
+use super::messages::{Append, ForwardMarkersTo, Marker, WriteForwardedMarker, WriteMarker};
 use crate::log::messages::{AppendMarker, AppendToLog};
 use milena_replication::{Acks, AppendRefusal};
 use milena_wire::model::{CONSUMER_OFFSETS, Timestamp};
@@ -33,26 +33,26 @@ impl Marker {
     }
 }
 
-impl Question for WriteMarker {
+impl PartitionRequest for WriteMarker {
     fn refuse(self) {
         self.slot.answer(Err(AppendRefusal::NotLeader.into()));
     }
 }
 
-impl Question for HandMarkersTo {
+impl PartitionRequest for ForwardMarkersTo {
     fn refuse(self) {}
 }
 
-impl Question for WriteHandedMarker {
+impl PartitionRequest for WriteForwardedMarker {
     fn refuse(self) {
         self.slot.answer(Err(AppendRefusal::NotLeader.into()));
     }
 }
 
-impl Handler<HandMarkersTo> for PartitionActor {
+impl Handler<ForwardMarkersTo> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, HandMarkersTo(coordinator): HandMarkersTo, _: &mut Context<Self>) {
+    fn handle(&mut self, ForwardMarkersTo(coordinator): ForwardMarkersTo, _: &mut Context<Self>) {
         self.marker_coordinator = Some(coordinator);
     }
 }
@@ -84,10 +84,10 @@ impl Handler<WriteMarker> for PartitionActor {
     }
 }
 
-impl Handler<WriteHandedMarker> for PartitionActor {
+impl Handler<WriteForwardedMarker> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, write: WriteHandedMarker, ctx: &mut Context<Self>) {
+    fn handle(&mut self, write: WriteForwardedMarker, ctx: &mut Context<Self>) {
         self.write_marker(write.marker, ctx, |batch| Append {
             batch,
             transaction: None,

@@ -8,7 +8,7 @@ use actix::{Message, Recipient};
 use super::delayed_fetch::FetchWaker;
 use super::replica_watch::WatchedBy;
 use super::throttles::Throttles;
-use super::verifying::Transaction;
+use super::txn_verification::Transaction;
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use milena_coordination::transaction::messages::TransactionError;
@@ -42,11 +42,11 @@ pub struct Append {
 }
 
 /// The result of an append.
-pub type AppendReply = Result<AppendAnswer, WriteError>;
+pub type AppendReply = Result<AppendInfo, WriteError>;
 
 /// A write that meets its `acks`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AppendAnswer {
+pub struct AppendInfo {
     /// The offset of the first record. For a duplicate, that of the original batch.
     pub base_offset: Offset,
     /// The append time if the topic uses `LogAppendTime`, else `Timestamp::NONE`.
@@ -86,12 +86,12 @@ pub struct WriteMarker {
 /// coordinator, which must apply it in order with the offset commits.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct HandMarkersTo(pub Recipient<WriteMarker>);
+pub struct ForwardMarkersTo(pub Recipient<WriteMarker>);
 
 /// Writes a marker that was forwarded to the group coordinator, and replies once it is appended.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct WriteHandedMarker {
+pub struct WriteForwardedMarker {
     pub marker: Marker,
     /// The leader epoch of the group coordinator; in any other, nothing is stored.
     pub current_epoch: LeaderEpoch,
@@ -155,11 +155,11 @@ pub struct FetchingReplica {
 }
 
 /// The result of a [`Read`].
-pub type ReadReply = Result<ReadAnswer, ReadFailure>;
+pub type ReadReply = Result<PlannedRead, ReadFailure>;
 
 /// A planned read, with the partition's offsets.
 #[derive(Debug)]
-pub struct ReadAnswer {
+pub struct PlannedRead {
     /// The file ranges for the caller to read. Empty if there are no records yet.
     pub plan: ReadPlan,
     /// The threads on which to read ranges that may not be in the page cache.
@@ -179,7 +179,7 @@ pub struct ReadAnswer {
     /// Whether the replica's session can skip this partition until it is notified.
     pub is_watched: bool,
     /// Whether this is a new leader whose high watermark may still be stale.
-    pub is_settling: bool,
+    pub has_stale_high_watermark: bool,
     /// If the reader's log diverges: the last epoch that both may share, and its end offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
 }
@@ -205,7 +205,7 @@ impl From<StorageError> for ReadFailure {
 /// itself, on the directory's disk threads.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Look {
+pub struct GetView {
     /// The leader epoch in the request.
     pub current_epoch: Option<LeaderEpoch>,
     /// Whether a follower may reply.
@@ -221,7 +221,7 @@ pub struct View {
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     /// Whether this is a new leader whose high watermark may still be stale.
-    pub is_settling: bool,
+    pub has_stale_high_watermark: bool,
     pub leader_epoch: LeaderEpoch,
     /// The threads for blocking reads.
     pub threads: DiskThreads,

@@ -5,10 +5,10 @@
 //! planned from memory, and the caller executes the plan. Invariant: every reply slot is eventually
 //! completed or dropped, because delayed requests have a deadline.
 
-mod closing;
+pub mod config_cache;
 pub mod delayed_fetch;
 mod delayed_fetches;
-mod following;
+mod follower;
 pub mod gauges;
 pub mod host;
 pub mod isr_changes;
@@ -17,13 +17,13 @@ mod machine;
 mod markers;
 pub mod messages;
 mod offline;
-pub mod opening;
-mod reading;
+pub mod opener;
+mod reads;
 pub mod replica_watch;
-pub mod rules;
 pub mod settings;
+mod shutdown;
 pub mod throttles;
-pub mod verifying;
+pub mod txn_verification;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,18 +33,20 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 
 use self::delayed_fetches::{DelayedFetches, End, Ends};
-use self::following::PendingReplies;
+use self::follower::PendingReplies;
 use self::gauges::PartitionGauges;
 use self::isr_changes::{AlterIsr, IsrChanges};
 use self::messages::{
-    Append, AppendAnswer, AppendReply, DeleteRecords, DeleteRecordsError, HighWatermarkMoved,
-    ListProducers, Listen, Look, PartitionKey, View, WriteError, WriteMarker,
+    Append, AppendInfo, AppendReply, DeleteRecords, DeleteRecordsError, GetView,
+    HighWatermarkMoved, ListProducers, Listen, PartitionKey, View, WriteError, WriteMarker,
 };
 use self::replica_watch::ReplicaWatches;
 use self::throttles::Throttles;
-use self::verifying::{Verification, Verify};
+use self::txn_verification::{Verification, Verify};
 use crate::log::LogActor;
-use crate::log::messages::{AppendToLog, Appended, ChangeRole, Deleter, FromLog, MoveLogStart};
+use crate::log::messages::{
+    AppendToLog, Appended, ChangeRole, FromLog, MoveLogStart, PendingDelete,
+};
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::runtime::clock::Clock;
@@ -62,9 +64,9 @@ use milena_wire::model::{LOST_DIRECTORY, Moment, Offset, TopicPartition};
 
 /// A delayed request, with the reply to send if it succeeds.
 enum Caller {
-    Writer(Slot<AppendReply>, AppendAnswer),
+    Writer(Slot<AppendReply>, AppendInfo),
     /// The offset is the new log start offset.
-    Deleter(Slot<Result<Offset, DeleteRecordsError>>, Offset),
+    PendingDelete(Slot<Result<Offset, DeleteRecordsError>>, Offset),
 }
 
 /// The maximum view requests that may wait for the log to switch to a new leader epoch.
@@ -101,10 +103,10 @@ pub struct PartitionActor {
     /// The fetcher that followed this partition most recently.
     fetcher: Option<WeakRecipient<messages::LogStartMoved>>,
     /// View requests that wait for the log to switch to the current leader epoch.
-    pending_views: Vec<Look>,
+    pending_views: Vec<GetView>,
     isr_changes: IsrChanges,
     throttles: Arc<Throttles>,
-    told: Arc<ArcSwap<Image>>,
+    latest_image: Arc<ArcSwap<Image>>,
     /// The actor's only timer, with its deadline.
     timer: Option<(Moment, SpawnHandle)>,
     _watch: PanicWatch,
@@ -131,7 +133,7 @@ pub struct PartitionParts {
     /// The broker's replication throttles.
     pub throttles: Arc<Throttles>,
     /// The newest image that the partition hosts have received.
-    pub told: Arc<ArcSwap<Image>>,
+    pub latest_image: Arc<ArcSwap<Image>>,
     pub watch: PanicWatch,
 }
 
@@ -162,7 +164,7 @@ impl PartitionActor {
             pending_views: Vec::new(),
             isr_changes: parts.isr_changes,
             throttles: parts.throttles,
-            told: parts.told,
+            latest_image: parts.latest_image,
             timer: None,
             _watch: parts.watch,
         };
@@ -180,8 +182,8 @@ impl PartitionActor {
 
     /// Whether the metadata does not record the log directory of this replica yet.
     fn is_directory_unassigned(&self) -> bool {
-        let image = self.told.load();
-        let partition = opening::find(&image, &self.key);
+        let image = self.latest_image.load();
+        let partition = opener::find(&image, &self.key);
         partition.is_some_and(|(_, it)| it.directory_of(self.partition.broker()).is_zero())
     }
 
@@ -201,7 +203,7 @@ impl PartitionActor {
                         listener.do_send(HighWatermarkMoved(high_watermark));
                     }
                 }
-                Effect::Answer(ticket, outcome) => self.complete(ticket, outcome),
+                Effect::Respond(ticket, outcome) => self.complete(ticket, outcome),
                 Effect::MoveLogStart(before) => self.follow_log_start(before),
                 Effect::AlterIsr(change) => {
                     probe::reach(Point::IsrChangeRequested);
@@ -273,17 +275,19 @@ impl PartitionActor {
 
     fn complete(&mut self, ticket: Ticket, outcome: WriteOutcome) {
         match (self.callers.remove(&ticket), outcome) {
-            (Some(Caller::Writer(slot, answer)), WriteOutcome::Done) => slot.answer(Ok(answer)),
+            (Some(Caller::Writer(slot, info)), WriteOutcome::Done) => slot.answer(Ok(info)),
             (Some(Caller::Writer(slot, _)), other) => slot.answer(Err(WriteError::Ended(other))),
-            (Some(Caller::Deleter(slot, start)), WriteOutcome::Done) => {
+            (Some(Caller::PendingDelete(slot, start)), WriteOutcome::Done) => {
                 if let Some(dir) = self.dirs.directory_of(&self.name) {
                     actix_rt::spawn(reply_after_log_start_checkpoint(dir, start, slot));
                 }
             }
-            (Some(Caller::Deleter(slot, _)), WriteOutcome::LeaderChanged) => {
+            (Some(Caller::PendingDelete(slot, _)), WriteOutcome::LeaderChanged) => {
                 slot.answer(Err(FetchRefusal::NotLeader.into()));
             }
-            (Some(Caller::Deleter(slot, _)), _) => slot.answer(Err(DeleteRecordsError::TimedOut)),
+            (Some(Caller::PendingDelete(slot, _)), _) => {
+                slot.answer(Err(DeleteRecordsError::TimedOut))
+            }
             (None, _) => {}
         }
     }
@@ -367,7 +371,8 @@ impl Handler<FromLog> for PartitionActor {
             }
             FromLog::Appended(appended) => self.appended(appended, ctx),
             FromLog::Led { epoch, end } => {
-                self.partition.handle_led(epoch, end, &mut self.effects);
+                self.partition
+                    .handle_epoch_started(epoch, end, &mut self.effects);
                 self.apply_effects(ctx);
                 self.retry_pending_views(ctx);
             }
@@ -380,11 +385,12 @@ impl Handler<FromLog> for PartitionActor {
             FromLog::StartMoved {
                 before,
                 start,
-                caller: Deleter { deadline, slot },
+                caller: PendingDelete { deadline, slot },
             } => {
                 let ticket = self.next_ticket();
-                self.callers.insert(ticket, Caller::Deleter(slot, start));
-                let image = self.told.load_full();
+                self.callers
+                    .insert(ticket, Caller::PendingDelete(slot, start));
+                let image = self.latest_image.load_full();
                 let is_gone = |id| image.brokers.get(&id).is_none_or(|broker| broker.fenced);
                 self.partition.handle_brokers_gone(is_gone);
                 self.partition
@@ -428,7 +434,7 @@ async fn reply_after_log_start_checkpoint(
     start: Offset,
     slot: Slot<Result<Offset, DeleteRecordsError>>,
 ) {
-    if let Err(error) = dir.logs.keep_bounds().await {
+    if let Err(error) = dir.logs.checkpoint_bounds().await {
         // Reply anyway, as Kafka does. The next periodic checkpoint writes it.
         log::warn!("could not checkpoint the new log start offset: {error}");
     }
@@ -447,7 +453,7 @@ impl PartitionActor {
             epoch,
             bytes,
             slot,
-            answer,
+            info,
         } = appended;
         self.bytes_uncommitted = self.bytes_uncommitted.saturating_add(bytes);
         for (replica, fetched) in self.watches.fetched() {
@@ -463,12 +469,12 @@ impl PartitionActor {
             .handle_appended(start, end, flush_owed, caller, &mut self.effects);
         // Fast path: a write that completes immediately never enters the map.
         match self.effects.last() {
-            Some(Effect::Answer(answered, WriteOutcome::Done)) if *answered == ticket => {
+            Some(Effect::Respond(answered, WriteOutcome::Done)) if *answered == ticket => {
                 self.effects.pop();
-                slot.answer(Ok(answer));
+                slot.answer(Ok(info));
             }
             _ => {
-                self.callers.insert(ticket, Caller::Writer(slot, answer));
+                self.callers.insert(ticket, Caller::Writer(slot, info));
                 probe::reach(Point::AppendedBeforeCommit);
             }
         }
@@ -485,10 +491,10 @@ impl PartitionActor {
     }
 }
 
-impl Handler<Look> for PartitionActor {
+impl Handler<GetView> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, look: Look, _: &mut Context<Self>) {
+    fn handle(&mut self, look: GetView, _: &mut Context<Self>) {
         let allowed = if look.any_replica {
             self.partition.check_epoch(look.current_epoch)
         } else {
@@ -506,7 +512,7 @@ impl Handler<Look> for PartitionActor {
             log: self.reader.clone(),
             high_watermark: self.partition.high_watermark(),
             last_stable_offset: self.last_stable_offset(),
-            is_settling: self.partition.is_settling(),
+            has_stale_high_watermark: self.partition.has_stale_high_watermark(),
             leader_epoch: self.partition.leader_epoch(),
             threads: self.threads.clone(),
         }));
@@ -544,7 +550,7 @@ impl Handler<DeleteRecords> for PartitionActor {
             Some(refusal) => delete.slot.answer(Err(refusal)),
             None => self.log.do_send(MoveLogStart {
                 before,
-                caller: Some(Deleter {
+                caller: Some(PendingDelete {
                     deadline: delete.deadline,
                     slot: delete.slot,
                 }),

@@ -1,7 +1,7 @@
 //! Tests of one partition with its log, with paused time and an in-memory disk.
 
-mod following;
-mod leading;
-mod serving;
+mod follower;
+mod follower_fetch;
+mod leader;
 mod transactions;
 mod verification;

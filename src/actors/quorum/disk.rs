@@ -1,8 +1,9 @@
-//! Where the quorum's log is read and written: on a disk thread, or here.
+//! Runs the I/O of the metadata log, on a disk thread or inline.
 //!
-//! The arbiter never waits for a flush: openraft does, asynchronously. In tests of stopped time
-//! everything happens here, because waiting for another thread would make the clock jump.
-//! Invariant: one job at a time, in the order of [`QuorumDisk::begin`], whoever waits for its end.
+//! With a disk thread, the arbiter never blocks on a flush. Tests with paused time run the jobs
+//! inline, because waiting for another thread would advance the clock. Invariant: jobs run one at a
+//! time, in the order of the calls to [`QuorumDisk::begin`], whether or not their results are
+//! awaited.
 
 use std::cell::RefCell;
 use std::io;
@@ -17,7 +18,7 @@ use milena_storage::StorageError;
 use milena_storage::quorum_log::QuorumLog;
 use milena_storage::quorum_log::codec::CodecError;
 
-/// Why the quorum's storage failed, as a sentence. openraft stops at the first one.
+/// A failure of the quorum's storage. openraft stops at the first one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct DiskFailure(pub(super) String);
@@ -30,7 +31,7 @@ impl From<StorageError> for DiskFailure {
 
 impl From<CodecError> for DiskFailure {
     fn from(error: CodecError) -> DiskFailure {
-        DiskFailure(format!("an entry of the metadata log: {error}"))
+        DiskFailure(format!("invalid entry in the metadata log: {error}"))
     }
 }
 
@@ -40,7 +41,7 @@ impl From<UnreadableRecord> for DiskFailure {
     }
 }
 
-/// The log and the thread it is used on. The thread, if any, is the only one of its pool.
+/// The metadata log and its disk thread. The thread, if any, is the only one in its pool.
 #[derive(Debug, Clone)]
 pub(super) struct QuorumDisk {
     log: Arc<Mutex<QuorumLog>>,
@@ -57,7 +58,7 @@ impl QuorumDisk {
         }
     }
 
-    /// Does something with the log. After a failure the log may still be read.
+    /// Runs a job on the log. The log can still be read after a failure.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut QuorumLog) -> Result<T, DiskFailure> + Send + 'static,
@@ -65,7 +66,7 @@ impl QuorumDisk {
         self.begin(job).await
     }
 
-    /// The same, but begun when this returns: what is asked for later is done later.
+    /// Like [`Self::run`], but queues the job before returning, so that jobs run in call order.
     pub(super) fn begin<T, J>(
         &self,
         job: J,
@@ -83,12 +84,12 @@ impl QuorumDisk {
         };
         let (done, result) = oneshot::channel();
         let job = move || {
-            // Nobody waits any more when the engine has ended.
+            // The receiver is gone if the engine has stopped.
             let _ = done.send(locked());
         };
         match &self.thread {
             None => job(),
-            // openraft has a few jobs under way, and ends when one of them is not done.
+            // Never rejects a job: openraft has only a few in flight, and stops if one fails.
             Some(thread) => thread.begin(job),
         }
         let first_failure = Rc::clone(&self.first_failure);
@@ -103,13 +104,13 @@ impl QuorumDisk {
         }
     }
 
-    /// The first thing that went wrong.
+    /// Returns the first failure of any job.
     pub(super) fn first_failure(&self) -> Option<DiskFailure> {
         self.first_failure.borrow().clone()
     }
 }
 
-/// openraft takes errors of the system's kind.
+/// openraft's storage traits return `io::Error`.
 impl From<DiskFailure> for io::Error {
     fn from(failure: DiskFailure) -> io::Error {
         io::Error::other(failure)
@@ -122,9 +123,9 @@ mod tests {
     use milena_storage::disk::MemoryDisk;
 
     #[tokio::test]
-    async fn a_write_of_the_engine_finds_room_behind_any_number_of_jobs() {
+    async fn a_write_is_accepted_behind_any_number_of_queued_jobs() {
         let log = QuorumLog::open(Arc::new(MemoryDisk::new()), "/quorum".into(), 4096).unwrap();
-        let (thread, jobs) = DiskThreads::by_hand();
+        let (thread, jobs) = DiskThreads::manual();
         let disk = QuorumDisk::new(log, Some(thread.clone()));
         for _ in 0..10_000 {
             thread.run_unwatched(|| ());

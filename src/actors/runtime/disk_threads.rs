@@ -35,7 +35,7 @@ pub enum ThreadSource {
     /// On operating system threads.
     System,
     /// Inline, on the caller's thread.
-    Nobody,
+    Inline,
     /// On the caller's thread after a simulated delay, with the concurrency of a real pool.
     Simulated(Pace),
 }
@@ -48,7 +48,7 @@ impl ThreadSource {
     pub fn start(&self, disk: &dyn Disk, name: &str, count: usize) -> std::io::Result<DiskThreads> {
         match self {
             ThreadSource::System if disk.waits() => DiskThreads::start(name, count),
-            ThreadSource::System | ThreadSource::Nobody => Ok(DiskThreads::here()),
+            ThreadSource::System | ThreadSource::Inline => Ok(DiskThreads::inline()),
             ThreadSource::Simulated(pace) => Ok(DiskThreads::simulated(name, count, pace)),
         }
     }
@@ -57,10 +57,10 @@ impl ThreadSource {
     ///
     /// # Errors
     /// As [`ThreadSource::start`].
-    pub fn start_behind(&self, name: &str, count: usize) -> std::io::Result<DiskThreads> {
+    pub fn start_low_priority(&self, name: &str, count: usize) -> std::io::Result<DiskThreads> {
         match self {
-            ThreadSource::System => DiskThreads::start_behind(name, count),
-            ThreadSource::Nobody => Ok(DiskThreads::here()),
+            ThreadSource::System => DiskThreads::start_low_priority(name, count),
+            ThreadSource::Inline => Ok(DiskThreads::inline()),
             ThreadSource::Simulated(pace) => Ok(DiskThreads::simulated(name, count, pace)),
         }
     }
@@ -88,7 +88,7 @@ pub struct DiskThreads {
 enum Jobs {
     Threads(Sender<Option<Job>>),
     /// On the caller's thread, immediately.
-    Here,
+    Inline,
     /// On the caller's thread, after a simulated delay.
     Simulated(Simulated),
 }
@@ -143,7 +143,7 @@ impl DiskThreads {
     ///
     /// # Errors
     /// As [`DiskThreads::start`].
-    pub fn start_behind(name: &str, count: usize) -> std::io::Result<DiskThreads> {
+    pub fn start_low_priority(name: &str, count: usize) -> std::io::Result<DiskThreads> {
         // On Linux this applies to the calling thread. If it fails, the priority stays normal.
         let lower_priority = || {
             let _ = rustix::process::setpriority_process(None, NICE);
@@ -178,11 +178,11 @@ impl DiskThreads {
 
     /// Returns a pool without threads, which runs each job inline. For tests with paused time, and
     /// for disks that never block.
-    pub fn here() -> DiskThreads {
+    pub fn inline() -> DiskThreads {
         DiskThreads {
-            jobs: Jobs::Here,
+            jobs: Jobs::Inline,
             permits: Arc::new(Semaphore::new(JOBS_MAX)),
-            name: "here".into(),
+            name: "inline".into(),
             workers: Arc::default(),
         }
     }
@@ -208,7 +208,7 @@ impl DiskThreads {
             std::mem::take(&mut *self.workers.lock().unwrap_or_else(PoisonError::into_inner));
         let jobs = match &self.jobs {
             Jobs::Threads(jobs) => jobs,
-            Jobs::Here => return,
+            Jobs::Inline => return,
             Jobs::Simulated(simulated) => return simulated.end().await,
         };
         for _ in &workers {
@@ -225,15 +225,15 @@ impl DiskThreads {
 
     /// Returns a pool without threads, whose jobs stay queued until the test runs them.
     #[cfg(test)]
-    pub(crate) fn by_hand() -> (DiskThreads, JobsByHand) {
+    pub(crate) fn manual() -> (DiskThreads, ManualJobs) {
         let (jobs, queue) = unbounded();
         let threads = DiskThreads {
             jobs: Jobs::Threads(jobs),
             permits: Arc::new(Semaphore::new(JOBS_MAX)),
-            name: "by hand".into(),
+            name: "manual".into(),
             workers: Arc::default(),
         };
-        (threads, JobsByHand(queue))
+        (threads, ManualJobs(queue))
     }
 
     /// Runs a job on the pool and returns its result.
@@ -260,7 +260,7 @@ impl DiskThreads {
     /// need them queued in order. A stopped pool drops the job.
     pub fn begin(&self, job: impl FnOnce() + Send + 'static) {
         match &self.jobs {
-            Jobs::Here => run_job(Box::new(job)),
+            Jobs::Inline => run_job(Box::new(job)),
             Jobs::Simulated(simulated) => simulated.begin(Box::new(job)),
             Jobs::Threads(jobs) => drop(jobs.send(Some(Box::new(job)))),
         }
@@ -277,7 +277,7 @@ impl DiskThreads {
     fn queued(&self) -> usize {
         match &self.jobs {
             Jobs::Threads(jobs) => jobs.len(),
-            Jobs::Here | Jobs::Simulated(_) => 0,
+            Jobs::Inline | Jobs::Simulated(_) => 0,
         }
     }
 }
@@ -303,12 +303,12 @@ fn run_job(job: Job) {
     let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
 }
 
-/// The job queue of a pool from [`DiskThreads::by_hand`].
+/// The job queue of a pool from [`DiskThreads::manual`].
 #[cfg(test)]
-pub(crate) struct JobsByHand(Receiver<Option<Job>>);
+pub(crate) struct ManualJobs(Receiver<Option<Job>>);
 
 #[cfg(test)]
-impl JobsByHand {
+impl ManualJobs {
     /// Runs all queued jobs and returns their number.
     pub(crate) fn work_off(&self) -> usize {
         self.0.try_iter().flatten().map(run_job).count()

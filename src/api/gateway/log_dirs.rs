@@ -6,7 +6,7 @@ use actix::prelude::*;
 
 use milena_actors::log_dir::LogDir;
 use milena_actors::log_dir::assignment::LogDirs;
-use milena_actors::moving::{MoveReplicas, Mover, NotMoved, RequestedDirectory};
+use milena_actors::mover::{MoveReplicas, Mover, NotMoved, RequestedDirectory};
 use milena_net::LocalBoxFuture;
 
 /// A replica in a log directory.
@@ -39,7 +39,7 @@ pub struct LogDirReport {
 }
 
 /// Describes this broker's log directories and moves replicas between them.
-pub trait AskLogDirs {
+pub trait LogDirClient {
     /// Returns every directory with its replicas.
     fn log_dirs(&self) -> LocalBoxFuture<'_, Vec<LogDirReport>>;
 
@@ -124,7 +124,7 @@ async fn report(dirs: &LogDirs, dir: &Arc<LogDir>) -> LogDirReport {
     }
 }
 
-impl AskLogDirs for Directories {
+impl LogDirClient for Directories {
     fn log_dirs(&self) -> LocalBoxFuture<'_, Vec<LogDirReport>> {
         Box::pin(async move {
             // Start all reports before awaiting the first.

@@ -17,7 +17,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use crate::data_path::{DataLimits, DataPath};
 use crate::dispatch::Dispatcher;
 use crate::fetch_session::FetchSessions;
-use crate::gateway::{BrokerFacts, Gateway};
+use crate::gateway::{Gateway, StaticConfig};
 use crate::request_context::Connection;
 use crate::testing_tests::Fixture;
 use milena::simulation::Simulation;
@@ -26,11 +26,11 @@ use milena_actors::fetcher::{FetcherParts, ReplicaFetchers};
 use milena_actors::log_dir::LogDir;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::device::{DeviceParts, LogDirLimits};
-use milena_actors::log_dir::opening::{ConfiguredDirectories, take_directories};
+use milena_actors::log_dir::setup::{ConfiguredDirectories, open_directories};
 use milena_actors::log_dir::startup::LastRun;
 use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};
-use milena_actors::partition::isr_changes::ask_controller;
-use milena_actors::partition::opening::Opening;
+use milena_actors::partition::isr_changes::send_isr_changes;
+use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::{BrokerRules, SettingsSource};
 use milena_actors::partition::throttles::Throttles;
 use milena_actors::quorum::controller::{AskController, ControllerUnavailable};
@@ -49,9 +49,10 @@ use milena_net::{
 use milena_replication::fetcher::FetchLimits;
 use milena_storage::OpenFiles;
 use milena_storage::disk::Disk;
-use milena_storage::disk::seeded::{Random, SeededDisk};
+use milena_storage::disk::seeded::SeededDisk;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, Timestamp, Uuid};
+use milena_wire::random::SplitMix64;
 
 pub(super) const PORT: u16 = 9092;
 /// `replica.lag.time.max.ms`.
@@ -154,7 +155,7 @@ impl Handler<AskController> for ToController {
 pub(super) struct Broker {
     pub(super) id: BrokerId,
     disk: SeededDisk,
-    random: Arc<Mutex<Random>>,
+    random: Arc<Mutex<SplitMix64>>,
     pub(super) throttles: Arc<Throttles>,
     process: Option<(JoinHandle<()>, PartitionRouter, Addr<ReplicaFetchers>)>,
 }
@@ -164,7 +165,7 @@ impl Broker {
         Broker {
             id: BrokerId(id),
             disk: SeededDisk::new(seed),
-            random: Arc::new(Mutex::new(Random::new(seed))),
+            random: Arc::new(Mutex::new(SplitMix64::new(seed))),
             throttles: Arc::default(),
             process: None,
         }
@@ -223,7 +224,7 @@ pub(super) fn name_of(id: BrokerId) -> String {
 struct BrokerProcess {
     id: BrokerId,
     disk: Arc<dyn Disk>,
-    random: Arc<Mutex<Random>>,
+    random: Arc<Mutex<SplitMix64>>,
     network: SimulatedHost,
     clock: Clock,
     throttles: Arc<Throttles>,
@@ -239,7 +240,7 @@ impl BrokerProcess {
         let random = Arc::clone(&self.random);
         Arc::new(move || {
             let mut random = random.lock().unwrap();
-            (u128::from(random.next()) << 64 | u128::from(random.next())).to_le_bytes()
+            (u128::from(random.next_u64()) << 64 | u128::from(random.next_u64())).to_le_bytes()
         })
     }
 
@@ -250,7 +251,7 @@ impl BrokerProcess {
     ) {
         let (opening, _lock) = self.opening();
         let host = PartitionHost::new(opening.clone(), Share { index: 0, count: 1 }).start();
-        let router = PartitionRouter::new(vec![host.clone()], Arc::clone(&opening.told));
+        let router = PartitionRouter::new(vec![host.clone()], Arc::clone(&opening.latest_image));
         let fetchers = ReplicaFetchers::new(self.fetcher_parts(&router)).start();
         let published: Arc<ArcSwap<Image>> = Arc::default();
         self.listen(self.gateway(&router, &opening.settings, &published));
@@ -268,7 +269,7 @@ impl BrokerProcess {
         }
     }
 
-    fn opening(&self) -> (Opening, impl Sized + use<>) {
+    fn opening(&self) -> (PartitionOpener, impl Sized + use<>) {
         let paths = [PathBuf::from("/logs")];
         let configured = ConfiguredDirectories {
             log_dirs: &paths,
@@ -276,7 +277,7 @@ impl BrokerProcess {
         };
         let cluster = "a-cluster".to_owned();
         let random = self.bytes();
-        let taken = take_directories(&*self.disk, configured, self.id, cluster, &*random);
+        let taken = open_directories(&*self.disk, configured, self.id, cluster, &*random);
         let taken = taken.unwrap().taken.pop().unwrap();
         let pace = Arc::clone(&self.random);
         let pace = Arc::new(move || Duration::from_millis(pace.lock().unwrap().below(3)));
@@ -302,12 +303,12 @@ impl BrokerProcess {
         let dir = Arc::new(LogDir::new(device, last_run));
         let (isr_changes, wanted) = mpsc::unbounded_channel();
         let panics = Arc::clone(&self.controller.panics);
-        let opening = Opening {
+        let opening = PartitionOpener {
             broker: self.id,
             clock: self.clock,
             dirs: Arc::new(LogDirs::new(vec![dir], found.collect())),
             settings: settings(self.id),
-            told: Arc::default(),
+            latest_image: Arc::default(),
             of_broker: Arc::new(|_| BrokerRules {
                 producer_id_expiration_ms: 86_400_000,
                 transaction_timeout_max_ms: 900_000,
@@ -322,12 +323,12 @@ impl BrokerProcess {
             metrics: Default::default(),
             random,
         };
-        let told = Arc::clone(&opening.told);
+        let told = Arc::clone(&opening.latest_image);
         let controller = ToController(Rc::clone(&self.controller)).start();
         let id = self.id;
         actix_rt::spawn(async move {
             let weak = Recipient::from(controller.clone()).downgrade();
-            ask_controller(id, told, weak, wanted).await;
+            send_isr_changes(id, told, weak, wanted).await;
         });
         (opening, taken.lock)
     }
@@ -335,7 +336,7 @@ impl BrokerProcess {
     fn fetcher_parts(&self, router: &PartitionRouter) -> FetcherParts {
         FetcherParts {
             broker: self.id,
-            cluster_id: self.controller.fixture.gateway.facts.cluster_id.clone(),
+            cluster_id: self.controller.fixture.gateway.config.cluster_id.clone(),
             router: router.clone(),
             clock: self.clock,
             network: Arc::new(self.network.clone()),
@@ -368,7 +369,7 @@ impl BrokerProcess {
             decompressed_bytes_max: 1 << 20,
             sendfile_bytes_min: 1 << 18,
             fetch_bytes_max: 1 << 20,
-            question_timeout: Duration::from_secs(1),
+            query_timeout: Duration::from_secs(1),
         };
         let random = Arc::clone(&self.random);
         let data = DataPath::new(
@@ -379,14 +380,14 @@ impl BrokerProcess {
             FetchSessions::new(10, 10_000, Default::default()),
             Box::new(move || random.lock().unwrap().next() as u32),
         );
-        let facts = BrokerFacts {
+        let static_config = StaticConfig {
             broker_id: self.id,
             selects_by_rack: true,
-            ..(*self.controller.fixture.gateway.facts).clone()
+            ..(*self.controller.fixture.gateway.config).clone()
         };
         Gateway {
             image: Arc::clone(published),
-            facts: Arc::new(facts),
+            config: Arc::new(static_config),
             data: Rc::new(data),
             ..(*self.controller.fixture.gateway).clone()
         }

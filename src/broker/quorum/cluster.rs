@@ -18,7 +18,7 @@ use crate::broker::jwks;
 use crate::broker::tls::Tls;
 use crate::broker::{Environment, StartError, World, connection_acceptor, listeners};
 use crate::config::{Listener as ListenerConfig, QuorumNodes, ServerConfig};
-use milena_actors::log_dir::opening::{ConfiguredDirectories, find_cluster};
+use milena_actors::log_dir::setup::{ConfiguredDirectories, find_cluster};
 use milena_actors::runtime::connection::ConnectionActor;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_api::authorization::Authorization;

@@ -72,9 +72,9 @@ pub struct Fetch {
 
 /// The outcome of a fetch request as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FetchEnd {
+pub enum FetchOutcome {
     /// The leader responded with this session id, or with 0 if it keeps no session.
-    Answered(i32),
+    Response(i32),
     /// The leader does not know the session.
     SessionLost,
     /// The request failed or the response was invalid.
@@ -83,7 +83,7 @@ pub enum FetchEnd {
 
 /// One partition's part of a fetch response, without the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FetchAnswer {
+pub struct PartitionResponse {
     /// [`ErrorCode::None`] on success.
     pub error: ErrorCode,
     /// The leader's high watermark.
@@ -110,7 +110,7 @@ pub struct Task {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Read the log's position.
-    Look,
+    ReadPosition,
     /// Append the fetched records, if any, and adopt the leader's offsets.
     Append {
         /// The leader's high watermark.
@@ -128,7 +128,7 @@ pub enum Step {
 
 impl Position {
     /// Whether the leader's high watermark and log start offset would change nothing in this log.
-    pub(super) fn is_up_to_date_with(&self, response: &FetchAnswer) -> bool {
+    pub(super) fn is_up_to_date_with(&self, response: &PartitionResponse) -> bool {
         self.high_watermark >= response.high_watermark.min(self.log_end)
             && self.log_start >= response.log_start
     }

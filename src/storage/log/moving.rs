@@ -1,11 +1,10 @@
-//! Moving a log to another directory: copied beside the one that is written to, then put in its
-//! place.
+//! Moves a log to another directory by building a copy while appends continue, then switching to
+//! it.
 //!
-//! Called by `actors::moving` and by the log's actor for the last step, on disk threads. The copy is
-//! a log of its own, whose batches are taken from the other as a follower takes its leader's: bytes,
-//! offsets and epochs are the same. What cannot be seen in batches, such as producers whose batches
-//! were deleted, is handed over at the end ([`Log::take_over`]). Invariant: readers of the old place
-//! go on at the new one, and never see a mixture.
+//! Called on disk threads by `actors::mover`, and by the log actor for the final step. The copy is
+//! a separate log that replicates the original like a follower, with identical bytes, offsets and
+//! epochs. State that the batches do not carry, such as producers whose batches were deleted, is
+//! transferred by [`Log::take_over`]. Existing readers switch to the new log atomically.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,28 +22,29 @@ use super::append::AppendError;
 use super::reader::{LogReader, ReadError};
 use super::{Log, LogConfig};
 
-/// A piece of a log on its way into a copy: whole batches.
+/// Whole batches read from a log, to be appended to its copy.
 #[derive(Debug, Clone)]
 pub struct Chunk {
-    /// The batches; empty at the log's end.
+    /// The batches. Empty at the end of the log.
     pub bytes: Bytes,
-    /// Where the next piece begins.
+    /// The offset at which the next chunk starts.
     pub next_offset: Offset,
 }
 
-/// Why a copy is not the log it was made of.
+/// An error from copying a log.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// What was to be copied next was deleted meanwhile: the copy begins anew at the log's start.
-    #[error("the log begins at {log_start_offset} now")]
+    /// The next batches were deleted. The copy must restart at the log start offset.
+    #[error("the log start offset has moved to {log_start_offset}")]
     Overtaken {
-        /// Where the log begins.
+        /// The current log start offset.
         log_start_offset: Offset,
     },
-    /// A batch is not what it was when it was written; it is never copied.
+    /// A batch is corrupt, or the copy does not match the original. Corrupt batches are never
+    /// copied.
     #[error("a batch cannot be copied: {0}")]
     Damaged(String),
-    /// The files of either place could not be used.
+    /// An I/O error in either directory.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -71,29 +71,30 @@ impl From<AppendError> for CopyError {
 }
 
 impl LogReader {
-    /// Where a copy begins: with the batch that has the log's first offset, which may have offsets
-    /// below it.
+    /// Returns the offset at which a copy starts: the base offset of the batch that contains the
+    /// log start offset.
     ///
     /// # Errors
-    /// When the batch cannot be read.
+    /// Fails if that batch cannot be read.
     pub fn copy_start(&self) -> Result<Offset, CopyError> {
         let start = self.log_start_offset();
         let chunk = self.chunk_within(start, 1)?;
         Ok(chunk.first_offset().map_or(start, |first| first.min(start)))
     }
 
-    /// The batches from `from`, the end of a copy, on: at least one, and beyond that at most
-    /// `bytes_max` bytes; none at the log's end.
+    /// Reads the batches that follow `from`, the end offset of a copy: up to `bytes_max` bytes, but
+    /// at least one batch. The chunk is empty at the end of the log.
     ///
     /// # Errors
-    /// When they cannot be read, were deleted, or do not go on where the copy ends.
+    /// Fails if the batches cannot be read, were deleted, or do not continue the copy.
     pub fn chunk(&self, from: Offset, bytes_max: usize) -> Result<Chunk, CopyError> {
         let start = self.log_start_offset();
         let chunk = self.chunk_within(from.max(start), bytes_max)?;
         let follows = match chunk.first_offset() {
-            // The log may begin inside of the batch that the copy needs next.
+            // The log may start inside the batch that the copy needs next.
             Some(first) if from < start => first <= from,
-            // Else it was cut back, and has other batches there than the copy.
+            // A batch that straddles `from` means the log was truncated and has diverged from the
+            // copy.
             Some(first) => first >= from,
             None => from >= start,
         };
@@ -121,7 +122,7 @@ impl Chunk {
 }
 
 impl Log {
-    /// What a copy of this log is made with.
+    /// Returns the settings needed to create a copy of this log.
     pub fn blueprint(&self) -> Blueprint {
         Blueprint {
             disk: Arc::clone(&self.shared.disk),
@@ -132,10 +133,10 @@ impl Log {
         }
     }
 
-    /// Appends a piece of the log this is a copy of.
+    /// Appends a chunk of the original log to this copy.
     ///
     /// # Errors
-    /// When the piece is damaged, or the files cannot take it.
+    /// Fails if the chunk is corrupt or cannot be written.
     pub fn append_chunk(&mut self, chunk: &Chunk, now: Timestamp) -> Result<(), CopyError> {
         if !chunk.bytes.is_empty() {
             self.append_as_follower(&chunk.bytes, now)?;
@@ -143,10 +144,10 @@ impl Log {
         Ok(())
     }
 
-    /// Begins a copy anew that was overtaken by deletions.
+    /// Empties this copy and restarts it at `start`, after [`CopyError::Overtaken`].
     ///
     /// # Errors
-    /// When files cannot be renamed or made.
+    /// Fails if files cannot be renamed or created.
     pub fn restart_copy(&mut self, start: Offset, now: Timestamp) -> Result<(), StorageError> {
         let deleted = self.truncate_fully(start)?;
         for files in deleted {
@@ -155,8 +156,8 @@ impl Log {
         self.make_first_segment(start, now)
     }
 
-    /// Begins a copy anew if its original, a follower's log, was cut back meanwhile: other batches may have the
-    /// offsets of those that were copied.
+    /// Restarts this copy if the original, a follower's log, has been truncated. The copied offsets
+    /// may now hold different batches.
     #[doc(hidden)]
     pub fn follow_truncation(&mut self, original: &Log, now: Timestamp) -> Result<(), CopyError> {
         if self.copied_generation != original.generation {
@@ -166,11 +167,11 @@ impl Log {
         Ok(())
     }
 
-    /// Makes a copy that has every batch of `original` its twin in all else, and puts everything on
-    /// the device: leader epochs, producers, the log's start. It is closed then.
+    /// Completes a copy that has all batches of `original`: transfers the leader epochs, producer
+    /// state and log start offset, then flushes and closes the copy.
     ///
     /// # Errors
-    /// When the copy does not end where the original does, or the device fails.
+    /// Fails if the log end offsets differ, or on an I/O error.
     pub fn take_over(&mut self, original: &Log) -> Result<(), CopyError> {
         if self.log_end_offset != original.log_end_offset {
             return Err(CopyError::Damaged(format!(
@@ -188,7 +189,7 @@ impl Log {
         self.advance_log_start_offset(start);
         self.producers = original.producers.clone();
         self.config = Arc::clone(&original.config);
-        // All that says some leader epochs and producers; without space the copy stays a copy.
+        // These files are required, unlike in `close`. On a full disk the move must fail.
         self.write_epochs()?;
         self.producers.set_end_offset(self.log_end_offset);
         write_snapshot(&*self.shared.disk, self.directory(), &self.producers, true)?;
@@ -196,11 +197,11 @@ impl Log {
         Ok(())
     }
 
-    /// Opens a copy that was closed by [`Self::take_over`] where it has been renamed to, and sends
-    /// the readers of this log there. This one is dropped by its owner.
+    /// Opens the copy that [`Self::take_over`] closed, after it has been renamed to `directory`.
+    /// The caller then redirects readers with [`Self::refer_to`] and drops this log.
     ///
     /// # Errors
-    /// When the copy cannot be opened, or is not what it was.
+    /// Fails if the copy cannot be opened or its offset range differs from this log's.
     pub fn hand_over_to(&self, directory: PathBuf, now: Timestamp) -> Result<Log, CopyError> {
         let input = RecoveryInput {
             recovery_point: self.log_end_offset,
@@ -222,23 +223,23 @@ impl Log {
                 self.log_end_offset
             )));
         }
-        // A snapshot does not say which ended transactions wait for the high watermark.
+        // A snapshot omits completed transactions that are still above the high watermark.
         log.producers = self.producers.clone();
         log.assign_epoch(self.latest_epoch);
-        // What flushes and cleanings of this log come to is nothing to the other.
+        // Invalidate flushes and compaction rounds that were started on the old log.
         log.generation = self.generation + 1;
         log.cleanings = self.cleanings + 1;
         Ok(log)
     }
 
-    /// From now on readers of this log read `successor`.
+    /// Redirects all readers of this log to `successor`.
     pub fn refer_to(&self, successor: &Log) {
-        // A log moves away once; then it is gone.
+        // A log is moved only once, and dropped afterwards.
         let _ = self.shared.successor.set(Arc::clone(&successor.shared));
     }
 }
 
-/// What a copy takes from the log it is made of.
+/// The settings that a copy inherits from the original log.
 #[derive(Debug, Clone)]
 pub struct Blueprint {
     disk: Arc<dyn Disk>,
@@ -249,10 +250,10 @@ pub struct Blueprint {
 }
 
 impl Blueprint {
-    /// An empty copy in `directory`, which must not exist: its first batch will begin at `start`.
+    /// Creates an empty copy that starts at offset `start`. `directory` must not exist.
     ///
     /// # Errors
-    /// When its files cannot be made.
+    /// Fails if the files cannot be created.
     pub fn begin(
         &self,
         directory: PathBuf,

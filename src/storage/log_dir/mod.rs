@@ -1,6 +1,6 @@
 //! What belongs to a log directory as a whole: whose it is, how it was left, what is in it.
 //!
-//! `actors::log_dir::opening` calls this at start, before any log is opened. Invariant: nothing here
+//! `actors::log_dir::setup` calls this at start, before any log is opened. Invariant: nothing here
 //! deletes a partition's data. A directory that the metadata does not know is left as it is; a log of
 //! another topic of the same name is renamed to `-stray`, for somebody to decide about.
 
@@ -37,23 +37,23 @@ use super::disk::{Disk, DiskFile};
 use super::scrub::{DAMAGED_RANGES_FILE, SCRUB_PROGRESS_FILE};
 use milena_wire::model::{TopicPartition, Uuid};
 
-/// Held locked as long as a broker uses the directory.
+/// The file that a broker keeps locked while it uses the directory.
 pub const LOCK_FILE: &str = ".lock";
-/// Says that the last broker here stopped after flushing everything.
+/// The marker that the last broker flushed everything before it stopped.
 pub const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
-/// Where the metadata quorum keeps its log inside the metadata log directory.
+/// The subdirectory of the metadata log directory that holds the quorum's log.
 pub const QUORUM_DIRECTORY: &str = "quorum";
 
-/// The users that `storage format` left in the metadata directory for the first start.
+/// The users that `storage format` stores in the metadata directory for the first startup.
 #[doc(hidden)]
 pub const FIRST_USERS_FILE: &str = "first-users.json";
 
-/// Where Apache Kafka keeps the log of its own quorum. A directory that once was Kafka's has it; it
-/// is no partition of ours and left alone.
+/// Kafka's KRaft metadata log, present in directories taken over from Kafka. It is not treated as a
+/// partition and is never modified.
 const KRAFT_DIRECTORY: &str = "__cluster_metadata-0";
-/// Directories that are no partition's: those above, and what mkfs makes.
+/// The known subdirectories that are not partitions.
 const OWN_DIRECTORIES: [&str; 3] = [QUORUM_DIRECTORY, KRAFT_DIRECTORY, "lost+found"];
-/// Files that we or Kafka keep here.
+/// The files that Milena or Kafka keep in a log directory.
 const OWN_FILES: [&str; 14] = [
     FIRST_USERS_FILE,
     META_PROPERTIES,
@@ -71,21 +71,21 @@ const OWN_FILES: [&str; 14] = [
     "bootstrap.checkpoint",
 ];
 
-/// Whether a file is one of those, or was about to become one when something went wrong.
+/// Returns whether `name` is in [`OWN_FILES`], or is a leftover temporary file of one.
 pub(super) fn is_own_file(name: &str) -> bool {
     OWN_FILES.contains(&name.strip_suffix(".tmp").unwrap_or(name))
 }
 
-/// These files have a few hundred bytes.
+/// Maximum size of the small files read here, which have a few hundred bytes.
 const LENGTH_MAX: usize = 64 << 10;
 
-/// How the last broker left the directory.
+/// The content of the clean shutdown marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// The broker's epoch then, with which it proves to the controller that nothing was lost
+    /// The broker epoch at shutdown, which proves to the controller that no data was lost
     /// (KIP-966). Older versions did not write it.
     pub broker_epoch: Option<i64>,
-    /// What it says of the file that describes the closed logs, if it was ours.
+    /// The checksum of `milena-closed-logs`, if Milena wrote the marker.
     pub closed_logs: Option<u64>,
 }
 
@@ -94,27 +94,27 @@ struct CleanShutdownContent {
     version: i32,
     #[serde(rename = "brokerEpoch")]
     broker_epoch: Option<i64>,
-    /// A field of ours; Kafka passes over it.
+    /// A Milena extension that Kafka ignores.
     #[serde(rename = "closedLogs", skip_serializing_if = "Option::is_none")]
     closed_logs: Option<u64>,
 }
 
-/// What is in a log directory.
+/// The entries of a log directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Listing {
-    /// Partitions' directories: name and meaning.
+    /// The partition directories, each with its parsed name.
     pub partitions: Vec<(String, PartitionDirectory)>,
-    /// Directories, files and other things whose names mean nothing here. They are left alone.
+    /// Unrecognised entries, which are never modified.
     pub unknown: Vec<String>,
 }
 
-/// Takes the directory for this process; `None` when another broker has it. It is held as long as
-/// the handle lives.
+/// Locks the directory until the returned handle is dropped. Returns `None` if another broker holds
+/// the lock.
 pub fn lock(disk: &dyn Disk, directory: &Path) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
     disk.lock(&directory.join(LOCK_FILE))
 }
 
-/// Reads `meta.properties`; `None` in a directory that was never used.
+/// Reads `meta.properties`. Returns `None` if the directory is not formatted.
 pub fn read_meta_properties(
     disk: &dyn Disk,
     directory: &Path,
@@ -133,19 +133,20 @@ fn parse_meta_properties(directory: &Path, text: &str) -> Result<MetaProperties,
         .map_err(|error| StorageError::corrupt(&directory.join(META_PROPERTIES), error.to_string()))
 }
 
-/// Writes `meta.properties`. A loss of power leaves the directory from then on, though it may have been
-/// made just now, with others above it.
+/// Writes `meta.properties`. Also flushes the parent directories, so that a newly created directory
+/// survives a power loss.
 pub fn write_meta_properties(
     disk: &dyn Disk,
     directory: &Path,
     properties: &MetaProperties,
 ) -> Result<(), StorageError> {
     for above in directory.ancestors().skip(1) {
-        // That is the name of the working directory.
+        // An empty path is the working directory.
         let is_unnamed = above.as_os_str().is_empty();
         let synced = disk.sync_dir(if is_unnamed { Path::new(".") } else { above });
         if synced.is_err() {
-            // Mount points and directories of others cannot always be flushed, and are older than this.
+            // Mount points and other users' directories may not be flushable, but they already
+            // existed.
             break;
         }
     }
@@ -153,8 +154,8 @@ pub fn write_meta_properties(
     disk.write_file_atomically(&directory.join(META_PROPERTIES), text.as_bytes())
 }
 
-/// Reads the clean-shutdown file and removes it: from now on the directory is in use. One
-/// that cannot be read counts, as with Kafka; only its epoch is unknown.
+/// Reads and deletes the clean shutdown marker, since the directory is now in use. As in Kafka, an
+/// unparsable marker still counts, with an unknown epoch.
 pub fn take_clean_shutdown(
     disk: &dyn Disk,
     directory: &Path,
@@ -178,8 +179,8 @@ pub fn take_clean_shutdown(
     }))
 }
 
-/// Leaves the clean-shutdown file: the last thing done, after everything was flushed.
-/// `closed_logs` is what [`write_closed_logs`](super::closed_logs::write_closed_logs) gave.
+/// Writes the clean shutdown marker. Call this last, after everything is flushed. `closed_logs` is
+/// the result of [`write_closed_logs`](super::closed_logs::write_closed_logs).
 pub fn write_clean_shutdown(
     disk: &dyn Disk,
     directory: &Path,
@@ -197,7 +198,7 @@ pub fn write_clean_shutdown(
     disk.write_file_atomically(&path, text.as_bytes())
 }
 
-/// Lists what is in a log directory, sorted by name; without the quorum's directory.
+/// Lists a log directory sorted by name, omitting the broker's own files and directories.
 pub fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing, StorageError> {
     let mut listing = Listing::default();
     for entry in disk.list(directory)? {
@@ -217,9 +218,9 @@ pub fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing, StorageError> 
     Ok(listing)
 }
 
-/// Renames a partition's directory, so that it is deleted later, or kept as a stray. Returns the
-/// new name; `unique` tells it from earlier ones. The caller sees to it that the new name lasts
-/// ([`Disk::sync_dir`]), once for many.
+/// Renames a partition directory for later deletion or as a stray, and returns the new name.
+/// `unique` distinguishes it from earlier ones. The caller flushes the rename with
+/// [`Disk::sync_dir`], once for any number of them.
 pub fn rename_partition(
     disk: &dyn Disk,
     directory: &Path,

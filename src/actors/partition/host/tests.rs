@@ -1,10 +1,10 @@
 //! Tests of a partition host with its partitions and logs, with paused time and an in-memory disk.
 
-mod closing;
 mod data;
+mod directory_switch;
 mod failures;
 pub(crate) mod fixture;
-mod following;
-mod moving;
-mod scrubbing;
-mod upkeep;
+mod metadata;
+mod retention;
+mod scrubber;
+mod shutdown;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::log::upkeep::ApplyRetention;
+use crate::log::lifecycle::ApplyRetention;
 use crate::partition::delayed_fetch::DelayedFetch;
 use crate::partition::host::tests::fixture::*;
-use crate::partition::messages::{Marker, Read, ReadAnswer, WriteMarker};
+use crate::partition::messages::{Marker, PlannedRead, Read, WriteMarker};
 use crate::runtime::gather::gather;
 use milena_storage::disk::MemoryDisk;
 use milena_wire::model::{Offset, ProducerEpoch, ProducerId};
@@ -50,7 +50,7 @@ pub(super) async fn end(fixture: &Fixture, marker: Marker) -> Result<i64, String
     outcome(gathered).await
 }
 
-async fn read_committed(fixture: &Fixture, from: i64, waiter: &DelayedFetch) -> ReadAnswer {
+async fn read_committed(fixture: &Fixture, from: i64, waiter: &DelayedFetch) -> PlannedRead {
     let (mut slots, gathered) = gather(1);
     let read = Read {
         offset: Offset(from),

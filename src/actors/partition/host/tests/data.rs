@@ -6,9 +6,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::fixture::*;
-use crate::log::upkeep::ApplyRetention;
+use crate::log::lifecycle::ApplyRetention;
 use crate::partition::delayed_fetch::DelayedFetch;
-use crate::partition::messages::ReadAnswer;
+use crate::partition::messages::PlannedRead;
 use milena_replication::Acks;
 use milena_storage::disk::MemoryDisk;
 use milena_wire::model::Offset;
@@ -197,7 +197,7 @@ async fn a_delayed_fetch_is_woken_whenever_a_new_read_would_satisfy_it() {
     let configs = [("segment.bytes", "1000"), FLUSHED[0]];
     let fixture = Fixture::by_hand(memory(), &topic("t", 1, &configs)).await;
     let enough =
-        |read: &ReadAnswer, wanted| read.plan.is_complete() || read.plan.available() >= wanted;
+        |read: &PlannedRead, wanted| read.plan.is_complete() || read.plan.available() >= wanted;
     let mut from = 0;
     let mut waited = 0;
     for step in 0..300 {

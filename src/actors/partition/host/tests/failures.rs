@@ -156,7 +156,7 @@ impl Handler<PanicInAJob> for LogActor {
 #[rtype(result = "()")]
 struct PanicInThePartition;
 
-impl Question for PanicInThePartition {
+impl PartitionRequest for PanicInThePartition {
     fn refuse(self) {}
 }
 

@@ -15,7 +15,7 @@ use crate::cleaner::settings::CleanerSettings;
 use crate::cleaner::{CleanerActor, CleanerParts};
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::device::{DeviceParts, LogDirLimits};
-use crate::log_dir::opening::{ConfiguredDirectories, take_directories};
+use crate::log_dir::opener::{ConfiguredDirectories, open_directories};
 use crate::log_dir::startup::LastRun;
 use crate::log_dir::{LogDir, LogDirActor, LogDirIntervals};
 use crate::partition::delayed_fetch::FetchWaker;
@@ -23,10 +23,10 @@ use crate::partition::messages::{
     Append, AppendReply, DeleteRecords, DeleteRecordsError, Read, ReadReply,
 };
 use crate::partition::settings::{BrokerRules, SettingsSource};
-use crate::partition::verifying::Verify;
+use crate::partition::txn_verification::Verify;
 use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::clock::Clock;
-use crate::runtime::disk_threads::{DiskThreads, JobsByHand, ThreadSource};
+use crate::runtime::disk_threads::{DiskThreads, ManualJobs, ThreadSource};
 use crate::runtime::gather::{Gathered, gather};
 use crate::runtime::unfinished::{Finished, unfinished};
 use milena_metadata::{
@@ -93,7 +93,7 @@ pub(crate) struct Fixture {
     /// Requests to the transaction coordinator that a test has not answered yet.
     pub(crate) verifications: Verifications,
     image: Arc<Image>,
-    jobs: Option<JobsByHand>,
+    jobs: Option<ManualJobs>,
     rounds: Option<Addr<LogDirActor>>,
     _lock: Arc<dyn DiskFile>,
 }
@@ -160,7 +160,7 @@ fn settings(read: Arc<AtomicUsize>) -> SettingsSource {
 impl Fixture {
     /// Starts a host with these topics, whose disk jobs run inline.
     pub(crate) async fn start(disk: Arc<dyn Disk>, records: &[MetadataRecord]) -> Fixture {
-        let mut fixture = Fixture::empty(disk, DiskThreads::here(), None, Vec::new());
+        let mut fixture = Fixture::empty(disk, DiskThreads::inline(), None, Vec::new());
         fixture.change(records).await;
         fixture
     }
@@ -176,7 +176,7 @@ impl Fixture {
         disk: Arc<dyn Disk>,
         records: &[MetadataRecord],
     ) -> Fixture {
-        let (threads, jobs) = DiskThreads::by_hand();
+        let (threads, jobs) = DiskThreads::manual();
         let mut fixture = Fixture::empty(disk, threads, Some(jobs), others);
         let applied = fixture.send_change(records);
         fixture.work_all().await;
@@ -187,7 +187,7 @@ impl Fixture {
     fn empty(
         disk: Arc<dyn Disk>,
         threads: DiskThreads,
-        jobs: Option<JobsByHand>,
+        jobs: Option<ManualJobs>,
         others: Vec<Arc<LogDir>>,
     ) -> Fixture {
         let count = AtomicU8::new(1);
@@ -198,7 +198,7 @@ impl Fixture {
             metadata: &paths[0],
         };
         let cluster = "a-cluster-of-one-node".to_owned();
-        let taken = take_directories(disk.as_ref(), configured, NODE, cluster, &*random);
+        let taken = open_directories(disk.as_ref(), configured, NODE, cluster, &*random);
         let taken = taken.unwrap().taken.pop().unwrap();
         let found = taken
             .partitions
@@ -226,16 +226,16 @@ impl Fixture {
         let dirs = Arc::new(LogDirs::new(all, found));
         let panics = Arc::new(AtomicUsize::new(0));
         let seen = Arc::clone(&panics);
-        let told: Arc<ArcSwap<Image>> = Arc::default();
+        let latest_image: Arc<ArcSwap<Image>> = Arc::default();
         let metrics = Metrics::default();
         let settings_read = Arc::new(AtomicUsize::new(0));
         let verifications = Verifications::default();
-        let opening = Opening {
+        let opener = PartitionOpener {
             broker: NODE,
             clock,
             dirs: Arc::clone(&dirs),
             settings: settings(Arc::clone(&settings_read)),
-            told: Arc::clone(&told),
+            latest_image: Arc::clone(&latest_image),
             of_broker: Arc::new(|_| OF_BROKER),
             isr_changes: mpsc::unbounded_channel().0,
             verifier: Some(Verifier(Rc::clone(&verifications)).start().recipient()),
@@ -246,12 +246,12 @@ impl Fixture {
             metrics: metrics.clone(),
             random,
         };
-        let host = PartitionHost::new(opening, Share { index: 0, count: 1 }).start();
+        let host = PartitionHost::new(opener, Share { index: 0, count: 1 }).start();
         Fixture {
             disk,
             dir,
             clock,
-            router: PartitionRouter::new(vec![host.clone()], told),
+            router: PartitionRouter::new(vec![host.clone()], latest_image),
             host,
             panics,
             dirs,
@@ -266,7 +266,7 @@ impl Fixture {
     }
 
     /// Starts the directory's periodic tasks.
-    pub(crate) fn make_rounds(&mut self, every: Duration) {
+    pub(crate) fn start_maintenance(&mut self, every: Duration) {
         let intervals = LogDirIntervals {
             checkpoint: every,
             retention: every,
@@ -290,7 +290,7 @@ impl Fixture {
             source: Arc::new(move |image| CleanerSettings::resolve(image, &tables, NODE)),
             metrics: self.dir.device.metrics().cleaner.clone(),
             random: Arc::new(|| [7; 16]),
-            threads: ThreadSource::Nobody,
+            threads: ThreadSource::Inline,
         };
         CleanerActor::new(parts).start()
     }
@@ -323,7 +323,7 @@ impl Fixture {
     /// Runs the queued disk jobs, lets the actors react, and returns the number of jobs.
     pub(crate) async fn work(&self) -> usize {
         self.settle().await;
-        let done = self.jobs.as_ref().map_or(0, JobsByHand::work_off);
+        let done = self.jobs.as_ref().map_or(0, ManualJobs::work_off);
         self.settle().await;
         done
     }
@@ -412,7 +412,7 @@ impl Fixture {
         let (mut slots, gathered) = gather(1);
         self.ask(
             topic,
-            crate::partition::messages::Look {
+            crate::partition::messages::GetView {
                 current_epoch: None,
                 any_replica: false,
                 slot: slots.pop().unwrap(),
@@ -439,7 +439,7 @@ impl Fixture {
 
     pub(crate) fn ask<M>(&self, topic: u8, request: M)
     where
-        M: Question,
+        M: PartitionRequest,
         PartitionActor: Handler<M>,
         <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
     {

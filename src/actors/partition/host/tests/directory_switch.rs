@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::super::*;
 use super::fixture::*;
 use crate::log::LogActor;
+use crate::log::lifecycle::Abandon;
 use crate::log::switch::{DescribeCopy, NotSwitched, Switch};
-use crate::log::upkeep::Abandon;
 use crate::log_dir::LogDir;
 use crate::log_dir::device::{DeviceParts, LogDirLimits};
 use crate::log_dir::open_logs::OpenLog;
 use crate::log_dir::startup::LastRun;
-use crate::runtime::disk_threads::{DiskThreads, JobsByHand};
+use crate::runtime::disk_threads::{DiskThreads, ManualJobs};
 use milena_storage::checkpoint::{LOG_START_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, MemoryDisk};
 use milena_storage::{CleaningHold, Log, OpenFiles};
@@ -28,13 +28,13 @@ struct Moving {
     name: TopicPartition,
     actor: Addr<LogActor>,
     to: Arc<LogDir>,
-    jobs: JobsByHand,
+    jobs: ManualJobs,
     copy: Option<Box<Log>>,
     _hold: CleaningHold,
 }
 
-fn other(disk: &Arc<dyn Disk>) -> (Arc<LogDir>, JobsByHand) {
-    let (threads, jobs) = DiskThreads::by_hand();
+fn other(disk: &Arc<dyn Disk>) -> (Arc<LogDir>, ManualJobs) {
+    let (threads, jobs) = DiskThreads::manual();
     disk.create_dir_all(Path::new(OTHER)).unwrap();
     let lock: Arc<dyn milena_storage::disk::DiskFile> = disk
         .open(

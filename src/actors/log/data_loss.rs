@@ -1,25 +1,25 @@
 //! Checks a log for data loss when it is opened: its directory was removed, its tail is missing, or
 //! it was being moved from a log directory that is now missing.
 //!
-//! Called by `opening`, on a disk thread. Invariant: a replica that lost records stays offline
+//! Called by `loader`, on a disk thread. Invariant: a replica that lost records stays offline
 //! until another one leads, because as the leader it would make all others truncate. The exceptions
 //! are the only replica, and the last ISR member if it has some records left.
 
 use std::ops::Range;
 use std::path::Path;
 
-use super::opening::LogSite;
-use crate::log_dir::assignment::Elsewhere;
+use super::loader::LogLoader;
+use crate::log_dir::assignment::OtherReplicas;
 use crate::partition::messages::PartitionKey;
 use milena_storage::StorageError;
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_wire::model::Offset;
 
-impl LogSite {
+impl LogLoader {
     /// Fails if the missing directory at `path` had records, so that no empty log replaces it.
     pub(super) fn refuse_if_missing(&self, path: &Path) -> Result<(), StorageError> {
         for copy in self.dir.startup.copies_of(&self.name) {
-            if self.elsewhere != Elsewhere::All && self.has_records(&copy)? {
+            if self.elsewhere != OtherReplicas::Complete && self.has_records(&copy)? {
                 let copy = copy.display();
                 return Err(self.refusal(path, &format!(
                     "the partition was being moved here from a log directory that is now missing; if no other replica can lead, restore that directory, or rename {copy} to this path and lose the records that it lacks"
@@ -38,7 +38,7 @@ impl LogSite {
     ) -> Result<(), StorageError> {
         let startup = &self.dir.startup;
         let was_refused = startup.lost().contains(&self.key());
-        if was_refused && self.elsewhere == Elsewhere::All && !self.is_led {
+        if was_refused && self.elsewhere == OtherReplicas::Complete && !self.has_leader {
             // Otherwise an unclean election could choose this replica.
             return Err(self.refusal(
                 path,
@@ -60,18 +60,20 @@ impl LogSite {
             found.end
         );
         let way_out = match self.elsewhere {
-            Elsewhere::InSync => "it will be replicated again once another replica leads",
-            Elsewhere::Some if found.is_empty() => {
+            OtherReplicas::AlsoElectable => {
+                "it will be replicated again once another replica leads"
+            }
+            OtherReplicas::MaybeBehind if found.is_empty() => {
                 "no other replica was in the ISR, so restore its files or run `milena elect-leaders --election-type unclean`"
             }
-            Elsewhere::Some | Elsewhere::Nothing => {
+            OtherReplicas::MaybeBehind | OtherReplicas::None => {
                 log::error!(
                     "data loss in {}: {loss}; no other replica is known to have the missing records",
                     self.name
                 );
                 return Ok(());
             }
-            Elsewhere::All => return Ok(()),
+            OtherReplicas::Complete => return Ok(()),
         };
         Err(self.refusal(path, &format!("{loss}; {way_out}")))
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use super::upkeep::unlink_later;
+use super::lifecycle::unlink_later;
 use super::{LogActor, publish_gauges};
 use milena_storage::{Cleanable, Cleaning, Replacement, StorageError};
 

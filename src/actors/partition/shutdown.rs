@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::opening::HostedPartition;
+use super::opener::HostedPartition;
 use crate::log_dir::LogDir;
 use milena_storage::StorageError;
 use milena_wire::model::{DirectoryId, TopicPartition};

@@ -52,7 +52,7 @@ fn take_at(disk: &dyn Disk, log_dirs: &str) -> Result<FoundDirectories, String> 
         random[0] = u8::try_from(count.get()).unwrap();
         random
     };
-    take_directories(disk, configured, NODE, "new".to_owned(), &random)
+    open_directories(disk, configured, NODE, "new".to_owned(), &random)
         .map_err(|error| error.to_string())
 }
 

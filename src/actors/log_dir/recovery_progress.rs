@@ -18,7 +18,7 @@ const MIB: f64 = 1_048_576.0;
 
 /// The counters of the current batch of logs in one directory.
 #[derive(Debug, Default)]
-pub(crate) struct OpeningProgress {
+pub(crate) struct RecoveryProgress {
     /// Whether the previous run shut down cleanly.
     was_stopped_cleanly: bool,
     /// Whether startup has finished.
@@ -38,11 +38,11 @@ pub(crate) struct OpeningProgress {
     strange: AtomicU64,
 }
 
-impl OpeningProgress {
-    pub(super) fn new(was_stopped_cleanly: bool) -> OpeningProgress {
-        OpeningProgress {
+impl RecoveryProgress {
+    pub(super) fn new(was_stopped_cleanly: bool) -> RecoveryProgress {
+        RecoveryProgress {
             was_stopped_cleanly,
-            ..OpeningProgress::default()
+            ..RecoveryProgress::default()
         }
     }
 
@@ -172,13 +172,13 @@ fn mebibytes(bytes: &AtomicU64) -> f64 {
 }
 
 /// Forwards the progress of one log's recovery to its directory's counters.
-pub(crate) struct Told<'a> {
-    pub(crate) progress: &'a OpeningProgress,
+pub(crate) struct ProgressReporter<'a> {
+    pub(crate) progress: &'a RecoveryProgress,
     pub(crate) directory: &'a Path,
     pub(crate) clock: Clock,
 }
 
-impl Progress for Told<'_> {
+impl Progress for ProgressReporter<'_> {
     fn found(&self, bytes: u64) {
         self.progress.bytes_found.fetch_add(bytes, Relaxed);
     }

@@ -11,14 +11,14 @@ use actix::prelude::*;
 use super::PartitionHost;
 use crate::partition::PartitionActor;
 use crate::partition::messages::{
-    Append, DeleteRecords, ListProducers, Listen, Look, PartitionKey, Read,
+    Append, DeleteRecords, GetView, ListProducers, Listen, PartitionKey, Read,
 };
-use crate::partition::opening::find;
+use crate::partition::opener::find;
 use crate::runtime::unfinished::Unfinished;
 use milena_replication::{Acks, AppendRefusal, FetchRefusal};
 
 /// A message that can be routed to a partition.
-pub trait Question: Message<Result = ()> + Send + 'static {
+pub trait PartitionRequest: Message<Result = ()> + Send + 'static {
     /// Rejects the request, without any effect, because this broker does not lead the partition.
     fn refuse(self);
 
@@ -30,7 +30,7 @@ pub trait Question: Message<Result = ()> + Send + 'static {
     }
 }
 
-impl Question for Append {
+impl PartitionRequest for Append {
     fn needs_lease(&self) -> bool {
         self.acks != Acks::Appended
     }
@@ -40,7 +40,7 @@ impl Question for Append {
     }
 }
 
-impl Question for Read {
+impl PartitionRequest for Read {
     fn needs_lease(&self) -> bool {
         self.replica.is_none()
     }
@@ -50,13 +50,13 @@ impl Question for Read {
     }
 }
 
-impl Question for Look {
+impl PartitionRequest for GetView {
     fn refuse(self) {
         self.slot.answer(Err(FetchRefusal::NotLeader));
     }
 }
 
-impl Question for DeleteRecords {
+impl PartitionRequest for DeleteRecords {
     fn needs_lease(&self) -> bool {
         true
     }
@@ -66,26 +66,26 @@ impl Question for DeleteRecords {
     }
 }
 
-impl Question for ListProducers {
+impl PartitionRequest for ListProducers {
     fn refuse(self) {
         self.slot.answer(Err(FetchRefusal::NotLeader));
     }
 }
 
-impl Question for Listen {
+impl PartitionRequest for Listen {
     fn refuse(self) {}
 }
 
 /// A batch of requests for the partitions of one host.
 pub struct ToPartitions<M>(pub Vec<(PartitionKey, M)>);
 
-impl<M: Question> Message for ToPartitions<M> {
+impl<M: PartitionRequest> Message for ToPartitions<M> {
     type Result = ();
 }
 
 impl<M> Handler<ToPartitions<M>> for PartitionHost
 where
-    M: Question,
+    M: PartitionRequest,
     PartitionActor: Handler<M>,
     <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
 {
@@ -105,7 +105,7 @@ where
 impl PartitionHost {
     fn is_reassigned_or_opening(&self, key: &PartitionKey) -> bool {
         let exists_elsewhere =
-            || find(&self.image, key).is_some() && !self.opening.is_assigned(key, &self.image);
+            || find(&self.image, key).is_some() && !self.opener.is_assigned(key, &self.image);
         self.pending.contains_key(key) || exists_elsewhere()
     }
 }

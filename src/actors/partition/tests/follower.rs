@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::leading::{elect, epochs};
-use crate::log::following::{FollowerReply, Replicate, Truncate, Truncation};
+use super::leader::{elect, epochs};
+use crate::log::follower::{FollowerReply, Replicate, Truncate, Truncation};
 use crate::partition::host::tests::fixture::*;
-use crate::partition::messages::{ListProducers, Look, View};
+use crate::partition::messages::{GetView, ListProducers, View};
 use crate::runtime::gather::{Gathered, gather};
 use milena_storage::checkpoint::{RECOVERY_POINT_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, MemoryDisk};
@@ -83,7 +83,7 @@ async fn end(reply: Gathered<FollowerReply>) -> Result<i64, String> {
 
 async fn view(fixture: &Fixture) -> View {
     let (mut slots, gathered) = gather(1);
-    let look = Look {
+    let look = GetView {
         current_epoch: None,
         any_replica: true,
         slot: slots.pop().unwrap(),
@@ -161,7 +161,7 @@ async fn a_view_of_a_new_leader_waits_for_queued_follower_appends() {
     let led = fixture.send_change(&[elect(NODE)]);
     fixture.settle().await;
     let (mut slots, pending_view) = gather(1);
-    let look = Look {
+    let look = GetView {
         current_epoch: Some(LeaderEpoch(2)),
         any_replica: false,
         slot: slots.pop().unwrap(),

@@ -120,7 +120,7 @@ pub enum DirectoryRefused {
 }
 
 /// The ownership information of all configured directories.
-pub(super) struct Survey {
+pub(super) struct OwnershipCheck {
     /// The configured metadata directory.
     metadata: PathBuf,
     /// Whether there is no metadata yet.
@@ -133,27 +133,27 @@ pub(super) struct Survey {
     pub(super) known: KnownDirectories,
 }
 
-impl Survey {
+impl OwnershipCheck {
     /// Reads and checks all directories. Also returns their cluster id, if any is formatted.
     pub(super) fn read_and_check(
         disk: &dyn Disk,
         configured: ConfiguredDirectories<'_>,
         node: BrokerId,
-    ) -> Result<(Survey, Option<ClusterId>), DirectoryRefused> {
-        let survey = Survey::of(disk, configured)?;
-        if survey.is_new_cluster {
-            survey.refuse_used(disk)?;
+    ) -> Result<(OwnershipCheck, Option<ClusterId>), DirectoryRefused> {
+        let check = OwnershipCheck::of(disk, configured)?;
+        if check.is_new_cluster {
+            check.refuse_used(disk)?;
         }
-        let cluster = survey.check_owners(node)?;
-        Ok((survey, cluster))
+        let cluster = check.check_owners(node)?;
+        Ok((check, cluster))
     }
 
     fn of(
         disk: &dyn Disk,
         ConfiguredDirectories { log_dirs, metadata }: ConfiguredDirectories<'_>,
-    ) -> Result<Survey, StorageError> {
+    ) -> Result<OwnershipCheck, StorageError> {
         let owner = read_owner(disk, metadata)?;
-        let mut survey = Survey {
+        let mut check = OwnershipCheck {
             metadata: metadata.to_owned(),
             is_new_cluster: !owner.has_quorum,
             owners: vec![(metadata.to_owned(), owner)],
@@ -161,12 +161,12 @@ impl Survey {
             known: KnownDirectories::read(disk, metadata)?,
         };
         for path in log_dirs.iter().filter(|path| *path != metadata) {
-            match survey.read_log_dir(disk, path) {
-                Ok(owner) => survey.owners.push((path.clone(), owner)),
-                Err(error) => survey.unusable.push((path.clone(), error)),
+            match check.read_log_dir(disk, path) {
+                Ok(owner) => check.owners.push((path.clone(), owner)),
+                Err(error) => check.unusable.push((path.clone(), error)),
             }
         }
-        Ok(survey)
+        Ok(check)
     }
 
     /// Warns about directories on which Apache Kafka has also been started.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::super::*;
 use super::fixture::*;
-use crate::log_dir::assignment::{Elsewhere, LogDirs};
+use crate::log_dir::assignment::{LogDirs, OtherReplicas};
 use crate::runtime::disk_threads::DiskThreads;
 use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
 use milena_storage::disk::{Disk, MemoryDisk};
@@ -19,7 +19,7 @@ async fn expired_segments_are_deleted_and_their_files_removed_a_minute_later() {
     tokio::time::pause();
     let configs = [("retention.ms", "650000"), ("segment.ms", "60000")];
     let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &configs)).await;
-    fixture.make_rounds(ROUND);
+    fixture.start_maintenance(ROUND);
     fixture.write(1, "old").await.unwrap();
     tokio::time::sleep(Duration::from_secs(400)).await;
     fixture.write(1, "young").await.unwrap();
@@ -55,7 +55,7 @@ async fn retention_runs_after_the_initial_delay_and_applies_new_settings() {
     fixture.write(1, "old").await.unwrap();
     fixture.stop().await;
     let mut fixture = Fixture::start(Arc::new(disk), &topic("t", 1, &configs)).await;
-    fixture.make_rounds(ROUND);
+    fixture.start_maintenance(ROUND);
     tokio::time::sleep(Duration::from_secs(31)).await;
     assert_eq!(fixture.log_start(1).await, 1);
     fixture.write(1, "kept for ever").await.unwrap();
@@ -102,7 +102,7 @@ async fn open_files_are_bounded_and_closed_when_idle() {
         .flat_map(|(name, id)| topic(name, id, &[]))
         .collect();
     let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topics).await;
-    fixture.make_rounds(ROUND);
+    fixture.start_maintenance(ROUND);
     for offset in 0..3 {
         for id in 1..=10 {
             assert_eq!(fixture.write(id, "x").await, Ok(offset));
@@ -124,7 +124,7 @@ async fn a_log_larger_than_its_retention_loses_its_oldest_segments() {
     tokio::time::pause();
     let configs = [("retention.bytes", "2500000"), ("segment.bytes", "1048576")];
     let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &configs)).await;
-    fixture.make_rounds(ROUND);
+    fixture.start_maintenance(ROUND);
     for _ in 0..5 {
         fixture.write(1, &"x".repeat(1_000_000)).await.unwrap();
     }
@@ -262,7 +262,7 @@ async fn partitions_of_a_new_topic_spread_over_the_log_directories() {
     (0..6)
         .map(|partition| milena_wire::model::TopicPartition::new("t", partition))
         .for_each(|name| {
-            let located = dirs.locate(&name, DirectoryId::ZERO, &[], Elsewhere::Nothing);
+            let located = dirs.locate(&name, DirectoryId::ZERO, &[], OtherReplicas::None);
             assert!(located.is_ok());
         });
     assert_eq!(dirs.counts(), [3, 3]);
@@ -273,7 +273,7 @@ async fn logs_are_opened_on_the_recovery_threads_until_startup_ends() {
     tokio::time::pause();
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let mut fixture = Fixture::by_hand(disk, &[]).await;
-    let (own, opening) = DiskThreads::by_hand();
+    let (own, opening) = DiskThreads::manual();
     fixture.dir.startup.set_recovery_threads(own);
     let applied = fixture.send_change(&topic("early", 1, &[]));
     fixture.settle().await;

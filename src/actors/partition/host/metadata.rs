@@ -16,7 +16,7 @@ use super::PartitionHost;
 use super::replica_gauges::ReplicaState;
 use crate::log_dir::LogDir;
 use crate::partition::messages::PartitionKey;
-use crate::partition::opening::{HostedPartition, Opened, Opening, find};
+use crate::partition::opener::{HostedPartition, Opened, PartitionOpener, find};
 use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
@@ -46,8 +46,8 @@ impl Handler<MetadataChanged> for PartitionHost {
         let image = &changed.image;
         let delta = &changed.delta;
         self.image = Arc::clone(image);
-        if self.opening.told.load().version < image.version {
-            self.opening.told.store(Arc::clone(image));
+        if self.opener.latest_image.load().version < image.version {
+            self.opener.latest_image.store(Arc::clone(image));
         }
         self.remove_unassigned(&changed, ctx);
         let new = self.update_partitions(self.changed(delta, image), image);
@@ -62,7 +62,7 @@ impl PartitionHost {
         let image = &changed.image;
         let unfinished = &changed.unfinished;
         let gone = self.gone(&changed.delta);
-        let mut rules = self.opening.rules(image);
+        let mut rules = self.opener.rules(image);
         let mut retired = Vec::new();
         for (key, name) in gone {
             if let Some(mut hosted) = self.partitions.remove(&key) {
@@ -78,7 +78,7 @@ impl PartitionHost {
                 pending.change = PendingChange::Gone;
                 pending.awaited.push(unfinished.clone());
             } else {
-                self.opening.dirs.forget_offline(&name);
+                self.opener.dirs.forget_offline(&name);
                 self.gauges.remove_offline(&key);
             }
         }
@@ -88,7 +88,7 @@ impl PartitionHost {
     /// Returns this host's partitions that were deleted or reassigned to other brokers. Partitions
     /// that the metadata does not mention are not included.
     fn gone(&self, delta: &Delta) -> Vec<(PartitionKey, TopicPartition)> {
-        let broker = self.opening.broker;
+        let broker = self.opener.broker;
         let named = |topic: &TopicImage, index| {
             let name = TopicPartition::new(Arc::clone(&topic.name), index);
             ((topic.id, index), name)
@@ -146,14 +146,14 @@ impl PartitionHost {
         mut keys: Vec<PartitionKey>,
         image: &Image,
     ) -> Vec<PartitionKey> {
-        let mut rules = self.opening.rules(image);
+        let mut rules = self.opener.rules(image);
         keys.retain(|key| {
             if let Some(hosted) = self.partitions.get_mut(key) {
                 if let Some((topic, partition)) = find(image, key) {
                     let rules = rules.of(topic);
                     hosted.update(rules, partition);
-                    hosted.correct_directory(*key, partition.directory_of(self.opening.broker));
-                    let counted = ReplicaState::of(self.opening.broker, partition, rules.partition);
+                    hosted.correct_directory(*key, partition.directory_of(self.opener.broker));
+                    let counted = ReplicaState::of(self.opener.broker, partition, rules.partition);
                     self.replicas.change(&mut hosted.counted, counted);
                 }
                 return false;
@@ -185,7 +185,7 @@ impl PartitionHost {
             change: PendingChange::None,
             awaited: awaited.to_vec(),
         };
-        let openings = self.opening.plan(keys, image);
+        let openings = self.opener.plan(keys, image);
         self.gauges.add_offline(openings.offline);
         for (key, free) in openings.later {
             self.pending.insert(key, pending());
@@ -200,7 +200,7 @@ impl PartitionHost {
         for job in openings.jobs {
             let keys = job.keys().into_iter();
             self.pending.extend(keys.map(|key| (key, pending())));
-            let opened = self.opening.clone().open(job).into_actor(self);
+            let opened = self.opener.clone().open(job).into_actor(self);
             ctx.spawn(opened.map(|opened, host, ctx| {
                 for opened in opened {
                     host.handle_opened(opened, ctx);
@@ -230,7 +230,7 @@ impl PartitionHost {
         if change == PendingChange::Gone {
             match hosted {
                 Some(hosted) => self.delete(vec![hosted], awaited.clone(), ctx),
-                None => self.opening.dirs.forget_offline(&name),
+                None => self.opener.dirs.forget_offline(&name),
             }
             return self.open_if_wanted(key, &awaited, ctx);
         }
@@ -252,8 +252,8 @@ impl PartitionHost {
         self.gauges.remove_offline(&key);
         let image = Arc::clone(&self.image);
         if let Some((topic, partition)) = find(&image, &key) {
-            let rules = self.opening.rules(&image).of(topic).partition;
-            let counted = ReplicaState::of(self.opening.broker, partition, rules);
+            let rules = self.opener.rules(&image).of(topic).partition;
+            let counted = ReplicaState::of(self.opener.broker, partition, rules);
             self.replicas.change(&mut hosted.counted, counted);
         }
         self.partitions.insert(key, hosted);
@@ -273,7 +273,7 @@ impl PartitionHost {
             return;
         }
         self.deletions += 1;
-        let deleted = delete_all(retired, self.opening.clone()).into_actor(self);
+        let deleted = delete_all(retired, self.opener.clone()).into_actor(self);
         ctx.spawn(deleted.map(|(), host, _| {
             drop(awaited);
             host.deletions -= 1;
@@ -290,10 +290,10 @@ fn keys_of(topic: &TopicImage) -> impl Iterator<Item = PartitionKey> + '_ {
 
 /// Renames the directories of deleted partitions concurrently, then syncs their log directories.
 /// Each name is free as soon as its own directory is renamed.
-async fn delete_all(retired: Vec<HostedPartition>, opening: Opening) {
+async fn delete_all(retired: Vec<HostedPartition>, opener: PartitionOpener) {
     let deletions: Vec<_> = retired
         .into_iter()
-        .map(|hosted| actix_rt::spawn(hosted.delete(Uuid::from_random((opening.random)()))))
+        .map(|hosted| actix_rt::spawn(hosted.delete(Uuid::from_random((opener.random)()))))
         .collect();
     let mut dirs: BTreeMap<DirectoryId, Arc<LogDir>> = BTreeMap::new();
     for deletion in deletions {

@@ -17,7 +17,7 @@ type Key = (ProducerId, i16);
 
 /// The verification state of each producer that writes to one partition. `T` is a queued write.
 #[derive(Debug)]
-pub struct TransactionGate<T> {
+pub struct TxnVerification<T> {
     states: BTreeMap<Key, State<T>>,
     last_verification: u64,
 }
@@ -32,44 +32,44 @@ enum State<T> {
 
 /// The decision on a transactional write.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Entry<T> {
+pub enum Admission<T> {
     /// The transaction is already verified, and the write may proceed.
-    Open(T),
+    Admitted(T),
     /// The write is queued. The caller must start a verification with this number.
-    Ask(u64),
+    Verify(u64),
     /// The write is queued behind a verification that is already in flight.
-    Waits,
+    Queued,
 }
 
-impl<T> Default for TransactionGate<T> {
-    fn default() -> TransactionGate<T> {
-        TransactionGate {
+impl<T> Default for TxnVerification<T> {
+    fn default() -> TxnVerification<T> {
+        TxnVerification {
             states: BTreeMap::new(),
             last_verification: 0,
         }
     }
 }
 
-impl<T> TransactionGate<T> {
+impl<T> TxnVerification<T> {
     /// Admits or queues a write of a producer.
     pub fn enter(
         &mut self,
         (producer, epoch): (ProducerId, ProducerEpoch),
         waiting: T,
-    ) -> Entry<T> {
+    ) -> Admission<T> {
         let key = (producer, epoch.0);
         match self.states.get_mut(&key) {
-            Some(State::Open) => return Entry::Open(waiting),
+            Some(State::Open) => return Admission::Admitted(waiting),
             Some(State::Verifying(_, others)) => {
                 others.push(waiting);
-                return Entry::Waits;
+                return Admission::Queued;
             }
             None => {}
         }
         self.last_verification += 1;
         let pending = State::Verifying(self.last_verification, vec![waiting]);
         self.states.insert(key, pending);
-        Entry::Ask(self.last_verification)
+        Admission::Verify(self.last_verification)
     }
 
     /// Whether the producer's transaction is verified to include the partition.
@@ -79,7 +79,7 @@ impl<T> TransactionGate<T> {
 
     /// Completes a verification and returns the writes that waited for it, in order. Returns none
     /// if the transaction has ended in the meantime.
-    pub fn handle_answer(
+    pub fn handle_response(
         &mut self,
         (producer, epoch): (ProducerId, ProducerEpoch),
         verification: u64,
@@ -155,36 +155,36 @@ mod tests {
 
     #[test]
     fn writes_queue_in_order_during_a_verification() {
-        let mut gate = TransactionGate::default();
-        assert_eq!(gate.enter(at(0), 'a'), Entry::Ask(1));
-        assert_eq!(gate.enter(at(0), 'b'), Entry::Waits);
+        let mut gate = TxnVerification::default();
+        assert_eq!(gate.enter(at(0), 'a'), Admission::Verify(1));
+        assert_eq!(gate.enter(at(0), 'b'), Admission::Queued);
         assert!(!gate.is_open(P, ProducerEpoch(0)));
-        assert_eq!(gate.handle_answer(at(0), 1, true), ['a', 'b']);
-        assert_eq!(gate.enter(at(0), 'c'), Entry::Open('c'));
+        assert_eq!(gate.handle_response(at(0), 1, true), ['a', 'b']);
+        assert_eq!(gate.enter(at(0), 'c'), Admission::Admitted('c'));
         assert!(gate.is_open(P, ProducerEpoch(0)));
     }
 
     #[test]
     fn a_verification_of_an_ended_transaction_admits_no_write() {
-        let mut gate = TransactionGate::default();
+        let mut gate = TxnVerification::default();
         gate.enter(at(0), 'a');
         assert_eq!(gate.handle_marker(P, ProducerEpoch(0), false), ['a']);
-        assert_eq!(gate.enter(at(0), 'b'), Entry::Ask(2));
-        assert_eq!(gate.handle_answer(at(0), 1, true), []);
-        assert_eq!(gate.handle_answer(at(0), 2, true), ['b']);
+        assert_eq!(gate.enter(at(0), 'b'), Admission::Verify(2));
+        assert_eq!(gate.handle_response(at(0), 1, true), []);
+        assert_eq!(gate.handle_response(at(0), 2, true), ['b']);
         assert_eq!(gate.handle_marker(P, ProducerEpoch(0), false), []);
-        assert_eq!(gate.enter(at(0), 'c'), Entry::Ask(3));
+        assert_eq!(gate.enter(at(0), 'c'), Admission::Verify(3));
     }
 
     #[test]
     fn the_next_transaction_may_wait_for_the_marker_of_the_one_before() {
-        let mut gate = TransactionGate::default();
+        let mut gate = TxnVerification::default();
         gate.enter(at(0), 'a');
-        gate.handle_answer(at(0), 1, true);
-        assert_eq!(gate.enter(at(1), 'b'), Entry::Ask(2));
+        gate.handle_response(at(0), 1, true);
+        assert_eq!(gate.enter(at(1), 'b'), Admission::Verify(2));
         assert_eq!(gate.handle_marker(P, ProducerEpoch(1), true), []);
         assert!(!gate.is_open(P, ProducerEpoch(0)));
-        assert_eq!(gate.handle_answer(at(1), 2, true), ['b']);
+        assert_eq!(gate.handle_response(at(1), 2, true), ['b']);
         assert_eq!(gate.handle_marker(P, ProducerEpoch(1), true), [], "twice");
         assert!(gate.is_open(P, ProducerEpoch(1)));
         gate.handle_marker(P, ProducerEpoch(2), true);
@@ -193,21 +193,21 @@ mod tests {
 
     #[test]
     fn an_unconfirmed_epoch_does_not_affect_other_epochs() {
-        let mut gate = TransactionGate::default();
+        let mut gate = TxnVerification::default();
         gate.enter(at(0), 'a');
-        gate.handle_answer(at(0), 1, true);
-        assert_eq!(gate.enter(at(9), 'x'), Entry::Ask(2));
-        assert_eq!(gate.enter(at(0), 'b'), Entry::Open('b'));
-        assert_eq!(gate.handle_answer(at(9), 2, false), ['x']);
-        assert_eq!(gate.enter(at(0), 'c'), Entry::Open('c'));
+        gate.handle_response(at(0), 1, true);
+        assert_eq!(gate.enter(at(9), 'x'), Admission::Verify(2));
+        assert_eq!(gate.enter(at(0), 'b'), Admission::Admitted('b'));
+        assert_eq!(gate.handle_response(at(9), 2, false), ['x']);
+        assert_eq!(gate.enter(at(0), 'c'), Admission::Admitted('c'));
     }
 
     #[test]
     fn a_leader_change_discards_all_verifications() {
-        let mut gate = TransactionGate::default();
+        let mut gate = TxnVerification::default();
         gate.enter(at(0), 'a');
         gate.enter((ProducerId(9), ProducerEpoch(0)), 'c');
         assert_eq!(gate.clear(), ['a', 'c']);
-        assert_eq!(gate.handle_answer(at(0), 1, true), []);
+        assert_eq!(gate.handle_response(at(0), 1, true), []);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::log_dir::scrubber::{ScrubPace, Scrubber};
+use crate::log_dir::scrubber::{ScrubSettings, Scrubber};
 use milena_storage::ReadError;
 use milena_storage::disk::MemoryDisk;
 use milena_telemetry::metrics::Metrics;
@@ -13,12 +13,12 @@ use milena_wire::model::Offset;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// 100,000 bytes per second, which is ten seconds per segment.
-const PACE: ScrubPace = ScrubPace {
+const PACE: ScrubSettings = ScrubSettings {
     bytes_per_second: 100_000,
     interval: Duration::from_secs(7 * 86_400),
 };
 
-fn scrub(fixture: &Fixture, pace: ScrubPace) -> Metrics {
+fn scrub(fixture: &Fixture, pace: ScrubSettings) -> Metrics {
     let metrics = Metrics::default();
     let scrubber = Scrubber::new(
         Arc::clone(&fixture.dir),
@@ -113,7 +113,7 @@ async fn a_segment_suspected_by_a_reader_is_inspected_with_rounds_disabled() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let fixture = three_segments(&disk).await;
-    let off = ScrubPace {
+    let off = ScrubSettings {
         bytes_per_second: 0,
         ..PACE
     };

@@ -14,28 +14,28 @@ use milena_wire::model::TopicId;
 
 /// The configuration that all partitions of a topic share.
 #[derive(Clone)]
-pub struct Rules {
+pub struct TopicConfig {
     pub(super) log: Arc<LogConfig>,
     pub(super) partition: PartitionConfig,
 }
 
 /// The resolved configurations of topics under one image.
-pub struct RuleBook<'a> {
+pub struct ConfigCache<'a> {
     settings: &'a SettingsSource,
     of_broker: BrokerRules,
     image: &'a Image,
     /// The configuration of all topics without overrides.
-    plain: Option<Rules>,
-    own: BTreeMap<TopicId, Rules>,
+    plain: Option<TopicConfig>,
+    own: BTreeMap<TopicId, TopicConfig>,
 }
 
-impl<'a> RuleBook<'a> {
+impl<'a> ConfigCache<'a> {
     pub(super) fn new(
         settings: &'a SettingsSource,
         of_broker: BrokerRules,
         image: &'a Image,
-    ) -> RuleBook<'a> {
-        RuleBook {
+    ) -> ConfigCache<'a> {
+        ConfigCache {
             settings,
             of_broker,
             image,
@@ -45,13 +45,13 @@ impl<'a> RuleBook<'a> {
     }
 
     /// Returns a topic's configuration, resolving it on first use.
-    pub fn of(&mut self, topic: &TopicImage) -> &Rules {
+    pub fn of(&mut self, topic: &TopicImage) -> &TopicConfig {
         let settings = self.settings;
         let image = self.image;
         let of_broker = self.of_broker;
         let read = || {
             let settings = settings(image, &topic.name);
-            Rules {
+            TopicConfig {
                 log: Arc::new(log_config(&settings, &of_broker)),
                 partition: PartitionConfig {
                     min_insync_replicas: usize::try_from(settings.min_insync_replicas).unwrap_or(1),
@@ -106,7 +106,7 @@ mod tests {
             transaction_timeout_max_ms: 1,
             replica_lag_time_max: Duration::ZERO,
         };
-        let mut book = RuleBook::new(&settings, of_broker, &image);
+        let mut book = ConfigCache::new(&settings, of_broker, &image);
         let mut logs = Vec::new();
         for name in ["a", "b", "c", "b"] {
             logs.push(Arc::clone(&book.of(image.topic(name).unwrap()).log));

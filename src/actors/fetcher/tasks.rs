@@ -10,11 +10,11 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
 use super::requests;
-use crate::log::following::{FollowerReply, Truncate, Truncation};
+use crate::log::follower::{FollowerReply, Truncate, Truncation};
 use crate::partition::PartitionActor;
 use crate::partition::host::PartitionRouter;
-use crate::partition::host::questions::Question;
-use crate::partition::messages::{FetchedBy, FetchingReplica, LogStartMoved, Look, View};
+use crate::partition::host::requests::PartitionRequest;
+use crate::partition::messages::{FetchedBy, FetchingReplica, GetView, LogStartMoved, View};
 use crate::runtime::gather::{Slot, gather};
 use milena_net::connector::Connector;
 use milena_replication::fetcher::{Position, Step, Task};
@@ -33,7 +33,7 @@ impl FollowedLog {
     /// Runs a task and returns the log's new position, or an error message.
     pub(super) async fn run(&self, task: &Task) -> Result<Position, String> {
         match task.step {
-            Step::Look | Step::Append { .. } => {
+            Step::ReadPosition | Step::Append { .. } => {
                 self.router.opened(task.key).await;
                 // A fetcher that follows an outdated epoch must not replace the current one.
                 let view = self.fetch_view(task).await?;
@@ -84,7 +84,7 @@ impl FollowedLog {
 
     /// Returns a view of the partition if it is still in the task's leader epoch.
     async fn fetch_view(&self, task: &Task) -> Result<View, String> {
-        let fetch_view = |slot| Look {
+        let fetch_view = |slot| GetView {
             current_epoch: None,
             any_replica: true,
             slot,
@@ -100,7 +100,7 @@ impl FollowedLog {
     /// Sends a request to the partition. Returns `None` if it is offline or deleted.
     async fn call<M, A>(&self, task: &Task, request: impl FnOnce(Slot<A>) -> M) -> Option<A>
     where
-        M: Question,
+        M: PartitionRequest,
         PartitionActor: Handler<M>,
         <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
     {

@@ -7,9 +7,9 @@
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::host::questions::Question;
+use super::host::requests::PartitionRequest;
 use super::messages::{FetchedBy, LogStartMoved};
-use crate::log::following::{FollowerReply, NotFollowed, Replicate, Truncate};
+use crate::log::follower::{FollowerReply, NotFollowed, Replicate, Truncate};
 use crate::log::messages::{MoveLogStart, Replicated};
 use crate::runtime::gather::Slot;
 use crate::runtime::probe::{self, Event, Point};
@@ -34,19 +34,19 @@ impl PendingReplies {
     }
 }
 
-impl Question for Replicate {
+impl PartitionRequest for Replicate {
     fn refuse(self) {
         self.slot.answer(Err(NotFollowed::OtherEpoch));
     }
 }
 
-impl Question for Truncate {
+impl PartitionRequest for Truncate {
     fn refuse(self) {
         self.slot.answer(Err(NotFollowed::OtherEpoch));
     }
 }
 
-impl Question for FetchedBy {
+impl PartitionRequest for FetchedBy {
     fn refuse(self) {}
 }
 
@@ -62,7 +62,7 @@ impl Handler<Replicate> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, replicate: Replicate, ctx: &mut Context<Self>) {
-        self.partition.handle_leader_told(
+        self.partition.handle_leader_offsets(
             replicate.epoch,
             replicate.high_watermark,
             replicate.log_start_offset,
@@ -122,7 +122,7 @@ impl PartitionActor {
         self.publish_offsets();
         self.pending_replies.clear();
         if let Some(dir) = self.dirs.directory_of(&self.name) {
-            dir.logs.note_cut(&self.name, end);
+            dir.logs.note_truncated(&self.name, end);
         }
         // Checkpoint the lowered recovery point first, or recovery would skip the records appended
         // next.
@@ -152,7 +152,7 @@ impl PartitionActor {
         let dir = self.dirs.directory_of(&self.name);
         actix_rt::spawn(async move {
             let kept = match dir {
-                Some(dir) => dir.logs.keep_bounds().await,
+                Some(dir) => dir.logs.checkpoint_bounds().await,
                 None => Ok(()),
             };
             let kept = kept.map_err(|error| AppendError::Storage(error).into());

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::super::*;
 use super::fixture::*;
-use crate::log_dir::assignment::{Elsewhere, NotLocated};
+use crate::log_dir::assignment::{NotLocated, OtherReplicas};
 use crate::partition::delayed_fetch::DelayedFetch;
-use crate::partition::messages::Look;
+use crate::partition::messages::GetView;
 use crate::runtime::gather::gather;
 use milena_metadata::MetadataRecord;
 use milena_replication::FetchRefusal;
@@ -120,7 +120,7 @@ async fn a_name_is_free_when_the_log_that_had_it_is_deleted() {
     let locate = |fixture: &Fixture| {
         fixture
             .dirs
-            .locate(&name, DirectoryId::ZERO, &[], Elsewhere::Nothing)
+            .locate(&name, DirectoryId::ZERO, &[], OtherReplicas::None)
     };
     fixture.send_change(&[deleted(1)]);
     fixture.settle().await;
@@ -201,7 +201,7 @@ async fn a_thousand_leader_changes_resolve_the_topic_settings_once() {
     assert_eq!(fixture.settings_read.load(Ordering::Relaxed), 1);
     let (slots, replies) = gather(1000);
     let looks = slots.into_iter().zip(0..).map(|(slot, partition)| {
-        let look = Look {
+        let look = GetView {
             current_epoch: None,
             any_replica: false,
             slot,

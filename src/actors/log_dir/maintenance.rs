@@ -12,7 +12,7 @@ use actix::prelude::*;
 use super::LogDir;
 use super::checkpoints::write_checkpoints;
 use super::scrubber::Scrubber;
-use crate::log::upkeep::ApplyRetention;
+use crate::log::lifecycle::ApplyRetention;
 use milena_storage::StorageError;
 use milena_wire::model::Offset;
 
@@ -154,12 +154,12 @@ impl Handler<LastCheckpoint> for LogDirActor {
 /// Stops the actor without writing anything, after a failed start.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct EndRounds;
+pub struct StopMaintenance;
 
-impl Handler<EndRounds> for LogDirActor {
+impl Handler<StopMaintenance> for LogDirActor {
     type Result = ();
 
-    fn handle(&mut self, _: EndRounds, ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: StopMaintenance, ctx: &mut Context<Self>) {
         ctx.stop();
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::throttle::{LogPace, SharedThrottle};
-use crate::log::cleaning::{BeginCleaning, ReplaceSegments};
+use crate::log::compaction::{BeginCleaning, ReplaceSegments};
 use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::clock::Clock;

@@ -1,7 +1,7 @@
 //! Holds back transactional batches until their coordinator confirms that the transaction includes
 //! this partition.
 //!
-//! [`TransactionGate`] has the rules. A batch that needs no verification, or whose transaction is
+//! [`TxnVerification`] has the rules. A batch that needs no verification, or whose transaction is
 //! already verified, proceeds immediately.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::runtime::probe::{self, Point};
 use milena_coordination::transaction::messages::TransactionError;
 use milena_replication::AppendRefusal;
 use milena_replication::first_sequences::FirstSequences;
-use milena_replication::gate::{Entry, TransactionGate};
+use milena_replication::txn_verification::{Admission, TxnVerification};
 use milena_wire::model::{ProducerEpoch, ProducerId, TopicPartition};
 
 /// The transaction of a produce request.
@@ -45,12 +45,12 @@ pub struct Verify {
 pub(super) struct Verified {
     producer: (ProducerId, ProducerEpoch),
     verification: u64,
-    answer: Result<(), TransactionError>,
+    response: Result<(), TransactionError>,
 }
 
 /// The verification state of one partition.
 pub(super) struct Verification {
-    gate: TransactionGate<Append>,
+    gate: TxnVerification<Append>,
     /// Survives leader epochs: a batch that a leader change rejected is retried first.
     first_sequences: FirstSequences,
     /// Contacts the coordinators. Without it, verification is skipped.
@@ -60,7 +60,7 @@ pub(super) struct Verification {
 impl Verification {
     pub(super) fn new(verifier: Option<Recipient<Verify>>) -> Verification {
         Verification {
-            gate: TransactionGate::default(),
+            gate: TxnVerification::default(),
             first_sequences: FirstSequences::default(),
             verifier,
         }
@@ -115,9 +115,9 @@ impl PartitionActor {
             return append.slot.answer(Err(AppendRefusal::NotLeader.into()));
         }
         match self.verifying.gate.enter(producer, append) {
-            Entry::Open(append) => self.send_to_log(append),
-            Entry::Waits => {}
-            Entry::Ask(verification) => {
+            Admission::Admitted(append) => self.send_to_log(append),
+            Admission::Queued => {}
+            Admission::Verify(verification) => {
                 probe::reach(Point::TransactionVerifying);
                 let partition = ctx.address();
                 verifier.do_send(Verify {
@@ -125,11 +125,11 @@ impl PartitionActor {
                     producer_id,
                     producer_epoch,
                     partition: self.name.clone(),
-                    slot: Slot::calling(move |answer| {
+                    slot: Slot::calling(move |response| {
                         partition.do_send(Verified {
                             producer,
                             verification,
-                            answer: answer
+                            response: response
                                 .unwrap_or(Err(TransactionError::CoordinatorNotAvailable)),
                         });
                     }),
@@ -146,14 +146,14 @@ impl Handler<Verified> for PartitionActor {
         let Verified {
             producer,
             verification,
-            answer,
+            response,
         } = verified;
-        if answer.is_err_and(|error| !is_retriable(error)) {
+        if response.is_err_and(|error| !is_retriable(error)) {
             self.verifying.first_sequences.forget(producer);
         }
         let gate = &mut self.verifying.gate;
-        for append in gate.handle_answer(producer, verification, answer.is_ok()) {
-            match answer {
+        for append in gate.handle_response(producer, verification, response.is_ok()) {
+            match response {
                 Ok(()) => self.send_to_log(append),
                 Err(error) => refuse(append, error),
             }

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
 
 use super::requests;
-use crate::log::repairing::Repair;
+use crate::log::repair::Repair;
 use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
 use crate::partition::messages::PartitionKey;
@@ -147,7 +147,7 @@ impl Repairer {
             match actor.send(repair).await {
                 Ok(Ok(true)) => {
                     log::warn!("{name}: repaired a corrupt range with batches from broker {id}");
-                    self.dir.logs.suspects().look_again(suspect);
+                    self.dir.logs.suspects().reinspect(suspect);
                     return true;
                 }
                 Ok(Ok(false)) => {

@@ -8,22 +8,22 @@ use std::sync::Arc;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 
+use super::config_cache::{ConfigCache, TopicConfig};
 use super::gauges::PartitionGauges;
 use super::host::replica_gauges::ReplicaState;
 use super::isr_changes::IsrChanges;
 use super::messages::PartitionKey;
 use super::offline::OfflinePartitions;
-use super::rules::{RuleBook, Rules};
 use super::settings::{BrokerRulesSource, SettingsSource};
 use super::throttles::Throttles;
-use super::verifying::Verify;
+use super::txn_verification::Verify;
 use super::{PartitionActor, PartitionParts, Reassign, Retire, machine};
 use crate::log::LogActor;
+use crate::log::lifecycle::{Abandon, Close, Delete};
 use crate::log::messages::{FromLog, Reconfigure, ReportTo};
-use crate::log::opening::LogSite;
-use crate::log::upkeep::{Abandon, Close, Delete};
+use crate::log::opener::LogLoader;
 use crate::log_dir::LogDir;
-use crate::log_dir::assignment::{Elsewhere, Location, LogDirs, NotLocated};
+use crate::log_dir::assignment::{Location, LogDirs, NotLocated, OtherReplicas};
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::{OnPanic, PanicWatch};
@@ -41,7 +41,7 @@ const JOBS_AT_LEAST: usize = 16;
 
 /// The dependencies that a host needs to open partitions.
 #[derive(Clone)]
-pub struct Opening {
+pub struct PartitionOpener {
     pub broker: BrokerId,
     pub clock: Clock,
     pub dirs: Arc<LogDirs>,
@@ -50,7 +50,7 @@ pub struct Opening {
     /// The newest image that the hosts have received; see [`PartitionRouter::newest`].
     ///
     /// [`PartitionRouter::newest`]: super::host::PartitionRouter::newest
-    pub told: Arc<ArcSwap<Image>>,
+    pub latest_image: Arc<ArcSwap<Image>>,
     /// Resolves the broker-level settings.
     pub of_broker: BrokerRulesSource,
     pub isr_changes: IsrChanges,
@@ -113,13 +113,13 @@ struct PartitionSite {
     config: PartitionConfig,
     /// The replica's directory according to the metadata.
     recorded: DirectoryId,
-    log: LogSite,
+    log: LogLoader,
 }
 
 impl HostedPartition {
     /// Sends the partition its assignment and configuration. The log gets a message only if its
     /// configuration changed, which matters when thousands of leaders change at once.
-    pub fn update(&self, rules: &Rules, partition: &PartitionImage) {
+    pub fn update(&self, rules: &TopicConfig, partition: &PartitionImage) {
         if self.dir().logs.reconfigure(&self.name, &rules.log) {
             self.log.do_send(Reconfigure(Arc::clone(&rules.log)));
         }
@@ -134,7 +134,7 @@ impl HostedPartition {
     /// The report of an aborted move can arrive after its rollback. And a replica that was
     /// reassigned away and back may have stayed open, without a directory in the metadata.
     pub(super) fn correct_directory(&self, key: PartitionKey, recorded: DirectoryId) {
-        let found = self.dirs.resting_in(&self.name);
+        let found = self.dirs.settled_directory(&self.name);
         if let Some(found) = found.filter(|found| recorded != LOST_DIRECTORY && *found != recorded)
         {
             self.dirs.report(vec![(key, found)]);
@@ -194,17 +194,17 @@ impl HostedPartition {
                 Err(_) => log::error!("{} was not deleted: its log failed earlier", self.name),
             }
             let dir = self.dir();
-            dir.logs.move_out(&self.name);
+            dir.logs.remove(&self.name);
             self.dirs.forget(&self.name);
             dir
         }
     }
 }
 
-impl Opening {
+impl PartitionOpener {
     /// Returns a cache of the topic configurations in `image`.
-    pub fn rules<'a>(&'a self, image: &'a Image) -> RuleBook<'a> {
-        RuleBook::new(&self.settings, (self.of_broker)(image), image)
+    pub fn rules<'a>(&'a self, image: &'a Image) -> ConfigCache<'a> {
+        ConfigCache::new(&self.settings, (self.of_broker)(image), image)
     }
 
     /// Whether the partition has a replica on this broker.
@@ -277,7 +277,7 @@ impl Opening {
             let Location {
                 dir,
                 duplicates,
-                begins_anew,
+                starts_empty,
             } = match self
                 .dirs
                 .locate(&name, recorded, offline.directories(), elsewhere)
@@ -293,7 +293,7 @@ impl Opening {
                     continue;
                 }
             };
-            if begins_anew {
+            if starts_empty {
                 offline.record_recreated(&name);
             }
             let rules = rules.of(topic);
@@ -302,13 +302,13 @@ impl Opening {
                 assignment: assignment(partition),
                 config: config(rules, partition),
                 recorded,
-                log: LogSite {
+                log: LogLoader {
                     dir: Arc::clone(&dir),
                     duplicates,
                     name,
                     topic_id: key.0,
                     elsewhere,
-                    is_led: partition.leader != BrokerId::NONE,
+                    has_leader: partition.leader != BrokerId::NONE,
                     config: Arc::clone(&rules.log),
                     random: (self.random)(),
                     clock: self.clock,
@@ -324,13 +324,13 @@ impl Opening {
     }
 
     /// Classifies the other replicas of a partition that has a replica on this broker.
-    fn elsewhere(&self, partition: &PartitionImage) -> Elsewhere {
+    fn elsewhere(&self, partition: &PartitionImage) -> OtherReplicas {
         let eligible = &partition.special().eligible;
         match partition.isr.contains(&self.broker) || eligible.contains(&self.broker) {
-            false => Elsewhere::All,
-            true if partition.isr.len() + eligible.len() > 1 => Elsewhere::InSync,
-            true if partition.replicas.len() > 1 => Elsewhere::Some,
-            true => Elsewhere::Nothing,
+            false => OtherReplicas::Complete,
+            true if partition.isr.len() + eligible.len() > 1 => OtherReplicas::AlsoElectable,
+            true if partition.replicas.len() > 1 => OtherReplicas::MaybeBehind,
+            true => OtherReplicas::None,
         }
     }
 
@@ -369,7 +369,7 @@ impl Opening {
             match log {
                 Ok((log, high_watermark)) => {
                     let directory = site.log.dir.device.id();
-                    if site.log.elsewhere != Elsewhere::All {
+                    if site.log.elsewhere != OtherReplicas::Complete {
                         let replica = (site.key.0, &site.log.name);
                         probe::report(Event::OpenedElectable(replica, log.log_end_offset()));
                     }
@@ -406,7 +406,7 @@ impl Opening {
         mut log: Log,
         high_watermark: Offset,
     ) -> HostedPartition {
-        let LogSite {
+        let LogLoader {
             dir, name, config, ..
         } = site.log;
         let assignment = site.assignment;
@@ -442,12 +442,12 @@ impl Opening {
             isr_changes: self.isr_changes.clone(),
             verifier: self.verifier.clone(),
             throttles: Arc::clone(&self.throttles),
-            told: Arc::clone(&self.told),
+            latest_image: Arc::clone(&self.latest_image),
             watch: watch("partition"),
         };
         let partition = PartitionActor::new(parts).start();
         log.do_send(ReportTo(partition.clone().recipient()));
-        dir.logs.move_in(
+        dir.logs.add(
             name.clone(),
             OpenLog {
                 reader,
@@ -490,7 +490,7 @@ pub fn find<'a>(
 /// Returns the replication settings of one partition. While it has eligible leader replicas, the
 /// ISR counts as below the minimum regardless of this node's configuration, so that nothing is
 /// committed that they lack.
-fn config(rules: &Rules, partition: &PartitionImage) -> PartitionConfig {
+fn config(rules: &TopicConfig, partition: &PartitionImage) -> PartitionConfig {
     let mut config = rules.partition;
     if !partition.special().eligible.is_empty() {
         let more = partition.isr.len() + 1;

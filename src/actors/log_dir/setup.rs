@@ -1,15 +1,15 @@
 //! Opens the log directories at startup: locks and formats them, reads their shutdown state and
 //! lists their partitions.
 //!
-//! The broker calls this once, before it starts anything else; it may block. `survey` first checks
-//! that the directories belong to this node.
+//! The broker calls this once, before it starts anything else; it may block. `ownership_check`
+//! first checks that the directories belong to this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::survey::Survey;
-pub use super::survey::{ConfiguredDirectories, DirectoryRefused};
+use super::ownership_check::OwnershipCheck;
+pub use super::ownership_check::{ConfiguredDirectories, DirectoryRefused};
 use milena_storage::closed_logs::{ClosedLogs, read_closed_logs};
 use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::log_dir::{
@@ -19,7 +19,7 @@ use milena_storage::{Checkpoints, StorageError};
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId, TopicPartition, Uuid};
 
 /// A log directory that is locked and ready for use.
-pub struct TakenDirectory {
+pub struct OpenedDirectory {
     pub path: PathBuf,
     pub id: DirectoryId,
     /// The clean-shutdown marker. `None` after a crash, and in a new directory.
@@ -45,7 +45,7 @@ pub struct TakenDirectory {
     pub lock: Arc<dyn DiskFile>,
 }
 
-impl TakenDirectory {
+impl OpenedDirectory {
     /// Whether writes of the previous run may have been lost.
     pub fn may_lack_records(&self) -> bool {
         self.clean_shutdown.is_none() && !self.is_new && self.killed_epoch.is_none()
@@ -63,7 +63,7 @@ impl TakenDirectory {
 pub struct FoundDirectories {
     pub cluster: ClusterId,
     /// The directories that are ready for use.
-    pub taken: Vec<TakenDirectory>,
+    pub taken: Vec<OpenedDirectory>,
     /// The directories that cannot be used, with the reason. They stay offline until a restart.
     pub unusable: Vec<(PathBuf, StorageError)>,
     /// The directories that the operator has marked as permanently lost.
@@ -75,13 +75,13 @@ pub struct FoundDirectories {
 /// Returns the cluster id of the directories, or `None` if they are new. Writes nothing.
 ///
 /// # Errors
-/// As [`take_directories`].
+/// As [`open_directories`].
 pub fn find_cluster(
     disk: &dyn Disk,
     configured: ConfiguredDirectories<'_>,
     node: BrokerId,
 ) -> Result<Option<ClusterId>, DirectoryRefused> {
-    Survey::read_and_check(disk, configured, node).map(|(_, cluster)| cluster)
+    OwnershipCheck::read_and_check(disk, configured, node).map(|(_, cluster)| cluster)
 }
 
 /// Locks, formats and reads the directories. Nothing is written until all have been checked.
@@ -89,20 +89,20 @@ pub fn find_cluster(
 /// The cluster id comes from the formatted directories, or is `new_cluster_id` if there are none.
 /// As in Kafka, an unreadable or unwritable directory is skipped if another one works. A directory
 /// of another cluster or node is an error.
-pub fn take_directories(
+pub fn open_directories(
     disk: &dyn Disk,
     configured: ConfiguredDirectories<'_>,
     node: BrokerId,
     new_cluster_id: ClusterId,
     random: &dyn Fn() -> [u8; 16],
 ) -> Result<FoundDirectories, DirectoryRefused> {
-    let (survey, _) = Survey::read_and_check(disk, configured, node)?;
-    let (locks, mut unusable) = lock_all(disk, configured.metadata, survey.owners)?;
+    let (check, _) = OwnershipCheck::read_and_check(disk, configured, node)?;
+    let (locks, mut unusable) = lock_all(disk, configured.metadata, check.owners)?;
     // Check again under the locks: another broker may have run in the meantime.
-    let (survey, cluster) = Survey::read_and_check(disk, configured, node)?;
-    survey.warn_of_kafka_metadata();
-    unusable.extend(survey.unusable);
-    if survey.is_new_cluster {
+    let (check, cluster) = OwnershipCheck::read_and_check(disk, configured, node)?;
+    check.warn_of_kafka_metadata();
+    unusable.extend(check.unusable);
+    if check.is_new_cluster {
         if let Some((_, error)) = unusable.pop() {
             return Err(error.into());
         }
@@ -119,15 +119,15 @@ pub fn take_directories(
         locks,
         unusable,
     };
-    let taken = opener.take_all(survey.owners)?;
+    let taken = opener.take_all(check.owners)?;
     unless_full(record_known_directories(
         disk,
         configured,
-        &survey.known,
+        &check.known,
         &taken,
     ))?;
     Ok(FoundDirectories {
-        gone: survey.known.gone,
+        gone: check.known.gone,
         cluster: opener.cluster,
         taken,
         unusable: opener.unusable,
@@ -165,7 +165,7 @@ fn record_known_directories(
     disk: &dyn Disk,
     configured: ConfiguredDirectories<'_>,
     before: &KnownDirectories,
-    taken: &[TakenDirectory],
+    taken: &[OpenedDirectory],
 ) -> Result<(), StorageError> {
     let mut known = KnownDirectories {
         gone: before.gone.clone(),
@@ -217,7 +217,7 @@ impl Opener<'_> {
     fn take_all(
         &mut self,
         owners: Vec<(PathBuf, Owner)>,
-    ) -> Result<Vec<TakenDirectory>, StorageError> {
+    ) -> Result<Vec<OpenedDirectory>, StorageError> {
         let mut taken = Vec::new();
         for (path, owner) in owners {
             let Some(lock) = self.locks.get(&path).map(Arc::clone) else {
@@ -277,7 +277,7 @@ fn take(
     id: DirectoryId,
     is_new: bool,
     lock: Arc<dyn DiskFile>,
-) -> Result<TakenDirectory, StorageError> {
+) -> Result<OpenedDirectory, StorageError> {
     let clean_shutdown = log_dir::take_clean_shutdown(disk, path)?;
     let checkpoints = Checkpoints::read(disk, path, |error| {
         log::warn!("{error}; recovery takes longer, nothing is lost");
@@ -299,7 +299,7 @@ fn take(
             DirectoryRole::Stray => strange.push(name),
         }
     }
-    Ok(TakenDirectory {
+    Ok(OpenedDirectory {
         path: path.to_owned(),
         id,
         clean_shutdown,
@@ -321,5 +321,5 @@ fn take(
 }
 
 #[cfg(test)]
-#[path = "opening_tests.rs"]
+#[path = "setup_tests.rs"]
 mod tests;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::messages::{FetchingReplica, Read, ReadAnswer, ReadFailure, ReadReply};
+use super::messages::{FetchingReplica, PlannedRead, Read, ReadFailure, ReadReply};
 use super::replica_watch::WatchedBy;
 use milena_metadata::BrokerImage;
 use milena_replication::{FollowerFetch, Reader};
@@ -25,16 +25,16 @@ impl Handler<Read> for PartitionActor {
         let ends = read.waker.is_some().then(|| self.ends());
         let mut reply = self.read(&read);
         self.count(&reply);
-        if let (Some(mut waker), Some(ends), Ok(answer)) = (read.waker.take(), ends, &reply) {
-            waker.begin(answer.plan.available(), read.bytes_max);
+        if let (Some(mut waker), Some(ends), Ok(planned)) = (read.waker.take(), ends, &reply) {
+            waker.begin(planned.plan.available(), read.bytes_max);
             if !waker.is_over() {
                 self.delayed_fetches.push(reader_of(&read), waker, ends);
             }
         }
-        if let (Some(session), Some(replica), Ok(answer)) =
+        if let (Some(session), Some(replica), Ok(planned)) =
             (read.watch.take(), read.replica, &mut reply)
         {
-            answer.is_watched = self.watch(replica.id, read.offset, session);
+            planned.is_watched = self.watch(replica.id, read.offset, session);
         }
         read.slot.answer(reply);
         if read.replica.is_some() {
@@ -85,7 +85,7 @@ impl PartitionActor {
     /// Extracts the follower's progress and ISR eligibility from a replica's read.
     fn follower_of(&self, read: &Read) -> Option<FollowerFetch> {
         let replica = read.replica.filter(|replica| replica.id.0 >= 0)?;
-        let image = self.told.load();
+        let image = self.latest_image.load();
         let known = image.brokers.get(&replica.id);
         let is_alive = |known: &Arc<BrokerImage>| {
             !known.fenced && [-1, known.broker_epoch].contains(&replica.broker_epoch)
@@ -106,7 +106,7 @@ impl PartitionActor {
         })
     }
 
-    fn read(&mut self, read: &Read) -> Result<ReadAnswer, ReadFailure> {
+    fn read(&mut self, read: &Read) -> Result<PlannedRead, ReadFailure> {
         let reader = reader_of(read);
         let bound = if read.any_replica {
             self.partition
@@ -141,7 +141,7 @@ impl PartitionActor {
             let now = self.clock.now();
             let effects = &mut self.effects;
             self.partition.handle_follower_fetched(fetch, now, effects);
-            if !plan.is_empty() && self.partition.take_refusals(fetch.follower) {
+            if !plan.is_empty() && self.partition.take_repeated_fetches(fetch.follower) {
                 self.verify_batches(fetch.offset, read.bytes_max);
             }
         }
@@ -149,13 +149,13 @@ impl PartitionActor {
             Reader::CommittedConsumer if !plan.is_empty() => self.aborted(read.offset, &plan)?,
             _ => Vec::new(),
         };
-        Ok(ReadAnswer {
+        Ok(PlannedRead {
             high_watermark: self.partition.high_watermark(),
             last_stable_offset: self.last_stable_offset(),
             log_start_offset: plan.log_start_offset(),
             nearest,
             is_watched: false,
-            is_settling: self.partition.is_settling(),
+            has_stale_high_watermark: self.partition.has_stale_high_watermark(),
             diverging,
             threads: self.threads.clone(),
             counters: Arc::clone(self.gauges.topic()),

@@ -23,7 +23,7 @@ pub(super) enum Need {
 /// The delayed requests of one partition. The offsets of writes only increase, so each kind of
 /// write is a FIFO queue.
 #[derive(Debug, Default)]
-pub(super) struct Parked {
+pub(super) struct Purgatory {
     stored: VecDeque<(Offset, Ticket)>,
     committed: VecDeque<(Offset, Ticket)>,
     deleted: Vec<(Offset, Ticket)>,
@@ -31,7 +31,7 @@ pub(super) struct Parked {
     by_ticket: BTreeMap<Ticket, Moment>,
 }
 
-impl Parked {
+impl Purgatory {
     pub(super) fn push(&mut self, need: Need, ticket: Ticket, deadline: Moment) {
         match need {
             Need::Stored(offset) => self.stored.push_back((offset, ticket)),

@@ -75,7 +75,7 @@ impl LogActor {
         let threads = device.threads().clone();
         let in_flight = self
             .device
-            .count_on_its_way(std::mem::take(&mut self.bytes_unflushed));
+            .count_in_flight(std::mem::take(&mut self.bytes_unflushed));
         let seconds = self.device.metrics().log_flush_seconds.clone();
         let truncations = self.flush.truncations;
         let run = async move {

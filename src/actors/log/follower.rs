@@ -8,8 +8,8 @@ use std::sync::Arc;
 use actix::prelude::*;
 use bytes::Bytes;
 
+use super::lifecycle::unlink_later;
 use super::messages::{FromLog, Replicated, transactions_of};
-use super::upkeep::unlink_later;
 use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges};
 use crate::runtime::gather::Slot;
 use milena_replication::fetcher::Position;
@@ -69,10 +69,10 @@ pub enum NotFollowed {
 }
 
 /// A queued log operation whose result is reported to the partition in queue order.
-pub(super) type Step = Box<dyn FnOnce(&mut Log) -> Stepped + Send>;
+pub(super) type Step = Box<dyn FnOnce(&mut Log) -> StepResult + Send>;
 
 /// The result of a [`Step`].
-pub(super) enum Stepped {
+pub(super) enum StepResult {
     Written(Box<Written>),
     Led(LeaderEpoch, Offset),
     Replicated {
@@ -112,11 +112,11 @@ impl LogActor {
     }
 
     /// Reports the result of a step to the partition.
-    pub(super) fn report_step(&mut self, stepped: Stepped, ctx: &mut Context<Self>) {
+    pub(super) fn report_step(&mut self, stepped: StepResult, ctx: &mut Context<Self>) {
         match stepped {
-            Stepped::Written(written) => self.report_results(vec![Done::Written(*written)], ctx),
-            Stepped::Led(epoch, end) => self.notify_partition(FromLog::Led { epoch, end }),
-            Stepped::Replicated {
+            StepResult::Written(written) => self.report_results(vec![Done::Written(*written)], ctx),
+            StepResult::Led(epoch, end) => self.notify_partition(FromLog::Led { epoch, end }),
+            StepResult::Replicated {
                 result: Err(error),
                 replicated,
                 ..
@@ -124,7 +124,7 @@ impl LogActor {
                 self.handle_append_error(&error);
                 replicated.slot.answer(Err(error.into()));
             }
-            Stepped::Replicated {
+            StepResult::Replicated {
                 result: Ok(stored),
                 mut replicated,
                 unflushed_messages,
@@ -141,7 +141,7 @@ impl LogActor {
                 self.notify_partition(FromLog::Replicated(replicated));
                 self.count_for_flush(stored.bytes, owed, stored.rolled, ctx);
             }
-            Stepped::Truncated {
+            StepResult::Truncated {
                 result: Err(error),
                 slot,
                 ..
@@ -150,7 +150,7 @@ impl LogActor {
                 self.handle_append_error(&error);
                 slot.answer(Err(error.into()));
             }
-            Stepped::Truncated {
+            StepResult::Truncated {
                 result: Ok(deleted),
                 end,
                 transactions,
@@ -186,7 +186,7 @@ impl Handler<Replicate> for LogActor {
             let start = log.log_end_offset();
             let result = log.append_run_as_follower(&bytes, now);
             let stored = result.as_ref().is_ok_and(|stored| stored.bytes > 0);
-            Stepped::Replicated {
+            StepResult::Replicated {
                 replicated: Replicated {
                     start,
                     end: log.log_end_offset(),
@@ -233,7 +233,7 @@ impl Handler<Truncate> for LogActor {
                 Truncation::RestartAt(offset) => log.restart_at(offset),
             };
             publish_gauges(log, &gauges);
-            Stepped::Truncated {
+            StepResult::Truncated {
                 result,
                 end: log.log_end_offset(),
                 transactions: transactions_of(log, gauges.high_watermark()),

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::log_dir::LogDir;
-use crate::log_dir::assignment::Elsewhere;
-use crate::log_dir::opening_progress::Told;
+use crate::log_dir::assignment::OtherReplicas;
+use crate::log_dir::recovery_progress::ProgressReporter;
 use crate::runtime::clock::Clock;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
 use milena_storage::partition_metadata::{read_partition_metadata, write_partition_metadata};
@@ -17,7 +17,7 @@ use milena_storage::{ClosedLog, Log, LogConfig, RecoveryInput, RecoveryReport, S
 use milena_wire::model::{Offset, TopicId, TopicPartition, Uuid};
 
 /// The location and settings of a log that is about to be opened.
-pub(crate) struct LogSite {
+pub(crate) struct LogLoader {
     /// The log directory that has the log, or will have it.
     pub(crate) dir: Arc<LogDir>,
     /// Other directories that have a log of this name.
@@ -25,16 +25,16 @@ pub(crate) struct LogSite {
     pub(crate) name: TopicPartition,
     pub(crate) topic_id: TopicId,
     /// The state of the replicas on other brokers.
-    pub(crate) elsewhere: Elsewhere,
+    pub(crate) elsewhere: OtherReplicas,
     /// Whether the partition has a leader.
-    pub(crate) is_led: bool,
+    pub(crate) has_leader: bool,
     pub(crate) config: Arc<LogConfig>,
     /// Random bytes for the segment jitter and for the name of a `-stray` directory.
     pub(crate) random: [u8; 16],
     pub(crate) clock: Clock,
 }
 
-impl LogSite {
+impl LogLoader {
     /// Opens the log and returns it with its checkpointed high watermark.
     pub(crate) fn open(&self) -> Result<(Log, Offset), StorageError> {
         let path = self
@@ -84,7 +84,7 @@ impl LogSite {
         }
         let disk = Arc::clone(self.dir.device.disk());
         let config = Arc::clone(&self.config);
-        let progress = Told {
+        let progress = ProgressReporter {
             progress: self.dir.startup.progress(),
             directory: self.dir.device.path(),
             clock: self.clock,
@@ -144,7 +144,7 @@ impl LogSite {
         }
         // The topic may have been recreated while this broker was down, and the leader has all its
         // records.
-        let can_be_copied = self.elsewhere == Elsewhere::All && self.is_led;
+        let can_be_copied = self.elsewhere == OtherReplicas::Complete && self.has_leader;
         let other = match read_partition_metadata(disk, path) {
             Err(StorageError::Corrupt { .. }) | Ok(None) if can_be_copied => None,
             // No partition claimed it at startup, so it is left from a topic that was deleted while
