@@ -11,7 +11,7 @@ use super::partition_queries::{Target, find_permitted, send};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::messages::{FetchingReplica, Read, ReadReply};
-use milena_actors::partition::opener::find;
+use milena_actors::partition::lookup::find;
 use milena_actors::partition::replica_watch::{ReplicaWatch, WatchedBy};
 use milena_actors::partition::throttles::Throttles;
 use milena_actors::runtime::disk_threads::DiskThreads;

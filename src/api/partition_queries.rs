@@ -12,7 +12,7 @@ use super::errors;
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::PartitionActor;
-use milena_actors::partition::host::requests::PartitionRequest;
+use milena_actors::partition::messages::PartitionRequest;
 use milena_actors::partition::messages::{GetView, PartitionKey, View};
 use milena_actors::runtime::gather::{Gathered, Slot, gather};
 use milena_metadata::{Image, TopicImage};

@@ -16,7 +16,7 @@ use super::leaders::{endpoints, new_leader};
 use super::partition_queries::{find_permitted, send};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::partition::messages::{Append, AppendReply, PartitionKey, WriteError};
-use milena_actors::partition::txn_verification::Transaction;
+use milena_actors::partition::messages::Transaction;
 use milena_actors::runtime::gather::Gathered;
 use milena_coordination::transaction::messages::TransactionError;
 use milena_metadata::{Image, TopicImage};

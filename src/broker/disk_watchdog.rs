@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::world::World;
 use crate::config::ServerConfig;
 use milena_actors::log_dir::LogDir;
-use milena_actors::log_dir::device::Device;
+use milena_actors::log::device::Device;
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_metadata::EffectiveConfig;
 use milena_storage::disk::{Disk, DiskFile};

@@ -12,7 +12,7 @@ use super::world::World;
 use super::{Environment, StartError};
 use crate::config::ServerConfig;
 use milena_actors::log_dir::assignment::LogDirs;
-use milena_actors::log_dir::device::{Device, DeviceParts, LogDirLimits};
+use milena_actors::log::device::{Device, DeviceParts, LogDirLimits};
 use milena_actors::log_dir::setup::{
     ConfiguredDirectories, FoundDirectories, OpenedDirectory, open_directories,
 };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::{Environment, Fatal, StopError};
-use milena_actors::log_dir::device::Device;
+use milena_actors::log::device::Device;
 use milena_actors::runtime::panic_watch::OnPanic;
 use milena_storage::StorageError;
 

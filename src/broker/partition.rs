@@ -18,7 +18,7 @@ use super::{AppendError, Fetched, ProducerRecord, ReadError, RecordStream};
 use milena_actors::partition::PartitionActor;
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::host::PartitionRouter;
-use milena_actors::partition::host::requests::PartitionRequest;
+use milena_actors::partition::messages::PartitionRequest;
 use milena_actors::partition::messages::{Append, GetView, PartitionKey, Read, PlannedRead};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;

@@ -26,7 +26,7 @@ use crate::config::ServerConfig;
 use milena_actors::cleaner::{CleanerActor, StopCleaning};
 use milena_actors::fetcher::{ReplicaFetchers, StopFetching};
 use milena_actors::groups::router::GroupRouter;
-use milena_actors::log_dir::device::Device;
+use milena_actors::log::device::Device;
 use milena_actors::log_dir::reporter::Registered;
 use milena_actors::mover::{UnfinishedCopy, Resume, StopMoves};
 use milena_actors::partition::host::{CloseAll, PartitionRouter};

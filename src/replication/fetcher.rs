@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use self::messages::{
-    Fetch, FetchLimits, FetchOutcome, FetchSession, PartitionKey, PartitionResponse, Position,
-    Step, Task,
+    Fetch, FetchLimits, FetchOutcome, FetchSession, PartitionResponse, Position, Step, Task,
 };
+use crate::messages::PartitionKey;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Moment};
 
 /// How long a fetch waits for partitions whose logs are busy before it is sent without them.

@@ -23,7 +23,7 @@ pub mod txn_verification;
 pub use follower::truncation_offset;
 pub use messages::{
     Acks, AppendRefusal, Assignment, Effect, FetchRefusal, FollowerFetch, IsrChange, Leadership,
-    PartitionConfig, Reader, Role, WaitingWrite, WriteOutcome,
+    PartitionConfig, PartitionKey, Reader, Role, WaitingWrite, WriteOutcome,
 };
 pub use partition::Partition;
 pub use purgatory::Ticket;

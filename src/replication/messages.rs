@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::purgatory::Ticket;
-use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset, TopicId};
+
+/// A topic id and a partition index.
+pub type PartitionKey = (TopicId, i32);
 
 /// The condition under which a write is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

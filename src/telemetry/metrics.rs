@@ -4,7 +4,6 @@
 //! is one atomic operation. A lookup by label takes a lock, so hot paths keep a clone of the
 //! counter. Label values come from small fixed sets, never from a client.
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -19,13 +18,6 @@ use super::record_metrics::RecordMetrics;
 use super::replication_metrics::ReplicationMetrics;
 use super::request_metrics::{RequestMetrics, RequestTimes};
 use super::topic_metrics::TopicMetrics;
-
-/// The `api` label of request metrics.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ApiLabel {
-    /// Kafka's name of the API.
-    pub api: &'static str,
-}
 
 /// All metrics of a broker. Clones share their values.
 #[derive(Debug, Clone)]

@@ -10,10 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
+use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-
-use super::metrics::ApiLabel;
 
 /// Four buckets per doubling of the duration, from 0.39 µs to seven minutes.
 const BUCKETS: usize = 116;
@@ -33,6 +31,13 @@ pub const FETCH: &str = "Fetch";
 pub const FETCH_CONSUMER: &str = "FetchConsumer";
 /// Fetches from followers.
 pub const FETCH_FOLLOWER: &str = "FetchFollower";
+
+/// The `api` label of request metrics.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ApiLabel {
+    /// Kafka's name of the API.
+    api: &'static str,
+}
 
 /// The latency histogram of one API. Clones share their values.
 #[derive(Debug, Clone)]

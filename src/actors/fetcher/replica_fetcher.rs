@@ -17,7 +17,7 @@ use super::lags::Lags;
 use super::requests::DecodedFetch;
 use super::tasks::{FollowedLog, task_result};
 use super::{Address, FetcherParts, requests};
-use crate::log::follower::Replicate;
+use crate::log::messages::Replicate;
 use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;

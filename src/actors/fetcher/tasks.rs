@@ -10,10 +10,10 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
 use super::requests;
-use crate::log::follower::{FollowerReply, Truncate, Truncation};
+use crate::log::messages::{FollowerReply, Truncate, Truncation};
 use crate::partition::PartitionActor;
 use crate::partition::host::PartitionRouter;
-use crate::partition::host::requests::PartitionRequest;
+use crate::partition::messages::PartitionRequest;
 use crate::partition::messages::{FetchedBy, FetchingReplica, GetView, LogStartMoved, View};
 use crate::runtime::gather::{Slot, gather};
 use milena_net::connector::Connector;

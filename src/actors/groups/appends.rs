@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use super::messages::{AppendRecords, Committed, NotStored, Stored};
-use crate::partition::host::requests::PartitionRequest;
+use crate::partition::messages::PartitionRequest;
 use crate::partition::messages::WriteMarker;
 use actix::Recipient;
 use milena_coordination::group::offsets::RECORD_OVERHEAD;

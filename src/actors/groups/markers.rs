@@ -10,7 +10,7 @@ use actix::prelude::*;
 
 use super::messages::{AppendRecords, TransactionEnded};
 use super::shard::GroupShardActor;
-use crate::partition::host::requests::PartitionRequest;
+use crate::partition::messages::PartitionRequest;
 use crate::partition::messages::{
     AppendInfo, AppendReply, WriteError, WriteForwardedMarker, WriteMarker,
 };

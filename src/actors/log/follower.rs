@@ -6,67 +6,20 @@
 use std::sync::Arc;
 
 use actix::prelude::*;
-use bytes::Bytes;
 
 use super::lifecycle::unlink_later;
-use super::messages::{FromLog, Replicated, transactions_of};
+use super::messages::{
+    FollowerReply, FromLog, NotFollowed, Replicate, Replicated, Truncate, Truncation,
+    transactions_of,
+};
 use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges};
 use crate::runtime::gather::Slot;
-use milena_replication::fetcher::Position;
+
 use milena_replication::{Leadership, Role, Transactions};
 use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{LeaderEpoch, Offset};
 use milena_wire::record::BatchHeader;
-
-/// Appends the batches of a leader's fetch response unchanged.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub struct Replicate {
-    /// The batches, starting at the log end offset. May be empty.
-    pub bytes: Bytes,
-    /// The leader epoch in which they were fetched.
-    pub epoch: LeaderEpoch,
-    /// The leader's high watermark.
-    pub high_watermark: Offset,
-    /// The leader's log start offset.
-    pub log_start_offset: Offset,
-    /// Receives the reply once the batches satisfy the topic's flush policy.
-    pub slot: Slot<FollowerReply>,
-}
-
-/// Truncates a log that diverges from the leader's.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub struct Truncate {
-    pub to: Truncation,
-    /// The leader epoch in which the truncation was decided.
-    pub epoch: LeaderEpoch,
-    pub slot: Slot<FollowerReply>,
-}
-
-/// The extent of a truncation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Truncation {
-    /// Removes the batch that contains this offset and everything after it.
-    To(Offset),
-    /// Removes everything and restarts the log at this offset, which is the leader's log start.
-    RestartAt(Offset),
-}
-
-/// The log's position after a follower operation.
-pub type FollowerReply = Result<Position, NotFollowed>;
-
-/// The reason why a follower operation was not applied.
-#[derive(Debug, thiserror::Error)]
-pub enum NotFollowed {
-    /// The leader epoch has changed, or this broker is the leader now.
-    #[error("this broker is not a follower in that leader epoch")]
-    OtherEpoch,
-    /// The log rejected the operation or failed.
-    #[error(transparent)]
-    Log(#[from] AppendError),
-}
 
 /// A queued log operation whose result is reported to the partition in queue order.
 pub(super) type Step = Box<dyn FnOnce(&mut Log) -> StepResult + Send>;

@@ -11,9 +11,9 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
+use super::device::Device;
 use super::messages::FromLog;
 use super::{LogActor, publish_gauges};
-use crate::log_dir::device::Device;
 use milena_replication::Role;
 use milena_storage::disk::Disk;
 use milena_storage::log_dir::{DirectoryRole, PartitionDirectory, rename_partition};
@@ -63,7 +63,7 @@ impl Handler<Abandon> for LogActor {
 struct Stop;
 
 impl LogActor {
-    pub(super) fn file_delete_delay(&self) -> Duration {
+    pub(crate) fn file_delete_delay(&self) -> Duration {
         Duration::from_millis(u64::try_from(self.config.file_delete_delay_ms).unwrap_or(0))
     }
 }
@@ -233,7 +233,7 @@ impl Handler<Delete> for LogActor {
     }
 }
 
-pub(super) async fn remove_later(path: PathBuf, device: Arc<Device>, delay: Duration) {
+pub(crate) async fn remove_later(path: PathBuf, device: Arc<Device>, delay: Duration) {
     tokio::time::sleep(delay).await;
     let disk = Arc::clone(device.disk());
     let remove = move || {
@@ -247,7 +247,7 @@ pub(super) async fn remove_later(path: PathBuf, device: Arc<Device>, delay: Dura
 
 /// Renames a log's directory for deletion and returns its new path, or `None` if it was never
 /// created.
-pub(super) fn rename_away(
+pub(crate) fn rename_away(
     log: &mut Log,
     disk: &dyn Disk,
     unique: Uuid,

@@ -6,14 +6,15 @@
 use std::sync::Arc;
 
 use actix::prelude::*;
+use bytes::Bytes;
 
-use super::follower::FollowerReply;
-use crate::partition::messages::{Append, AppendInfo, AppendReply, DeleteRecordsError};
+use super::requests::{Append, AppendInfo, AppendReply, DeleteRecordsError};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
+use milena_replication::fetcher::Position;
 use milena_replication::{Acks, EndedTransaction, Leadership, Transactions};
 use milena_storage::producer_state::SequenceError;
-use milena_storage::{Log, LogConfig, LogReader};
+use milena_storage::{AppendError, Log, LogConfig, LogReader};
 use milena_wire::model::{LeaderEpoch, Moment, Offset};
 
 /// Appends a batch that the partition has accepted. Rejected unless the log is the leader's in the
@@ -71,6 +72,55 @@ pub struct PendingDelete {
     /// When the request times out.
     pub deadline: Moment,
     pub slot: Slot<Result<Offset, DeleteRecordsError>>,
+}
+
+/// Appends the batches of a leader's fetch response unchanged.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Replicate {
+    /// The batches, starting at the log end offset. May be empty.
+    pub bytes: Bytes,
+    /// The leader epoch in which they were fetched.
+    pub epoch: LeaderEpoch,
+    /// The leader's high watermark.
+    pub high_watermark: Offset,
+    /// The leader's log start offset.
+    pub log_start_offset: Offset,
+    /// Receives the reply once the batches satisfy the topic's flush policy.
+    pub slot: Slot<FollowerReply>,
+}
+
+/// Truncates a log that diverges from the leader's.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Truncate {
+    pub to: Truncation,
+    /// The leader epoch in which the truncation was decided.
+    pub epoch: LeaderEpoch,
+    pub slot: Slot<FollowerReply>,
+}
+
+/// The extent of a truncation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Truncation {
+    /// Removes the batch that contains this offset and everything after it.
+    To(Offset),
+    /// Removes everything and restarts the log at this offset, which is the leader's log start.
+    RestartAt(Offset),
+}
+
+/// The log's position after a follower operation.
+pub type FollowerReply = Result<Position, NotFollowed>;
+
+/// The reason why a follower operation was not applied.
+#[derive(Debug, thiserror::Error)]
+pub enum NotFollowed {
+    /// The leader epoch has changed, or this broker is the leader now.
+    #[error("this broker is not a follower in that leader epoch")]
+    OtherEpoch,
+    /// The log rejected the operation or failed.
+    #[error(transparent)]
+    Log(#[from] AppendError),
 }
 
 /// Applies a new topic configuration.

@@ -9,17 +9,16 @@
 //! the turn, or lent to exactly one disk job, which returns it.
 
 pub mod compaction;
-mod data_loss;
-mod duplicates;
+pub mod device;
 mod flush;
-pub mod follower;
+mod follower;
+pub mod gauges;
 mod hanging_transactions;
 pub mod lifecycle;
-pub(crate) mod loader;
 mod markers;
 pub mod messages;
 pub mod repair;
-pub mod switch;
+pub mod requests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,18 +26,16 @@ use std::sync::Arc;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
+use self::device::Device;
 use self::flush::FlushState;
 use self::follower::{Step, StepResult};
+use self::gauges::PartitionGauges;
 use self::hanging_transactions::HangingTransaction;
 use self::messages::{
     AppendToLog, Appended, ChangeRole, FromLog, MoveLogStart, Reconfigure, ReportTo,
     transactions_of,
 };
-use crate::log_dir::device::Device;
-use crate::partition::gauges::PartitionGauges;
-use crate::partition::messages::{
-    Append, AppendInfo, DescribedProducer, ListProducers, WriteError,
-};
+use self::requests::{Append, AppendInfo, DescribedProducer, ListProducers, WriteError};
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_replication::{AppendRefusal, Leadership, Role, Transactions};
@@ -49,7 +46,7 @@ use milena_wire::model::{LeaderEpoch, Timestamp};
 use milena_wire::record::{BatchHeader, TimestampType};
 
 /// The current holder of the log.
-pub(super) enum Ownership {
+pub(crate) enum Ownership {
     Here(Box<Log>),
     /// Lent to a job on a disk thread.
     DiskThread,
@@ -67,37 +64,37 @@ type Begin = Box<dyn FnOnce(&mut LogActor, &mut Context<LogActor>)>;
 
 /// The state of a switch to another log directory, which takes priority over queued operations.
 #[derive(Default)]
-pub(super) struct Switching {
-    pub(super) wanted: Option<Begin>,
+pub(crate) struct Switching {
+    pub(crate) wanted: Option<Begin>,
     /// The switch is running.
-    pub(super) in_progress: bool,
+    pub(crate) in_progress: bool,
     /// The source directory has failed, so the actor stops when the switch ends.
-    pub(super) abandoned: bool,
+    pub(crate) abandoned: bool,
 }
 
 /// Owns a [`Log`] and serializes all operations on it.
 pub struct LogActor {
-    pub(super) ownership: Ownership,
+    pub(crate) ownership: Ownership,
     queue: VecDeque<Queued>,
     /// The bytes of the batches queued in this turn.
     gathered_bytes: usize,
-    pub(super) partition: Option<Recipient<FromLog>>,
+    pub(crate) partition: Option<Recipient<FromLog>>,
     /// The role last set by the partition. Appends are rejected until there is one.
-    pub(super) leadership: Option<Leadership>,
-    pub(super) switching: Switching,
-    pub(super) device: Arc<Device>,
-    pub(super) config: Arc<LogConfig>,
-    pub(super) clock: Clock,
+    pub(crate) leadership: Option<Leadership>,
+    pub(crate) switching: Switching,
+    pub(crate) device: Arc<Device>,
+    pub(crate) config: Arc<LogConfig>,
+    pub(crate) clock: Clock,
     flush: FlushState,
-    pub(super) gauges: Arc<PartitionGauges>,
-    pub(super) bytes_unflushed: u64,
+    pub(crate) gauges: Arc<PartitionGauges>,
+    pub(crate) bytes_unflushed: u64,
     /// Whether the log was written since the last retention run.
-    pub(super) written_to: bool,
+    pub(crate) written_to: bool,
     hanging: Arc<HangingTransaction>,
     /// The log was closed or deleted, and accepts no more writes.
-    pub(super) retired: bool,
+    pub(crate) retired: bool,
     /// The log has failed, and the failure was reported.
-    pub(super) failed: bool,
+    pub(crate) failed: bool,
     watch: PanicWatch,
 }
 
@@ -138,13 +135,13 @@ impl LogActor {
     }
 
     /// Whether the actor holds the log and can close it without I/O.
-    pub(super) fn closes_at_once(&self) -> bool {
+    pub(crate) fn closes_at_once(&self) -> bool {
         matches!(&self.ownership, Ownership::Here(log) if log.closes_at_once())
     }
 
     /// Runs `action` immediately if the actor holds the log and the queue is empty, and queues it
     /// otherwise.
-    pub(super) fn with_log(&mut self, action: impl FnOnce(&mut Log) + Send + 'static) {
+    pub(crate) fn with_log(&mut self, action: impl FnOnce(&mut Log) + Send + 'static) {
         match &mut self.ownership {
             Ownership::Here(log) if self.queue.is_empty() => action(log),
             _ => self.queue.push_back(Queued::Other(Box::new(action))),
@@ -168,7 +165,7 @@ impl LogActor {
     }
 
     /// Queues a blocking `action` and runs it on a disk thread.
-    pub(super) fn on_disk_thread(
+    pub(crate) fn on_disk_thread(
         &mut self,
         action: impl FnOnce(&mut Log) + Send + 'static,
         ctx: &mut Context<Self>,
@@ -209,7 +206,7 @@ impl LogActor {
     }
 
     /// Takes the partition offline after a job panicked, because the log was dropped with it.
-    pub(super) fn handle_job_panic(&mut self, ctx: &mut Context<Self>) {
+    pub(crate) fn handle_job_panic(&mut self, ctx: &mut Context<Self>) {
         self.device.mark_unclean();
         self.notify_partition(FromLog::Broken);
         self.watch.report();
@@ -223,7 +220,7 @@ impl LogActor {
     }
 
     /// Resumes the work that waited for the log to return.
-    pub(super) fn resume(&mut self, ctx: &mut Context<Self>) {
+    pub(crate) fn resume(&mut self, ctx: &mut Context<Self>) {
         if self.switching.wanted.is_some() {
             self.begin_switch(ctx);
         } else if !self.queue.is_empty() {
@@ -234,7 +231,7 @@ impl LogActor {
     }
 
     /// Starts the pending directory switch if the actor holds the log.
-    pub(super) fn begin_switch(&mut self, ctx: &mut Context<Self>) {
+    pub(crate) fn begin_switch(&mut self, ctx: &mut Context<Self>) {
         if let Ownership::Here(_) = self.ownership
             && let Some(begin) = self.switching.wanted.take()
         {
@@ -245,7 +242,7 @@ impl LogActor {
     /// Stops the actor after its directory has failed. If a switch is running, the stop waits for
     /// it, so that the cleanup of the move does not race with the job that holds the log and its
     /// copy.
-    pub(super) fn abandon(&mut self, ctx: &mut Context<Self>) {
+    pub(crate) fn abandon(&mut self, ctx: &mut Context<Self>) {
         self.retired = true;
         self.switching.abandoned = true;
         if !self.switching.in_progress {
@@ -352,7 +349,7 @@ impl LogActor {
         self.notify_partition(FromLog::Broken);
     }
 
-    pub(super) fn notify_partition(&self, event: FromLog) {
+    pub(crate) fn notify_partition(&self, event: FromLog) {
         if let Some(partition) = &self.partition {
             partition.do_send(event);
         }
@@ -391,7 +388,7 @@ impl Written {
 }
 
 /// Publishes the log's recovery point to its gauges.
-pub(super) fn publish_gauges(log: &Log, gauges: &PartitionGauges) {
+pub(crate) fn publish_gauges(log: &Log, gauges: &PartitionGauges) {
     gauges.set_recovery_point(log.recovery_point());
 }
 

@@ -16,12 +16,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use actix::prelude::*;
 
 use super::LogDir;
-use super::device::DirectoryFailed;
 use super::open_logs::OpenLog;
-use super::strays::partition_named;
-use crate::partition::messages::PartitionKey;
+use crate::log::device::DirectoryFailed;
+
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
-use milena_metadata::Image;
+use milena_metadata::{Image, PartitionImage};
+use milena_replication::PartitionKey;
 use milena_storage::log_dir::current_directory_name;
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
 
@@ -512,4 +512,12 @@ impl LogDirs {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Looks up a partition by name, regardless of its topic id.
+pub(super) fn partition_named<'i>(
+    image: &'i Image,
+    name: &TopicPartition,
+) -> Option<&'i PartitionImage> {
+    image.topic(&name.topic)?.partition(name.partition)
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::device::lock;
 use super::open_logs::OpenLogs;
+use crate::log::device::lock;
 use milena_storage::{Checkpoints, StorageError};
 use milena_wire::model::{Offset, TopicPartition};
 

@@ -7,12 +7,11 @@
 
 pub mod assignment;
 mod checkpoints;
-pub mod device;
+pub(crate) mod loader;
 mod maintenance;
 pub mod open_logs;
 mod ownership_check;
-mod presence;
-pub(crate) mod recovery_progress;
+mod recovery_progress;
 pub mod reporter;
 pub mod scrubber;
 pub mod setup;
@@ -25,9 +24,9 @@ use std::sync::Arc;
 pub use checkpoints::write_checkpoints;
 pub use maintenance::{LastCheckpoint, LogDirActor, LogDirIntervals, StopMaintenance};
 
-use self::device::{Device, DeviceParts};
 use self::open_logs::OpenLogs;
 use self::startup::{LastRun, Startup};
+use crate::log::device::{Device, DeviceParts};
 
 /// A log directory in use.
 pub struct LogDir {

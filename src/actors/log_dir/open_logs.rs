@@ -13,10 +13,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use actix::prelude::*;
 use tokio::sync::Notify;
 
-use super::device::{Device, lock};
 use super::suspects::Suspects;
 use crate::log::LogActor;
-use crate::partition::gauges::PartitionGauges;
+use crate::log::device::{Device, lock};
+use crate::log::gauges::PartitionGauges;
 use milena_storage::scrub::{DamagedRanges, read_damaged_ranges};
 use milena_storage::{Checkpoints, LogConfig, LogReader};
 use milena_wire::model::{Offset, TopicPartition};

@@ -17,8 +17,7 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::assignment::{LogDirs, ReplicasPlaced};
-use super::device::DirectoryFailed;
-use crate::partition::messages::PartitionKey;
+use crate::log::device::DirectoryFailed;
 use crate::quorum::controller::AskController;
 use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::panic_watch::PanicWatch;
@@ -26,6 +25,7 @@ use crate::runtime::probe::{self, Point};
 use milena_metadata::Image;
 use milena_metadata::ResourceKind;
 use milena_metadata::controller::{Assignments, Reply, Request};
+use milena_replication::PartitionKey;
 use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
 /// The delay before a failed request is retried.

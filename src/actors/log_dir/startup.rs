@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::device::{Device, lock};
 use super::recovery_progress::RecoveryProgress;
-use crate::partition::messages::PartitionKey;
+use crate::log::device::{Device, lock};
 use crate::runtime::disk_threads::DiskThreads;
+use milena_replication::PartitionKey;
 use milena_storage::closed_logs::{ClosedLogs, write_closed_logs};
 use milena_storage::{Checkpoints, ClosedLog, StorageError};
 use milena_wire::model::TopicPartition;

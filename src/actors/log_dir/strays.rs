@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::assignment::LogDirs;
-use super::device::Device;
-use milena_metadata::{Image, PartitionImage};
+use super::assignment::{LogDirs, partition_named};
+use crate::log::device::Device;
+use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
 use milena_storage::partition_metadata::read_partition_metadata;
@@ -79,14 +79,6 @@ impl LogDirs {
             );
         }
     }
-}
-
-/// Looks up a partition by name, regardless of its topic id.
-pub(super) fn partition_named<'i>(
-    image: &'i Image,
-    name: &TopicPartition,
-) -> Option<&'i PartitionImage> {
-    image.topic(&name.topic)?.partition(name.partition)
 }
 
 /// Deletes a partition's directory if its topic id is in `deleted`, and returns whether it did.

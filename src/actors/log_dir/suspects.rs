@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
-use super::device::lock;
+use crate::log::device::lock;
 use milena_storage::{DamageWatch, Suspect};
 
 /// The capacity of the queue. A dropped segment is reported again by its next reader.

@@ -5,6 +5,7 @@
 //! has failed or the broker is stopping.
 
 mod move_task;
+pub(crate) mod switch;
 mod throttle;
 
 use std::collections::BTreeMap;
@@ -20,9 +21,9 @@ use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::open_logs::OpenLog;
 use crate::log_dir::reporter::Assign;
-use crate::partition::messages::PartitionKey;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::PanicWatch;
+use milena_replication::PartitionKey;
 use milena_wire::model::{TopicPartition, Uuid};
 
 use move_task::{Move, MoveContext, MoveOutcome};

@@ -16,14 +16,14 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::sync::Semaphore;
 
+use super::switch::{DescribeCopy, NotSwitched, Switch};
 use super::throttle::MoveThrottle;
 use crate::log::LogActor;
-use crate::log::switch::{DescribeCopy, NotSwitched, Switch};
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::reporter::Assign;
-use crate::partition::messages::PartitionKey;
 use crate::runtime::clock::Clock;
+use milena_replication::PartitionKey;
 use milena_storage::log_dir::{DirectoryRole, suffixed_directory_name};
 use milena_storage::{Chunk, CopyError, Log, LogReader, StorageError};
 use milena_wire::model::{TopicPartition, Uuid};

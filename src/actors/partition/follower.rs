@@ -7,10 +7,8 @@
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::host::requests::PartitionRequest;
 use super::messages::{FetchedBy, LogStartMoved};
-use crate::log::follower::{FollowerReply, NotFollowed, Replicate, Truncate};
-use crate::log::messages::{MoveLogStart, Replicated};
+use crate::log::messages::{FollowerReply, MoveLogStart, Replicate, Replicated, Truncate};
 use crate::runtime::gather::Slot;
 use crate::runtime::probe::{self, Event, Point};
 use milena_replication::fetcher::Position;
@@ -32,22 +30,6 @@ impl PendingReplies {
         let is_stored = self.0.first().is_some_and(|(end, _)| *end <= stored_end);
         is_stored.then(|| self.0.remove(0))
     }
-}
-
-impl PartitionRequest for Replicate {
-    fn refuse(self) {
-        self.slot.answer(Err(NotFollowed::OtherEpoch));
-    }
-}
-
-impl PartitionRequest for Truncate {
-    fn refuse(self) {
-        self.slot.answer(Err(NotFollowed::OtherEpoch));
-    }
-}
-
-impl PartitionRequest for FetchedBy {
-    fn refuse(self) {}
 }
 
 impl Handler<FetchedBy> for PartitionActor {

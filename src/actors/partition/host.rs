@@ -6,7 +6,6 @@
 
 mod gauges;
 mod metadata;
-pub(super) mod replica_gauges;
 pub mod requests;
 
 use std::collections::HashMap;
@@ -19,14 +18,14 @@ use tokio::sync::mpsc;
 
 use self::gauges::HostGauges;
 use self::metadata::PendingPartition;
-use self::replica_gauges::{ReplicaGauges, ReplicaState};
-use self::requests::{AwaitOpen, PartitionRequest, ToPartitions};
+use self::requests::{AwaitOpen, ToPartitions};
 use super::PartitionActor;
 use super::leader_lease::LeaderLease;
-use super::messages::PartitionKey;
+use super::messages::{PartitionKey, PartitionRequest};
 use super::opener::{HostedPartition, PartitionOpener};
+use super::replica_gauges::{ReplicaGauges, ReplicaState};
 use super::shutdown::close_all;
-use crate::log_dir::device::DirectoryFailed;
+use crate::log::device::DirectoryFailed;
 use crate::runtime::unfinished::unfinished;
 use milena_metadata::Image;
 use milena_storage::StorageError;

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::lookup::find;
 use super::messages::PartitionKey;
-use super::opener::find;
 use crate::runtime::clock::Clock;
 use milena_metadata::{Image, PartitionImage};
 use milena_wire::model::{BrokerId, Moment};

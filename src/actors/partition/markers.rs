@@ -7,10 +7,11 @@
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::host::requests::PartitionRequest;
-use super::messages::{Append, ForwardMarkersTo, Marker, WriteForwardedMarker, WriteMarker};
+use super::messages::{
+    Append, ForwardMarkersTo, Marker, PartitionRequest, WriteForwardedMarker, WriteMarker,
+};
 use crate::log::messages::{AppendMarker, AppendToLog};
-use milena_replication::{Acks, AppendRefusal};
+use milena_replication::Acks;
 use milena_wire::model::{CONSUMER_OFFSETS, Timestamp};
 use milena_wire::record::{EndTransactionMarker, Scratch, ValidBatch};
 
@@ -30,22 +31,6 @@ impl Marker {
         };
         let batch = marker.batch(self.producer_id, self.producer_epoch, now);
         ValidBatch::from_builder(batch.ok()?, &mut Scratch::new()).ok()
-    }
-}
-
-impl PartitionRequest for WriteMarker {
-    fn refuse(self) {
-        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
-    }
-}
-
-impl PartitionRequest for ForwardMarkersTo {
-    fn refuse(self) {}
-}
-
-impl PartitionRequest for WriteForwardedMarker {
-    fn refuse(self) {
-        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
     }
 }
 

@@ -8,68 +8,20 @@ use actix::{Message, Recipient};
 use super::delayed_fetch::FetchWaker;
 use super::replica_watch::WatchedBy;
 use super::throttles::Throttles;
-use super::txn_verification::Transaction;
+use crate::log::messages::{NotFollowed, Replicate, Truncate};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
-use milena_coordination::transaction::messages::TransactionError;
-use milena_replication::{Acks, AppendRefusal, FetchRefusal, WriteOutcome};
-use milena_storage::{AppendError, LogReader, ReadError, ReadPlan, StorageError};
+use milena_replication::{Acks, AppendRefusal, FetchRefusal};
+use milena_storage::{LogReader, ReadError, ReadPlan, StorageError};
 use milena_telemetry::topic_metrics::TopicCounters;
-use milena_wire::model::{
-    BrokerId, LeaderEpoch, Moment, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId,
-};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset, ProducerEpoch, ProducerId};
 use milena_wire::protocol::fetch::AbortedTransaction;
-use milena_wire::record::ValidBatch;
 
-/// A topic id and a partition index.
-pub type PartitionKey = (TopicId, i32);
-
-/// Appends one batch that has passed request validation.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub struct Append {
-    pub batch: ValidBatch,
-    /// The transaction to verify with its coordinator. `None` if the batch is not transactional or
-    /// is already verified.
-    pub transaction: Option<Arc<Transaction>>,
-    pub acks: Acks,
-    /// The leader epoch that the caller expects; in any other, nothing is stored. Set by
-    /// coordinators, whose decisions rest on the state that they loaded in that epoch.
-    pub current_epoch: Option<LeaderEpoch>,
-    /// When the write times out.
-    pub deadline: Moment,
-    pub slot: Slot<AppendReply>,
-}
-
-/// The result of an append.
-pub type AppendReply = Result<AppendInfo, WriteError>;
-
-/// A write that meets its `acks`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AppendInfo {
-    /// The offset of the first record. For a duplicate, that of the original batch.
-    pub base_offset: Offset,
-    /// The append time if the topic uses `LogAppendTime`, else `Timestamp::NONE`.
-    pub log_append_time: Timestamp,
-    pub log_start_offset: Offset,
-}
-
-/// The reason why a write failed, or why its outcome is unknown.
-#[derive(Debug, thiserror::Error)]
-pub enum WriteError {
-    /// The partition rejected the batch. Nothing was stored.
-    #[error(transparent)]
-    Refused(#[from] AppendRefusal),
-    /// The log rejected the batch. Nothing was stored.
-    #[error(transparent)]
-    Log(#[from] AppendError),
-    /// The transaction could not be verified to include the partition. Nothing was stored.
-    #[error("Unable to verify the partition has been added to the transaction: {0}")]
-    NotInTransaction(TransactionError),
-    /// The batch was appended locally but did not meet its `acks`. Never [`WriteOutcome::Done`].
-    #[error("{0}")]
-    Ended(WriteOutcome),
-}
+pub use crate::log::requests::{
+    Append, AppendInfo, AppendReply, DeleteRecordsError, DescribedProducer, ListProducers,
+    Transaction, WriteError,
+};
+pub use milena_replication::PartitionKey;
 
 /// Ends a producer's transaction in the partition, and replies when the marker is committed. A
 /// repeated marker is harmless.
@@ -261,44 +213,93 @@ pub struct DeleteRecords {
     pub slot: Slot<Result<Offset, DeleteRecordsError>>,
 }
 
-/// The reason why a DeleteRecords request failed.
-#[derive(Debug, thiserror::Error)]
-pub enum DeleteRecordsError {
-    /// This broker is not the leader.
-    #[error(transparent)]
-    Refused(#[from] FetchRefusal),
-    /// The offset is negative or beyond the high watermark.
-    #[error("the offset {asked} lies outside the committed range, which ends at {high_watermark}")]
-    OutOfRange {
-        asked: Offset,
-        high_watermark: Offset,
-    },
-    /// The log could not be changed.
-    #[error(transparent)]
-    Log(#[from] StorageError),
-    /// The leader has deleted the records, but not all followers have.
-    #[error("the followers have not deleted the records in time")]
-    TimedOut,
+/// A message that can be routed to a partition.
+pub trait PartitionRequest: Message<Result = ()> + Send + 'static {
+    /// Rejects the request, without any effect, because this broker does not lead the partition.
+    fn refuse(self);
+
+    /// Whether the request is rejected while the leader lease suspends the partition. Replication
+    /// and coordinators are exempt, so that both continue when the lease is renewed in the same
+    /// leader epoch.
+    fn needs_lease(&self) -> bool {
+        false
+    }
 }
 
-/// The state of one producer in a partition (DescribeProducers, KIP-664).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DescribedProducer {
-    pub producer_id: ProducerId,
-    pub producer_epoch: ProducerEpoch,
-    /// The last sequence number of its last batch.
-    pub last_sequence: i32,
-    /// The largest timestamp of its last batch.
-    pub last_timestamp: Timestamp,
-    /// The epoch of the transaction coordinator that ended its last transaction; -1 for none.
-    pub coordinator_epoch: i32,
-    /// The first offset of its open transaction.
-    pub transaction_start: Option<Offset>,
+impl PartitionRequest for Append {
+    fn needs_lease(&self) -> bool {
+        self.acks != Acks::Appended
+    }
+
+    fn refuse(self) {
+        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
+    }
 }
 
-/// Lists the producers that have state in the partition.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub struct ListProducers {
-    pub slot: Slot<Result<Vec<DescribedProducer>, FetchRefusal>>,
+impl PartitionRequest for Read {
+    fn needs_lease(&self) -> bool {
+        self.replica.is_none()
+    }
+
+    fn refuse(self) {
+        self.slot.answer(Err(FetchRefusal::NotLeader.into()));
+    }
+}
+
+impl PartitionRequest for GetView {
+    fn refuse(self) {
+        self.slot.answer(Err(FetchRefusal::NotLeader));
+    }
+}
+
+impl PartitionRequest for DeleteRecords {
+    fn needs_lease(&self) -> bool {
+        true
+    }
+
+    fn refuse(self) {
+        self.slot.answer(Err(FetchRefusal::NotLeader.into()));
+    }
+}
+
+impl PartitionRequest for ListProducers {
+    fn refuse(self) {
+        self.slot.answer(Err(FetchRefusal::NotLeader));
+    }
+}
+
+impl PartitionRequest for Listen {
+    fn refuse(self) {}
+}
+
+impl PartitionRequest for Replicate {
+    fn refuse(self) {
+        self.slot.answer(Err(NotFollowed::OtherEpoch));
+    }
+}
+
+impl PartitionRequest for Truncate {
+    fn refuse(self) {
+        self.slot.answer(Err(NotFollowed::OtherEpoch));
+    }
+}
+
+impl PartitionRequest for FetchedBy {
+    fn refuse(self) {}
+}
+
+impl PartitionRequest for WriteMarker {
+    fn refuse(self) {
+        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
+    }
+}
+
+impl PartitionRequest for ForwardMarkersTo {
+    fn refuse(self) {}
+}
+
+impl PartitionRequest for WriteForwardedMarker {
+    fn refuse(self) {
+        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
+    }
 }

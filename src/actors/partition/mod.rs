@@ -9,16 +9,17 @@ pub mod config_cache;
 pub mod delayed_fetch;
 mod delayed_fetches;
 mod follower;
-pub mod gauges;
 pub mod host;
 pub mod isr_changes;
 pub mod leader_lease;
+pub mod lookup;
 mod machine;
 mod markers;
 pub mod messages;
 mod offline;
 pub mod opener;
 mod reads;
+mod replica_gauges;
 pub mod replica_watch;
 pub mod settings;
 mod shutdown;
@@ -34,7 +35,6 @@ use arc_swap::ArcSwap;
 
 use self::delayed_fetches::{DelayedFetches, End, Ends};
 use self::follower::PendingReplies;
-use self::gauges::PartitionGauges;
 use self::isr_changes::{AlterIsr, IsrChanges};
 use self::messages::{
     Append, AppendInfo, AppendReply, DeleteRecords, DeleteRecordsError, GetView,
@@ -44,6 +44,7 @@ use self::replica_watch::ReplicaWatches;
 use self::throttles::Throttles;
 use self::txn_verification::{Verification, Verify};
 use crate::log::LogActor;
+use crate::log::gauges::PartitionGauges;
 use crate::log::messages::{
     AppendToLog, Appended, ChangeRole, FromLog, MoveLogStart, PendingDelete,
 };
@@ -183,7 +184,7 @@ impl PartitionActor {
     /// Whether the metadata does not record the log directory of this replica yet.
     fn is_directory_unassigned(&self) -> bool {
         let image = self.latest_image.load();
-        let partition = opener::find(&image, &self.key);
+        let partition = lookup::find(&image, &self.key);
         partition.is_some_and(|(_, it)| it.directory_of(self.partition.broker()).is_zero())
     }
 

@@ -9,16 +9,17 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 
 use super::config_cache::{ConfigCache, TopicConfig};
-use super::gauges::PartitionGauges;
-use super::host::replica_gauges::ReplicaState;
 use super::isr_changes::IsrChanges;
+use super::lookup::find;
 use super::messages::PartitionKey;
 use super::offline::OfflinePartitions;
+use super::replica_gauges::ReplicaState;
 use super::settings::{BrokerRulesSource, SettingsSource};
 use super::throttles::Throttles;
 use super::txn_verification::Verify;
 use super::{PartitionActor, PartitionParts, Reassign, Retire, machine};
 use crate::log::LogActor;
+use crate::log::gauges::PartitionGauges;
 use crate::log::lifecycle::{Abandon, Close, Delete};
 use crate::log::messages::{FromLog, Reconfigure, ReportTo};
 use crate::log::opener::LogLoader;
@@ -29,7 +30,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::{OnPanic, PanicWatch};
 use crate::runtime::probe::{self, Event, Point};
 use crate::runtime::unfinished::Finished;
-use milena_metadata::{Image, PartitionImage, TopicImage};
+use milena_metadata::{Image, PartitionImage};
 use milena_replication::{Assignment, PartitionConfig};
 use milena_storage::{Log, StorageError};
 use milena_telemetry::metrics::Metrics;
@@ -476,15 +477,6 @@ fn opened_together(dir: &LogDir, count: usize) -> usize {
         4
     };
     (count / JOBS_AT_LEAST).clamp(1, together)
-}
-
-/// Looks up a partition and its topic in an image.
-pub fn find<'a>(
-    image: &'a Image,
-    key: &PartitionKey,
-) -> Option<(&'a TopicImage, &'a PartitionImage)> {
-    let topic = image.topic_by_id(&key.0)?;
-    Some((topic, topic.partition(key.1)?))
 }
 
 /// Returns the replication settings of one partition. While it has eligible leader replicas, the

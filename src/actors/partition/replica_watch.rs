@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Notify;
 
-use super::messages::PartitionKey;
+use milena_replication::PartitionKey;
 use milena_wire::model::{BrokerId, Moment, Offset};
 
 /// The session's end. The watch ends when the last clone is dropped.

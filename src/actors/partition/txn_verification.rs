@@ -9,7 +9,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::messages::{Append, Marker, WriteError};
+use super::messages::{Append, Marker, Transaction, WriteError};
 use crate::runtime::gather::Slot;
 use crate::runtime::probe::{self, Point};
 use milena_coordination::transaction::messages::TransactionError;
@@ -17,16 +17,6 @@ use milena_replication::AppendRefusal;
 use milena_replication::first_sequences::FirstSequences;
 use milena_replication::txn_verification::{Admission, TxnVerification};
 use milena_wire::model::{ProducerEpoch, ProducerId, TopicPartition};
-
-/// The transaction of a produce request.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Transaction {
-    /// The transactional id.
-    pub id: Arc<str>,
-    /// Whether the write adds the partition to the transaction (transaction version 2). Otherwise
-    /// the producer must have added it.
-    pub adds: bool,
-}
 
 /// Requests that the coordinator verify that a transaction includes a partition, or add it.
 #[derive(Message)]

@@ -25,7 +25,7 @@ use milena::simulation::network::SimulatedHost;
 use milena_actors::fetcher::{FetcherParts, ReplicaFetchers};
 use milena_actors::log_dir::LogDir;
 use milena_actors::log_dir::assignment::LogDirs;
-use milena_actors::log_dir::device::{DeviceParts, LogDirLimits};
+use milena_actors::log::device::{DeviceParts, LogDirLimits};
 use milena_actors::log_dir::setup::{ConfiguredDirectories, open_directories};
 use milena_actors::log_dir::startup::LastRun;
 use milena_actors::partition::host::{PartitionHost, PartitionRouter, Share};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use milena_wire::model::{ErrorCode, LeaderEpoch, Offset, TopicId};
+use crate::messages::PartitionKey;
+use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
 
 /// The size and time limits of a follower's fetch requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,9 +19,6 @@ pub struct FetchLimits {
     /// `replica.fetch.backoff.ms`: the maximum backoff after a failure.
     pub backoff: Duration,
 }
-
-/// A topic id and a partition index.
-pub type PartitionKey = (TopicId, i32);
 
 /// The offsets of a follower's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

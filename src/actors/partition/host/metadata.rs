@@ -13,10 +13,11 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionHost;
-use super::replica_gauges::ReplicaState;
 use crate::log_dir::LogDir;
+use crate::partition::lookup::find;
 use crate::partition::messages::PartitionKey;
-use crate::partition::opener::{HostedPartition, Opened, PartitionOpener, find};
+use crate::partition::opener::{HostedPartition, Opened, PartitionOpener};
+use crate::partition::replica_gauges::ReplicaState;
 use crate::quorum::metadata::MetadataChanged;
 use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};

@@ -10,71 +10,9 @@ use actix::prelude::*;
 
 use super::PartitionHost;
 use crate::partition::PartitionActor;
-use crate::partition::messages::{
-    Append, DeleteRecords, GetView, ListProducers, Listen, PartitionKey, Read,
-};
-use crate::partition::opener::find;
+use crate::partition::lookup::find;
+use crate::partition::messages::{PartitionKey, PartitionRequest};
 use crate::runtime::unfinished::Unfinished;
-use milena_replication::{Acks, AppendRefusal, FetchRefusal};
-
-/// A message that can be routed to a partition.
-pub trait PartitionRequest: Message<Result = ()> + Send + 'static {
-    /// Rejects the request, without any effect, because this broker does not lead the partition.
-    fn refuse(self);
-
-    /// Whether the request is rejected while the leader lease suspends the partition. Replication
-    /// and coordinators are exempt, so that both continue when the lease is renewed in the same
-    /// leader epoch.
-    fn needs_lease(&self) -> bool {
-        false
-    }
-}
-
-impl PartitionRequest for Append {
-    fn needs_lease(&self) -> bool {
-        self.acks != Acks::Appended
-    }
-
-    fn refuse(self) {
-        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
-    }
-}
-
-impl PartitionRequest for Read {
-    fn needs_lease(&self) -> bool {
-        self.replica.is_none()
-    }
-
-    fn refuse(self) {
-        self.slot.answer(Err(FetchRefusal::NotLeader.into()));
-    }
-}
-
-impl PartitionRequest for GetView {
-    fn refuse(self) {
-        self.slot.answer(Err(FetchRefusal::NotLeader));
-    }
-}
-
-impl PartitionRequest for DeleteRecords {
-    fn needs_lease(&self) -> bool {
-        true
-    }
-
-    fn refuse(self) {
-        self.slot.answer(Err(FetchRefusal::NotLeader.into()));
-    }
-}
-
-impl PartitionRequest for ListProducers {
-    fn refuse(self) {
-        self.slot.answer(Err(FetchRefusal::NotLeader));
-    }
-}
-
-impl PartitionRequest for Listen {
-    fn refuse(self) {}
-}
 
 /// A batch of requests for the partitions of one host.
 pub struct ToPartitions<M>(pub Vec<(PartitionKey, M)>);

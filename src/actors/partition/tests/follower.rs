@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::leader::{elect, epochs};
-use crate::log::follower::{FollowerReply, Replicate, Truncate, Truncation};
+use crate::log::messages::{FollowerReply, Replicate, Truncate, Truncation};
 use crate::partition::host::tests::fixture::*;
 use crate::partition::messages::{GetView, ListProducers, View};
 use crate::runtime::gather::{Gathered, gather};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::transactions::{end, ends, in_transaction};
 use crate::partition::host::tests::fixture::*;
+use crate::partition::messages::Transaction;
 use crate::partition::messages::{Append, AppendReply};
-use crate::partition::txn_verification::Transaction;
 use crate::runtime::gather::{Gathered, gather};
 use milena_coordination::transaction::messages::TransactionError;
 use milena_metadata::MetadataRecord;

@@ -1,16 +1,16 @@
 //! Checks a log for data loss when it is opened: its directory was removed, its tail is missing, or
 //! it was being moved from a log directory that is now missing.
 //!
-//! Called by `loader`, on a disk thread. Invariant: a replica that lost records stays offline
+//! Called by the loader, on a disk thread. Invariant: a replica that lost records stays offline
 //! until another one leads, because as the leader it would make all others truncate. The exceptions
 //! are the only replica, and the last ISR member if it has some records left.
 
 use std::ops::Range;
 use std::path::Path;
 
-use super::loader::LogLoader;
+use super::LogLoader;
 use crate::log_dir::assignment::OtherReplicas;
-use crate::partition::messages::PartitionKey;
+use milena_replication::PartitionKey;
 use milena_storage::StorageError;
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_wire::model::Offset;

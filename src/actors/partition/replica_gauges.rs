@@ -12,7 +12,7 @@ use milena_wire::model::BrokerId;
 
 /// The state in which one partition is counted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::partition) struct ReplicaState {
+pub(super) struct ReplicaState {
     leader_epoch: i32,
     /// The ISR size, on the leader only.
     in_sync: Option<u16>,

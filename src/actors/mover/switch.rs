@@ -16,12 +16,12 @@ use std::sync::Arc;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use super::lifecycle::{remove_later, rename_away};
-use super::messages::FromLog;
-use super::{LogActor, Ownership, publish_gauges};
+use crate::log::device::Device;
+use crate::log::lifecycle::{remove_later, rename_away};
+use crate::log::messages::FromLog;
+use crate::log::{LogActor, Ownership, publish_gauges};
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
-use crate::log_dir::device::Device;
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::probe::{self, Point};
 use milena_storage::log_dir::current_directory_name;

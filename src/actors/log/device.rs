@@ -3,6 +3,7 @@
 //! This is all that a log knows about its directory. The append path reads only atomics here; it
 //! takes a lock only after the disk was full.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -12,6 +13,7 @@ use actix::prelude::*;
 
 use crate::runtime::disk_threads::DiskThreads;
 use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::log_dir::{LOCK_FILE, META_PROPERTIES};
 use milena_storage::{OpenFiles, StorageError, log_dir};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::{DirectoryId, Moment};
@@ -52,7 +54,7 @@ pub struct DeviceParts {
 
 /// The storage and health state that all logs of a directory share.
 pub struct Device {
-    pub(super) parts: DeviceParts,
+    parts: DeviceParts,
     bytes_in_flight: AtomicU64,
     offline: AtomicBool,
     /// Whether the directory is closed to new partitions (KIP-1066).
@@ -271,6 +273,36 @@ impl Device {
         }
     }
 
+    /// Takes the directory offline if its path no longer leads to it. Returns whether it is
+    /// offline. May block.
+    ///
+    /// A directory that was deleted or unmounted still accepts writes to open files, but the data
+    /// is unreachable after a restart. The check runs before checkpoints are written (every few
+    /// seconds, and before a clean shutdown is marked) and when a log's files are missing, so that
+    /// nothing is written to whatever has replaced the directory.
+    pub fn fail_if_gone(&self) -> bool {
+        // The lock is gone once the broker has stopped.
+        let Some(lock) = self.parts.lock.upgrade().filter(|_| !self.is_offline()) else {
+            return self.is_offline();
+        };
+        let disk = &self.parts.disk;
+        let found = match disk.leads_to(&self.parts.path.join(LOCK_FILE), &*lock) {
+            // Operators sometimes delete lock files.
+            Ok(false) => disk.exists(&self.parts.path.join(META_PROPERTIES)),
+            found => found,
+        };
+        match found {
+            Ok(true) => {}
+            Ok(false) => self.fail(&StorageError::Failed {
+                operation: "find",
+                path: self.parts.path.clone(),
+                source: io::Error::other("it was deleted, or its disk is not mounted any more"),
+            }),
+            Err(error) => self.fail(&error),
+        }
+        self.is_offline()
+    }
+
     /// Sets the recipient of the failure notification. Called once, at startup.
     pub fn report_failure_to(&self, reporter: Recipient<DirectoryFailed>) {
         let reporter = self.on_failure.get_or_init(|| reporter);
@@ -305,6 +337,6 @@ impl Drop for InFlightBytes {
 
 /// Locks a mutex and ignores poisoning. A log directory's locked state is consistent after every
 /// statement.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

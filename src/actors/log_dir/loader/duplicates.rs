@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::loader::LogLoader;
+use super::LogLoader;
 use crate::log_dir::LogDir;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
 use milena_storage::partition_metadata::read_partition_metadata;
