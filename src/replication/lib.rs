@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod cluster_tests;
+pub mod data_loss;
 pub mod fetcher;
 pub mod first_sequences;
 mod follower;

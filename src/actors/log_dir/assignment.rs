@@ -22,6 +22,7 @@ use crate::log::device::DirectoryFailed;
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
+use milena_replication::data_loss::{MissingDirectory, OtherReplicas};
 use milena_storage::log_dir::current_directory_name;
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicPartition};
 
@@ -86,20 +87,6 @@ pub(crate) struct Location {
     pub(crate) duplicates: Vec<Arc<LogDir>>,
     /// The log starts empty, because its previous directory is permanently lost.
     pub(crate) starts_empty: bool,
-}
-
-/// The records that other brokers have of a partition, should the local replica have lost some.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OtherReplicas {
-    /// Others have all committed records, and this broker is neither in the ISR nor an eligible
-    /// leader.
-    Complete,
-    /// Others have all committed records, but this broker is also assumed to have them.
-    AlsoElectable,
-    /// The other replicas may lack committed records.
-    MaybeBehind,
-    /// This broker has the only replica.
-    None,
 }
 
 /// The reason why a partition cannot be opened now.
@@ -256,13 +243,14 @@ impl LogDirs {
         name: &TopicPartition,
         recorded: DirectoryId,
         others: &[DirectoryId],
-        elsewhere: OtherReplicas,
+        other_replicas: OtherReplicas,
     ) -> Result<Location, NotLocated> {
         let mut locations = self.locations();
         if let Some(place) = locations.by_name.get(name).copied() {
             return self.take_found(&mut locations, name, place, recorded);
         }
-        let can_be_lost = self.index_of(recorded).is_none() && self.can_lose(recorded, elsewhere);
+        let can_be_lost = self.index_of(recorded).is_none()
+            && other_replicas.allow_empty_log(self.missing(recorded));
         let may_begin = can_be_lost || recorded.is_zero() && self.may_be_new(others);
         let index = match self.index_of(recorded) {
             Some(index) => index,
@@ -345,18 +333,15 @@ impl LogDirs {
         self.is_started.load(Ordering::Acquire) || self.unusable.is_empty() && all_here()
     }
 
-    /// Whether a partition whose directory is missing may start empty: either no records are lost,
-    /// or the operator has accepted the loss. If the other replicas may lack records, it waits for
-    /// an unclean election.
-    fn can_lose(&self, recorded: DirectoryId, elsewhere: OtherReplicas) -> bool {
-        let is_gone = self.gone.contains(&recorded);
+    /// Classifies a recorded directory that is not among the opened ones.
+    fn missing(&self, recorded: DirectoryId) -> MissingDirectory {
         let works = |dir: &Arc<LogDir>| !dir.device.is_offline();
-        match elsewhere {
-            OtherReplicas::Complete => {
-                is_gone || self.unusable.is_empty() && self.dirs.iter().all(works)
-            }
-            OtherReplicas::AlsoElectable | OtherReplicas::MaybeBehind => false,
-            OtherReplicas::None => is_gone,
+        if self.gone.contains(&recorded) {
+            MissingDirectory::DeclaredLost
+        } else if self.unusable.is_empty() && self.dirs.iter().all(works) {
+            MissingDirectory::NotConfigured
+        } else {
+            MissingDirectory::MayReturn
         }
     }
 

@@ -24,13 +24,14 @@ use crate::log::lifecycle::{Abandon, Close, Delete};
 use crate::log::messages::{FromLog, Reconfigure, ReportTo};
 use crate::log::opener::LogLoader;
 use crate::log_dir::LogDir;
-use crate::log_dir::assignment::{Location, LogDirs, NotLocated, OtherReplicas};
+use crate::log_dir::assignment::{Location, LogDirs, NotLocated};
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::{OnPanic, PanicWatch};
 use crate::runtime::probe::{self, Event, Point};
 use crate::runtime::unfinished::Finished;
 use milena_metadata::{Image, PartitionImage};
+use milena_replication::data_loss::OtherReplicas;
 use milena_replication::{Assignment, PartitionConfig};
 use milena_storage::{Log, StorageError};
 use milena_telemetry::metrics::Metrics;
@@ -274,14 +275,19 @@ impl PartitionOpener {
             }
             let name = TopicPartition::new(Arc::clone(&topic.name), key.1);
             let recorded = partition.directory_of(self.broker);
-            let elsewhere = self.elsewhere(partition);
+            let others = OtherReplicas::of(
+                self.broker,
+                &partition.replicas,
+                &partition.isr,
+                &partition.special().eligible,
+            );
             let Location {
                 dir,
                 duplicates,
                 starts_empty,
             } = match self
                 .dirs
-                .locate(&name, recorded, offline.directories(), elsewhere)
+                .locate(&name, recorded, offline.directories(), others)
             {
                 Ok(location) => location,
                 Err(NotLocated::Taken(free)) => {
@@ -308,7 +314,7 @@ impl PartitionOpener {
                     duplicates,
                     name,
                     topic_id: key.0,
-                    elsewhere,
+                    others,
                     has_leader: partition.leader != BrokerId::NONE,
                     config: Arc::clone(&rules.log),
                     random: (self.random)(),
@@ -322,17 +328,6 @@ impl PartitionOpener {
         }
         self.dirs.report(offline.finish());
         sites
-    }
-
-    /// Classifies the other replicas of a partition that has a replica on this broker.
-    fn elsewhere(&self, partition: &PartitionImage) -> OtherReplicas {
-        let eligible = &partition.special().eligible;
-        match partition.isr.contains(&self.broker) || eligible.contains(&self.broker) {
-            false => OtherReplicas::Complete,
-            true if partition.isr.len() + eligible.len() > 1 => OtherReplicas::AlsoElectable,
-            true if partition.replicas.len() > 1 => OtherReplicas::MaybeBehind,
-            true => OtherReplicas::None,
-        }
     }
 
     /// Opens partitions of one directory in one job.
@@ -370,7 +365,7 @@ impl PartitionOpener {
             match log {
                 Ok((log, high_watermark)) => {
                     let directory = site.log.dir.device.id();
-                    if site.log.elsewhere != OtherReplicas::Complete {
+                    if site.log.others.rely_on_local_replica() {
                         let replica = (site.key.0, &site.log.name);
                         probe::report(Event::OpenedElectable(replica, log.log_end_offset()));
                     }

@@ -1,16 +1,16 @@
-//! Checks a log for data loss when it is opened: its directory was removed, its tail is missing, or
-//! it was being moved from a log directory that is now missing.
+//! Collects the facts for the data-loss check of a log that is being opened, and applies its
+//! verdict.
 //!
-//! Called by the loader, on a disk thread. Invariant: a replica that lost records stays offline
-//! until another one leads, because as the leader it would make all others truncate. The exceptions
-//! are the only replica, and the last ISR member if it has some records left.
+//! Records can be missing because the log's directory was removed, its tail was lost, or it was
+//! being moved from a log directory that is now missing. [`milena_replication::data_loss`] has the
+//! policy. Runs on a disk thread.
 
 use std::ops::Range;
 use std::path::Path;
 
 use super::LogLoader;
-use crate::log_dir::assignment::OtherReplicas;
 use milena_replication::PartitionKey;
+use milena_replication::data_loss::{OpeningReplica, Verdict};
 use milena_storage::StorageError;
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_wire::model::Offset;
@@ -19,7 +19,7 @@ impl LogLoader {
     /// Fails if the missing directory at `path` had records, so that no empty log replaces it.
     pub(super) fn refuse_if_missing(&self, path: &Path) -> Result<(), StorageError> {
         for copy in self.dir.startup.copies_of(&self.name) {
-            if self.elsewhere != OtherReplicas::Complete && self.has_records(&copy)? {
+            if self.others.rely_on_local_replica() && self.has_records(&copy)? {
                 let copy = copy.display();
                 return Err(self.refusal(path, &format!(
                     "the partition was being moved here from a log directory that is now missing; if no other replica can lead, restore that directory, or rename {copy} to this path and lose the records that it lacks"
@@ -37,45 +37,27 @@ impl LogLoader {
         found: Range<Offset>,
     ) -> Result<(), StorageError> {
         let startup = &self.dir.startup;
-        let was_refused = startup.lost().contains(&self.key());
-        if was_refused && self.elsewhere == OtherReplicas::Complete && !self.has_leader {
-            // Otherwise an unclean election could choose this replica.
-            return Err(self.refusal(
-                path,
-                "this replica has lost records and stays offline until another replica leads",
-            ));
-        }
-        let (flushed, committed) = self.checkpointed();
-        // A power failure may lose unflushed records. That must not keep the replica offline.
-        let expected = if startup.may_lack_records() {
-            flushed.min(committed)
-        } else {
-            committed
+        let was_kept_offline = startup.lost().contains(&self.key());
+        let (recovery_point, high_watermark) = self.checkpointed();
+        let replica = OpeningReplica {
+            others: self.others,
+            has_leader: self.has_leader,
+            was_kept_offline,
+            recovery_point,
+            high_watermark,
+            may_lack_unflushed: startup.may_lack_records(),
         };
-        if found.end >= expected {
-            return Ok(());
-        }
-        let loss = format!(
-            "log ends at offset {}, but {expected} was committed",
-            found.end
-        );
-        let way_out = match self.elsewhere {
-            OtherReplicas::AlsoElectable => {
-                "it will be replicated again once another replica leads"
-            }
-            OtherReplicas::MaybeBehind if found.is_empty() => {
-                "no other replica was in the ISR, so restore its files or run `milena elect-leaders --election-type unclean`"
-            }
-            OtherReplicas::MaybeBehind | OtherReplicas::None => {
+        match replica.check(found) {
+            Verdict::Open => Ok(()),
+            Verdict::OpenWithLoss(loss) => {
                 log::error!(
                     "data loss in {}: {loss}; no other replica is known to have the missing records",
                     self.name
                 );
-                return Ok(());
+                Ok(())
             }
-            OtherReplicas::Complete => return Ok(()),
-        };
-        Err(self.refusal(path, &format!("{loss}; {way_out}")))
+            Verdict::StayOffline(recovery) => Err(self.refusal(path, &recovery.to_string())),
+        }
     }
 
     /// Returns the checkpointed recovery point and high watermark. For a partition created after
@@ -83,7 +65,7 @@ impl LogLoader {
     fn checkpointed(&self) -> (Offset, Offset) {
         let startup = &self.dir.startup;
         let is_of_last_run = !startup.has_ended() || startup.lost().contains(&self.key());
-        let told = |offset: Option<&Offset>| {
+        let of_last_run = |offset: Option<&Offset>| {
             offset
                 .filter(|_| is_of_last_run)
                 .copied()
@@ -91,8 +73,8 @@ impl LogLoader {
         };
         let checkpoints = startup.checkpoints();
         (
-            told(checkpoints.recovery_points.get(&self.name)),
-            told(checkpoints.high_watermarks.get(&self.name)),
+            of_last_run(checkpoints.recovery_points.get(&self.name)),
+            of_last_run(checkpoints.high_watermarks.get(&self.name)),
         )
     }
 

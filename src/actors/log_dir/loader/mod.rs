@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::log_dir::LogDir;
-use crate::log_dir::assignment::OtherReplicas;
 use crate::log_dir::recovery_progress::ProgressReporter;
 use crate::runtime::clock::Clock;
+use milena_replication::data_loss::OtherReplicas;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
 use milena_storage::partition_metadata::{read_partition_metadata, write_partition_metadata};
 use milena_storage::{ClosedLog, Log, LogConfig, RecoveryInput, RecoveryReport, StorageError};
@@ -28,7 +28,7 @@ pub(crate) struct LogLoader {
     pub(crate) name: TopicPartition,
     pub(crate) topic_id: TopicId,
     /// The state of the replicas on other brokers.
-    pub(crate) elsewhere: OtherReplicas,
+    pub(crate) others: OtherReplicas,
     /// Whether the partition has a leader.
     pub(crate) has_leader: bool,
     pub(crate) config: Arc<LogConfig>,
@@ -147,7 +147,7 @@ impl LogLoader {
         }
         // The topic may have been recreated while this broker was down, and the leader has all its
         // records.
-        let can_be_copied = self.elsewhere == OtherReplicas::Complete && self.has_leader;
+        let can_be_copied = !self.others.rely_on_local_replica() && self.has_leader;
         let other = match read_partition_metadata(disk, path) {
             Err(StorageError::Corrupt { .. }) | Ok(None) if can_be_copied => None,
             // No partition claimed it at startup, so it is left from a topic that was deleted while

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use super::super::*;
 use super::fixture::*;
-use crate::log_dir::assignment::{NotLocated, OtherReplicas};
+use crate::log_dir::assignment::NotLocated;
 use crate::partition::delayed_fetch::DelayedFetch;
 use crate::partition::messages::GetView;
 use crate::runtime::gather::gather;
 use milena_metadata::MetadataRecord;
 use milena_replication::FetchRefusal;
+use milena_replication::data_loss::OtherReplicas;
 use milena_storage::disk::{Call, Disk, FaultyDisk, MemoryDisk};
 use milena_wire::model::{BrokerId, DirectoryId, TopicPartition};
 

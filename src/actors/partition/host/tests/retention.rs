@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::super::*;
 use super::fixture::*;
-use crate::log_dir::assignment::{LogDirs, OtherReplicas};
+use crate::log_dir::assignment::LogDirs;
 use crate::runtime::disk_threads::DiskThreads;
 use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
+use milena_replication::data_loss::OtherReplicas;
 use milena_storage::disk::{Disk, MemoryDisk};
 use milena_wire::model::Offset;
 
