@@ -228,7 +228,7 @@ async fn submit_creations(gateway: &Gateway, acls: Vec<Acl>) -> Vec<ApiError> {
         return Vec::new();
     }
     let request = Request::CreateAcls { acls };
-    match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+    match gateway.controller.send(request, REQUEST_TIMEOUT).await {
         Ok(Reply::CreateAcls(results)) => results.into_iter().map(ApiError::from).collect(),
         Ok(_) => vec![ErrorCode::UnknownServerError.into(); count],
         Err(unavailable) => vec![unavailable.into(); count],
@@ -296,7 +296,7 @@ async fn submit_deletions(
         return Vec::new();
     }
     let request = Request::DeleteAcls { filters };
-    match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+    match gateway.controller.send(request, REQUEST_TIMEOUT).await {
         Ok(Reply::DeleteAcls(results)) => results
             .into_iter()
             .map(|result| result.map_err(|refusal| (&refusal).into()))

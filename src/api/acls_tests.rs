@@ -25,7 +25,7 @@ fn create(fixture: &Fixture, creations: Vec<AclCreation>) -> Vec<(i16, Option<St
     let request = message!(CreateAclsRequest {
         creations: creations
     });
-    let response: CreateAclsResponse = fixture.ask(3, request);
+    let response: CreateAclsResponse = fixture.request(3, request);
     response
         .results
         .into_iter()
@@ -69,7 +69,7 @@ fn describe(fixture: &Fixture, filter: DeleteAclsFilter) -> Vec<String> {
         operation: filter.operation,
         permission_type: filter.permission_type,
     });
-    let response: DescribeAclsResponse = fixture.ask(3, request);
+    let response: DescribeAclsResponse = fixture.request(3, request);
     assert_eq!(response.error_code, 0);
     response
         .resources
@@ -82,7 +82,7 @@ fn describe(fixture: &Fixture, filter: DeleteAclsFilter) -> Vec<String> {
 fn without_an_authorizer_acl_requests_return_security_disabled() {
     let fixture = Fixture::new();
     for version in 1..=3 {
-        let described: DescribeAclsResponse = fixture.ask(
+        let described: DescribeAclsResponse = fixture.request(
             version,
             message!(DescribeAclsRequest {
                 pattern_type_filter: 1
@@ -91,11 +91,11 @@ fn without_an_authorizer_acl_requests_return_security_disabled() {
         let creation = message!(CreateAclsRequest {
             creations: vec![creation(); 2]
         });
-        let created: CreateAclsResponse = fixture.ask(version, creation);
+        let created: CreateAclsResponse = fixture.request(version, creation);
         let deletion = message!(DeleteAclsRequest {
             filters: vec![any(); 2]
         });
-        let deleted: DeleteAclsResponse = fixture.ask(version, deletion);
+        let deleted: DeleteAclsResponse = fixture.request(version, deletion);
         let created = created.results.iter().map(|result| result.error_code);
         let deleted = deleted.filter_results.iter();
         let codes: Vec<i16> = created
@@ -103,7 +103,7 @@ fn without_an_authorizer_acl_requests_return_security_disabled() {
             .collect();
         assert_eq!((described.error_code, codes), (54, vec![54; 4]));
     }
-    assert_eq!(fixture.controller.asked.get(), 0);
+    assert_eq!(fixture.controller.request_count.get(), 0);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn valid_acls_are_created_and_matched_by_filters() {
 
     let filters = vec![named(LITERAL, "t"), named(MATCH, "t"), unknown];
     let request = message!(DeleteAclsRequest { filters: filters });
-    let deleted: DeleteAclsResponse = fixture.ask(3, request);
+    let deleted: DeleteAclsResponse = fixture.request(3, request);
     let results: Vec<_> = deleted
         .filter_results
         .iter()
@@ -198,5 +198,5 @@ fn a_request_with_too_many_acls_is_rejected() {
     let fixture = Fixture::new().with_acls("root");
     let created = create(&fixture, vec![creation(); ACLS_PER_REQUEST_MAX + 1]);
     assert!(created.iter().all(|(code, _)| *code == 44));
-    assert_eq!(fixture.controller.asked.get(), 0);
+    assert_eq!(fixture.controller.request_count.get(), 0);
 }

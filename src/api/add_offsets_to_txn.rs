@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use super::gateway::Gateway;
-use super::internal_topics::see_to;
+use super::internal_topics::ensure_exists;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use super::transactions::{CLIENT_WAIT, ask, code_for, failure};
+use super::transactions::{CLIENT_WAIT, code_for, failure, send_to_coordinator};
 use milena_actors::coordinator::router::partition_of;
 use milena_coordination::transaction::messages::{AddPartitions, ClientVersion, Reply, Request};
 use milena_wire::message;
@@ -41,7 +41,7 @@ async fn add(
     if !authorize(context, Operation::Read, Resource::Group(group)) {
         return ErrorCode::GroupAuthorizationFailed;
     }
-    see_to(gateway, CONSUMER_OFFSETS).await;
+    ensure_exists(gateway, CONSUMER_OFFSETS).await;
     let image = gateway.image.load_full();
     let Some(partition) = image
         .topic(CONSUMER_OFFSETS)
@@ -57,7 +57,7 @@ async fn add(
         verify_only: false,
         version: ClientVersion::V1,
     });
-    match ask(gateway, id, add, CLIENT_WAIT).await {
+    match send_to_coordinator(gateway, id, add, CLIENT_WAIT).await {
         Reply::AddPartitions(_) => ErrorCode::None,
         reply => code_for(failure(reply), version, FIRST_FENCED),
     }

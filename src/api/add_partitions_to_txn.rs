@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::errors::transaction_code;
-use super::gateway::{Gateway, TransactionQuestion};
+use super::gateway::{Gateway, TransactionCall};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use super::transactions::{CLIENT_WAIT, code_for, failure};
 use milena_coordination::transaction::messages::{AddPartitions, ClientVersion, Reply, Request};
@@ -144,7 +144,7 @@ fn add(
         };
         return PendingAdd::Refused(partitions.into_iter().map(result).collect());
     }
-    let call = TransactionQuestion {
+    let call = TransactionCall {
         request: Request::AddPartitions(AddPartitions {
             producer_id: ProducerId(transaction.producer_id),
             producer_epoch: ProducerEpoch(transaction.producer_epoch),
@@ -163,7 +163,7 @@ fn add(
         },
         fresh: None,
     };
-    let reply = gateway.transactions.ask(id, call);
+    let reply = gateway.transactions.send(id, call);
     PendingAdd::Sent(partitions, version, reply)
 }
 

@@ -65,7 +65,7 @@ async fn submit(
     };
     match gateway
         .controller
-        .ask(reassign, timeout(request.timeout_ms))
+        .send(reassign, timeout(request.timeout_ms))
         .await
     {
         Ok(Reply::ReassignPartitions(results)) => {

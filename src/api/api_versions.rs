@@ -2,7 +2,7 @@
 //!
 //! It is the first request on nearly every connection.
 
-use super::gateway::{BrokerFacts, Gateway};
+use super::gateway::{Gateway, StaticConfig};
 use super::request_context::{ClientSoftware, RequestContext};
 use super::table;
 use milena_metadata::controller::FEATURES;
@@ -33,14 +33,14 @@ pub(super) async fn handle(
     version: i16,
     context: &RequestContext,
 ) -> ApiVersionsResponse {
-    if let Err(error) = validate(&gateway.facts, &request, version) {
+    if let Err(error) = validate(&gateway.config, &request, version) {
         return message!(ApiVersionsResponse {
             error_code: error.code()
         });
     }
     if version >= FIRST_WITH_FEATURES {
         // Copy them, because slices would keep the request frame alive as long as the connection.
-        context.connection.introduce(ClientSoftware {
+        context.connection.set_software(ClientSoftware {
             name: request.client_software_name.as_str().into(),
             version: request.client_software_version.as_str().into(),
         });
@@ -50,7 +50,7 @@ pub(super) async fn handle(
             .iter()
             .map(|row| {
                 let mut api = advertised(row);
-                api.max_version = row.max_with(gateway.facts.has_two_phase_commit);
+                api.max_version = row.max_with(gateway.config.has_two_phase_commit);
                 api
             })
             .collect(),
@@ -65,7 +65,7 @@ pub(super) async fn handle(
 /// or node, which means that its metadata is stale, for example after an address was reassigned
 /// (KIP-1242). In older versions those fields have their defaults.
 fn validate(
-    facts: &BrokerFacts,
+    static_config: &StaticConfig,
     request: &ApiVersionsRequest,
     version: i16,
 ) -> Result<(), ErrorCode> {
@@ -79,7 +79,9 @@ fn validate(
     match (&request.cluster_id, request.node_id) {
         (None, NO_NODE) => Ok(()),
         (None, _) | (Some(_), NO_NODE) => Err(ErrorCode::InvalidRequest),
-        (Some(cluster), node) if **cluster == *facts.cluster_id && node == facts.broker_id.0 => {
+        (Some(cluster), node)
+            if **cluster == *static_config.cluster_id && node == static_config.broker_id.0 =>
+        {
             Ok(())
         }
         (Some(_), _) => Err(ErrorCode::RebootstrapRequired),

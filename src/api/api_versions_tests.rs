@@ -7,7 +7,7 @@ use milena_metadata::controller::{
 };
 use milena_net::Reply;
 
-fn introduce(name: &str, version: &str) -> ApiVersionsRequest {
+fn with_software(name: &str, version: &str) -> ApiVersionsRequest {
     message!(ApiVersionsRequest {
         client_software_name: name.into(),
         client_software_version: version.into(),
@@ -47,9 +47,9 @@ fn every_version_lists_the_table_and_the_features_it_can_represent() {
     for version in 0..=5 {
         let request = match version {
             0..=2 => ApiVersionsRequest::default(),
-            _ => introduce("librdkafka", "2.15.0-rc1"),
+            _ => with_software("librdkafka", "2.15.0-rc1"),
         };
-        let response: ApiVersionsResponse = fixture.ask(version, request);
+        let response: ApiVersionsResponse = fixture.request(version, request);
         let advertised: Vec<_> = response
             .api_keys
             .iter()
@@ -112,7 +112,7 @@ fn an_invalid_software_name_or_version_is_rejected() {
         (".ask", "1"),
         ("käse", "1"),
     ] {
-        let response: ApiVersionsResponse = fixture.ask(3, introduce(name, version));
+        let response: ApiVersionsResponse = fixture.request(3, with_software(name, version));
         assert_eq!(
             (response.error_code, response.api_keys.len()),
             (42, 0),
@@ -126,7 +126,7 @@ fn an_invalid_software_name_or_version_is_rejected() {
 #[test]
 fn the_client_software_is_recorded_on_the_connection() {
     let fixture = Fixture::new();
-    let _: ApiVersionsResponse = fixture.ask(4, introduce("apache-kafka-java", "4.4.0"));
+    let _: ApiVersionsResponse = fixture.request(4, with_software("apache-kafka-java", "4.4.0"));
     let software = fixture.connection.software().unwrap();
     assert_eq!(&*software.name, "apache-kafka-java");
     assert_eq!(&*software.version, "4.4.0");
@@ -136,10 +136,10 @@ fn the_client_software_is_recorded_on_the_connection() {
 fn a_client_that_expects_another_cluster_or_node_must_rebootstrap() {
     let fixture = Fixture::new();
     let intending = |cluster: Option<&str>, node: i32| {
-        let mut request = introduce("apache-kafka-java", "4.4.0");
+        let mut request = with_software("apache-kafka-java", "4.4.0");
         request.cluster_id = cluster.map(Into::into);
         request.node_id = node;
-        let response: ApiVersionsResponse = fixture.ask(5, request);
+        let response: ApiVersionsResponse = fixture.request(5, request);
         (response.error_code, response.api_keys.is_empty())
     };
     assert_eq!(intending(None, -1), (0, false));

@@ -21,7 +21,7 @@ const LOGGER: &str = module_path!();
 
 /// Makes and logs authorization decisions.
 pub struct Authorization {
-    judge: Backend,
+    backend: Backend,
     refusals: RateLimitedWarnings,
     grants: RateLimitedWarnings,
 }
@@ -35,11 +35,11 @@ enum Backend {
 
 /// Whether a denial is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Told {
+pub enum DenialLogging {
     /// The client explicitly requested the operation.
-    InTheLog,
+    Logged,
     /// The check only filters a listing.
-    Nowhere,
+    Silent,
 }
 
 impl fmt::Debug for Authorization {
@@ -49,10 +49,10 @@ impl fmt::Debug for Authorization {
 }
 
 impl Authorization {
-    fn new(judge: Backend) -> Authorization {
+    fn new(backend: Backend) -> Authorization {
         let lines = || RateLimitedWarnings::new(LOGGER, Duration::from_secs(1));
         Authorization {
-            judge,
+            backend,
             refusals: lines(),
             grants: lines(),
         }
@@ -70,38 +70,43 @@ impl Authorization {
 
     /// Whether ACLs are in effect.
     pub(super) fn has_acls(&self) -> bool {
-        matches!(self.judge, Backend::Acls(..))
+        matches!(self.backend, Backend::Acls(..))
     }
 
     /// A number that changes whenever the ACLs may have changed. `None` for the authorizer of a host program.
     pub(super) fn version(&self) -> Option<u64> {
-        match &self.judge {
+        match &self.backend {
             Backend::Acls(_, image) => Some(image.load().version),
             Backend::Host(_) => None,
         }
     }
 
     /// Whether the action is allowed. `request` is the request name for the log.
-    pub(super) fn allows(&self, action: &Action<'_>, request: &str, told: Told) -> bool {
-        let (allowed, rule) = match &self.judge {
+    pub(super) fn allows(
+        &self,
+        action: &Action<'_>,
+        request: &str,
+        logging: DenialLogging,
+    ) -> bool {
+        let (allowed, rule) = match &self.backend {
             Backend::Acls(authorizer, image) => {
                 authorizer.judge(&image.load().security.acl_index, action)
             }
             Backend::Host(authorizer) => (authorizer.authorize(action), Rule::Default),
         };
-        self.log_decision(action, request, told, allowed, rule);
+        self.log_decision(action, request, logging, allowed, rule);
         allowed
     }
 
     /// Whether the action is allowed on at least one resource of its type.
-    pub(super) fn allows_somewhere(&self, action: &Action<'_>, request: &str) -> bool {
-        let (allowed, rule) = match &self.judge {
+    pub(super) fn allows_for_any(&self, action: &Action<'_>, request: &str) -> bool {
+        let (allowed, rule) = match &self.backend {
             Backend::Acls(authorizer, image) => {
                 authorizer.judge_by_resource_type(&image.load().security.acl_index, action)
             }
             Backend::Host(host) => (host.authorize_by_resource_type(action), Rule::Default),
         };
-        self.log_decision(action, request, Told::InTheLog, allowed, rule);
+        self.log_decision(action, request, DenialLogging::Logged, allowed, rule);
         allowed
     }
 
@@ -109,13 +114,13 @@ impl Authorization {
         &self,
         action: &Action<'_>,
         request: &str,
-        told: Told,
+        logging: DenialLogging,
         allowed: bool,
         rule: Rule,
     ) {
         let (lines, level, verdict) = if allowed {
             (&self.grants, Level::Debug, "Allowed")
-        } else if told == Told::InTheLog {
+        } else if logging == DenialLogging::Logged {
             (&self.refusals, Level::Info, "Denied")
         } else {
             return;

@@ -54,7 +54,7 @@ macro_rules! cases {
             refused: ErrorCode::$refused,
             send: |fixture| {
                 let request = message!($request { $($field: $value),* });
-                let response: $response = fixture.ask($version, request);
+                let response: $response = fixture.request($version, request);
                 errors(&response)
             },
         }),*]
@@ -264,7 +264,7 @@ const CASES: &[Case] = cases! {
 fn unprivileged() -> Fixture {
     let fixture = Fixture::new();
     fixture.create("t", 1, &[]);
-    fixture.controller.asked.set(0);
+    fixture.controller.request_count.set(0);
     fixture.with_acls("nobody")
 }
 
@@ -309,13 +309,13 @@ fn every_served_request_is_covered() {
 fn assert_refused(fixture: &Fixture) {
     let version = fixture.gateway.image.load().version;
     for case in CASES {
-        let codes = (case.ask)(fixture);
+        let codes = (case.send)(fixture);
         let is_refused = !codes.is_empty() && codes.iter().all(|code| *code == case.refused.code());
         assert!(is_refused, "{} returned {codes:?}", case.request);
     }
     assert_eq!(fixture.gateway.image.load().version, version);
-    assert_eq!(fixture.controller.asked.get(), 0);
-    assert!(fixture.groups.asked.borrow().is_empty());
+    assert_eq!(fixture.controller.request_count.get(), 0);
+    assert!(fixture.groups.requests.borrow().is_empty());
 }
 
 #[test]
@@ -356,7 +356,7 @@ fn each_listed_permission_is_necessary_and_together_they_are_sufficient() {
                 .map(|(_, need)| *need)
                 .collect();
             grant(&fixture, &others);
-            let codes = (case.ask)(&fixture);
+            let codes = (case.send)(&fixture);
             assert!(
                 codes.iter().any(is_refusal),
                 "{} without {:?}: {codes:?}",
@@ -365,7 +365,7 @@ fn each_listed_permission_is_necessary_and_together_they_are_sufficient() {
             );
             revoke(&fixture);
             grant(&fixture, case.needs);
-            let codes = (case.ask)(&fixture);
+            let codes = (case.send)(&fixture);
             assert!(!codes.iter().any(is_refusal), "{}: {codes:?}", case.request);
         }
     }
@@ -387,7 +387,7 @@ fn only_an_authorized_follower_fetch_keeps_a_leader_without_a_lease_serving() {
 
     for (user, is_suspended) in [("nobody", true), ("root", false)] {
         let request = message!(FetchRequest { replica_id: 2 });
-        let _: FetchResponse = fixture.with_acls(user).ask(12, request);
+        let _: FetchResponse = fixture.with_acls(user).request(12, request);
         let lease = fixture.gateway.data.router.lease();
         assert_eq!(lease.suspends(&partition), is_suspended, "{user}");
     }
@@ -403,13 +403,13 @@ fn topic_existence_is_hidden_without_describe_permission() {
         let request = message!(MetadataRequest {
             topics: Some(topics)
         });
-        let mut response: MetadataResponse = fixture.ask(12, request);
+        let mut response: MetadataResponse = fixture.request(12, request);
         let mut topic = response.topics.remove(0);
         topic.name = None;
         topic
     };
     assert_eq!(send("t"), send("nosuch"));
-    let all: MetadataResponse = fixture.ask(12, message!(MetadataRequest { topics: None }));
+    let all: MetadataResponse = fixture.request(12, message!(MetadataRequest { topics: None }));
     assert!(all.topics.is_empty());
 
     let id = fixture.gateway.image.load().topic("t").unwrap().id;
@@ -420,7 +420,7 @@ fn topic_existence_is_hidden_without_describe_permission() {
     let request = message!(MetadataRequest {
         topics: Some(topics)
     });
-    let by_id: MetadataResponse = fixture.ask(12, request);
+    let by_id: MetadataResponse = fixture.request(12, request);
     assert_eq!(
         (by_id.topics[0].error_code, &by_id.topics[0].name),
         (29, &None)
@@ -434,7 +434,7 @@ fn authorized_operations_are_those_that_acls_allow() {
         let request = message!(DescribeClusterRequest {
             include_cluster_authorized_operations: true
         });
-        let response: DescribeClusterResponse = fixture.ask(1, request);
+        let response: DescribeClusterResponse = fixture.request(1, request);
         response.cluster_authorized_operations
     };
     grant(&fixture, &[(Create, Cluster)]);
@@ -447,7 +447,7 @@ fn authorized_operations_are_those_that_acls_allow() {
         topics: None,
         include_topic_authorized_operations: true,
     });
-    let response: MetadataResponse = fixture.ask(12, request);
+    let response: MetadataResponse = fixture.request(12, request);
     let operations = response.topics[0].topic_authorized_operations;
     assert_eq!(operations, bits(&[Read, Describe]));
 }
@@ -459,13 +459,13 @@ fn deleting_a_missing_topic_with_describe_permission_returns_unknown_topic() {
         let request = message!(DeleteTopicsRequest {
             topic_names: vec![name.into()]
         });
-        let response: DeleteTopicsResponse = fixture.ask(5, request);
+        let response: DeleteTopicsResponse = fixture.request(5, request);
         response.responses[0].error_code
     };
     assert_eq!((delete("t"), delete("missing")), (29, 29));
     grant(&fixture, &[(Describe, T), (Describe, Topic("missing"))]);
     assert_eq!((delete("t"), delete("missing")), (29, 3));
-    assert_eq!(fixture.controller.asked.get(), 0);
+    assert_eq!(fixture.controller.request_count.get(), 0);
 }
 
 #[test]
@@ -480,7 +480,7 @@ fn deleting_by_id_returns_the_name_only_with_describe_permission() {
         let request = message!(DeleteTopicsRequest {
             topics: vec![topic]
         });
-        let mut response: DeleteTopicsResponse = fixture.ask(6, request);
+        let mut response: DeleteTopicsResponse = fixture.request(6, request);
         let result = response.responses.remove(0);
         (result.error_code, result.name)
     };

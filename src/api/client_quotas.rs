@@ -301,7 +301,7 @@ async fn submit(
         changes,
         validate_only,
     };
-    match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+    match gateway.controller.send(request, REQUEST_TIMEOUT).await {
         Ok(Reply::AlterClientQuotas(results)) => results.into_iter().map(ApiError::from).collect(),
         Ok(_) => vec![ErrorCode::UnknownServerError.into(); count],
         Err(unavailable) => vec![unavailable.into(); count],

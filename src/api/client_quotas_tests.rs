@@ -33,7 +33,7 @@ fn alter(fixture: &Fixture, entries: Vec<EntryData>, validate_only: bool) -> Vec
         entries: entries,
         validate_only: validate_only,
     });
-    let response: AlterClientQuotasResponse = fixture.ask(1, request);
+    let response: AlterClientQuotasResponse = fixture.request(1, request);
     response
         .entries
         .into_iter()
@@ -57,7 +57,7 @@ fn describe(fixture: &Fixture, filter: &[(&str, i8, Option<&str>)], strict: bool
         components: components.collect(),
         strict: strict,
     });
-    let response: DescribeClientQuotasResponse = fixture.ask(1, request);
+    let response: DescribeClientQuotasResponse = fixture.request(1, request);
     let Some(entries) = response.entries else {
         return vec![response.error_code.to_string()];
     };

@@ -23,7 +23,7 @@ const ROOT_LOGGER: &str = "root";
 
 /// An unvalidated change to one key.
 #[derive(Debug)]
-pub(super) struct AskedConfig {
+pub(super) struct RequestedConfig {
     pub(super) name: StrBytes,
     /// 0 set, 1 delete, 2 append, 3 subtract.
     pub(super) operation: i8,
@@ -32,11 +32,11 @@ pub(super) struct AskedConfig {
 
 /// The unvalidated changes to one resource.
 #[derive(Debug)]
-pub(super) struct AskedResource {
+pub(super) struct RequestedResource {
     /// The wire code of the resource type.
     pub(super) resource_type: i8,
     pub(super) name: StrBytes,
-    pub(super) configs: Vec<AskedConfig>,
+    pub(super) configs: Vec<RequestedConfig>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -50,11 +50,11 @@ pub(super) struct Options {
 /// Applies the changes. Returns one result per resource, in order.
 pub(super) async fn alter(
     gateway: &Gateway,
-    resources: Vec<AskedResource>,
+    resources: Vec<RequestedResource>,
     options: Options,
     context: &RequestContext,
 ) -> Vec<ApiError> {
-    let identity = |resource: &AskedResource| (resource.resource_type, resource.name.clone());
+    let identity = |resource: &RequestedResource| (resource.resource_type, resource.name.clone());
     let identities: Vec<_> = resources.iter().map(identity).collect();
     let repeated = repeated(identities.iter());
     let mut outcomes = Vec::with_capacity(resources.len());
@@ -93,7 +93,7 @@ type ConfigChange = (ConfigResource, Vec<ConfigOperation>);
 /// handled locally.
 fn validate(
     gateway: &Gateway,
-    resource: AskedResource,
+    resource: RequestedResource,
     options: Options,
     context: &RequestContext,
 ) -> Result<Option<ConfigChange>, ApiError> {
@@ -197,7 +197,7 @@ fn check_access(
     }
 }
 
-fn operations(configs: &[AskedConfig]) -> Result<Vec<ConfigOperation>, ApiError> {
+fn operations(configs: &[RequestedConfig]) -> Result<Vec<ConfigOperation>, ApiError> {
     const DELETE: i8 = 1;
     let nulls: Vec<&str> = configs
         .iter()
@@ -322,7 +322,7 @@ async fn submit(
         replace: options.replace,
         validate_only: options.validate_only,
     };
-    match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+    match gateway.controller.send(request, REQUEST_TIMEOUT).await {
         Ok(Reply::AlterConfigs(results)) => results.into_iter().map(ApiError::from).collect(),
         Ok(_) => vec![ErrorCode::UnknownServerError.into(); count],
         Err(unavailable) => vec![unavailable.into(); count],

@@ -42,7 +42,7 @@ fn alter_all(
     });
     let mut outcome = Vec::new();
     for version in if validate_only { 0..=1 } else { 1..=1 } {
-        let response: IncrementalAlterConfigsResponse = fixture.ask(version, request.clone());
+        let response: IncrementalAlterConfigsResponse = fixture.request(version, request.clone());
         outcome = response
             .responses
             .iter()
@@ -311,7 +311,11 @@ fn log_levels_change_locally_and_atomically() {
     }
     assert_eq!(alter(&fixture, 8, "1", &[("milena::net", 1, None)]), "0");
     assert_eq!(net(&fixture), Level::Info);
-    assert_eq!(fixture.controller.asked.get(), 1, "only for the topic");
+    assert_eq!(
+        fixture.controller.request_count.get(),
+        1,
+        "only for the topic"
+    );
 }
 
 fn replace(
@@ -321,7 +325,7 @@ fn replace(
     name: &str,
     values: &[(&str, Option<&str>)],
 ) -> String {
-    let response: AlterConfigsResponse = fixture.ask(
+    let response: AlterConfigsResponse = fixture.request(
         version,
         message!(AlterConfigsRequest {
             resources: vec![message!(alter_configs_request::AlterConfigsResource {

@@ -71,7 +71,7 @@ pub(super) fn own_broker_id(
     let id = name.parse::<i32>().map_err(|_| {
         ApiError::invalid_request(format!("{noun} id must be an integer, but it is: {name}"))
     })?;
-    let me = gateway.facts.broker_id.0;
+    let me = gateway.config.broker_id.0;
     if id == me {
         Ok(())
     } else {

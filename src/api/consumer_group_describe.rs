@@ -6,7 +6,7 @@ use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::groups::{bounded_once, consumer_protocol_is_on, failure, owned};
 use super::request_context::{
-    Operation, RequestContext, Resource, authorize, authorized_operations, may_see,
+    Operation, RequestContext, Resource, authorize, authorize_quietly, authorized_operations,
 };
 use milena_coordination::messages::{
     ConsumerDescription, ConsumerMemberDescription, GroupError, Reply, Request,
@@ -55,7 +55,7 @@ pub(super) async fn handle(
         .map(|(_, group)| (owned(group), Request::DescribeConsumer));
     let mut replies = gateway
         .groups
-        .ask_many(requests.collect())
+        .send_many(requests.collect())
         .await
         .into_iter();
     let operations = request.include_authorized_operations;
@@ -99,7 +99,7 @@ fn is_visible(member: &Member, context: &RequestContext) -> bool {
         .flat_map(|assignment| &assignment.topic_partitions)
         .all(|topic| {
             let topic = Resource::Topic(&topic.topic_name);
-            may_see(context, Operation::Describe, topic)
+            authorize_quietly(context, Operation::Describe, topic)
         })
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn handle(
         return refused(error);
     }
     let heartbeat = Request::ConsumerHeartbeat(heartbeat(gateway, &request, context));
-    match gateway.groups.ask(&request.group_id, heartbeat).await {
+    match gateway.groups.send(&request.group_id, heartbeat).await {
         Reply::ConsumerHeartbeat(Ok(reply)) => build_response(reply),
         Reply::ConsumerHeartbeat(Err(error)) => refused((&error).into()),
         other => refused((&failure(other)).into()),
@@ -116,7 +116,7 @@ fn validate_assignor(
     let Some(assignor) = &request.server_assignor else {
         return Ok(());
     };
-    let supported = &gateway.facts.consumer_assignors;
+    let supported = &gateway.config.consumer_assignors;
     if supported.iter().any(|name| name == assignor.as_str()) {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::groups_tests::{answer_with, heartbeat};
+use super::groups_tests::{heartbeat, reply_with};
 use super::testing_tests::Fixture;
 use milena_coordination::messages::{
     Client, ConsumerDescription, ConsumerHeartbeatReply, ConsumerMemberDescription, GroupError,
@@ -60,20 +60,20 @@ fn an_invalid_heartbeat_does_not_reach_the_group() {
     for (spoil, code, message) in breaks {
         let mut request = joining();
         spoil(&mut request);
-        let response: ConsumerGroupHeartbeatResponse = fixture.ask(1, request);
+        let response: ConsumerGroupHeartbeatResponse = fixture.request(1, request);
         let actual = response.error_message.unwrap_or_default();
         assert!(actual.contains(message), "{actual}");
         assert_eq!((response.error_code, response.assignment), (*code, None));
     }
-    assert!(asked(&fixture).is_empty());
+    assert!(received_requests(&fixture).is_empty());
     // In version 0 the broker may choose the id of a member that joins.
     let mut request = joining();
     request.member_id = "".into();
-    let _: ConsumerGroupHeartbeatResponse = fixture.ask(0, request.clone());
+    let _: ConsumerGroupHeartbeatResponse = fixture.request(0, request.clone());
     request.member_epoch = 1;
-    let response: ConsumerGroupHeartbeatResponse = fixture.ask(0, request);
+    let response: ConsumerGroupHeartbeatResponse = fixture.request(0, request);
     assert_eq!(response.error_code, 42);
-    assert_eq!(asked(&fixture).len(), 1);
+    assert_eq!(received_requests(&fixture).len(), 1);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn the_assignment_is_returned_by_topic_id() {
         heartbeat_interval_ms: 5_000,
         assignment: Some(partitions),
     };
-    answer_with(&fixture, Reply::ConsumerHeartbeat(Ok(reply)));
+    reply_with(&fixture, Reply::ConsumerHeartbeat(Ok(reply)));
     let part = |partitions: &[i32]| {
         message!(TopicPartitions {
             topic_id: wire_uuid(Uuid([3; 16])),
@@ -97,7 +97,7 @@ fn the_assignment_is_returned_by_topic_id() {
     request.member_epoch = 4;
     request.rebalance_timeout_ms = -1;
     request.topic_partitions = Some(vec![part(&[2, 0]), part(&[2])]);
-    let response: ConsumerGroupHeartbeatResponse = fixture.ask(1, request);
+    let response: ConsumerGroupHeartbeatResponse = fixture.request(1, request);
     let actual = (
         response.error_code,
         response.member_epoch,
@@ -106,14 +106,14 @@ fn the_assignment_is_returned_by_topic_id() {
     assert_eq!(actual, (0, 4, 5_000));
     let assignment = response.assignment.unwrap();
     assert_eq!(assignment.topic_partitions[0].partitions, [0, 2]);
-    let Some((_, Request::ConsumerHeartbeat(heartbeat))) = asked(&fixture).pop() else {
+    let Some((_, Request::ConsumerHeartbeat(heartbeat))) = received_requests(&fixture).pop() else {
         panic!("the group received no heartbeat");
     };
     assert_eq!(heartbeat.owned.unwrap()[&Uuid([3; 16])], [0, 2]);
     assert_eq!(heartbeat.rebalance_timeout_ms, None);
     let fenced = GroupError::FencedMemberEpoch("too old".to_owned());
-    answer_with(&fixture, Reply::ConsumerHeartbeat(Err(fenced)));
-    let response: ConsumerGroupHeartbeatResponse = fixture.ask(1, joining());
+    reply_with(&fixture, Reply::ConsumerHeartbeat(Err(fenced)));
+    let response: ConsumerGroupHeartbeatResponse = fixture.request(1, joining());
     let message = response.error_message.unwrap();
     assert_eq!((response.error_code, &*message), (110, "too old"));
 }
@@ -122,14 +122,14 @@ fn the_assignment_is_returned_by_topic_id() {
 fn the_consumer_protocol_is_unsupported_when_disabled() {
     let off = ("group.coordinator.rebalance.protocols", "classic");
     let fixture = Fixture::with_file(&[off]);
-    let response: ConsumerGroupHeartbeatResponse = fixture.ask(1, joining());
+    let response: ConsumerGroupHeartbeatResponse = fixture.request(1, joining());
     assert_eq!(response.error_code, 35);
     let request = message!(ConsumerGroupDescribeRequest {
         group_ids: vec!["g".into()],
     });
-    let response: ConsumerGroupDescribeResponse = fixture.ask(1, request);
+    let response: ConsumerGroupDescribeResponse = fixture.request(1, request);
     assert_eq!(response.groups[0].error_code, 35);
-    assert!(asked(&fixture).is_empty());
+    assert!(received_requests(&fixture).is_empty());
 }
 
 #[test]
@@ -160,12 +160,12 @@ fn described_assignments_have_topic_names_and_omit_deleted_topics() {
             assignor: Arc::from("uniform"),
             members: vec![member],
         };
-        answer_with(&fixture, Reply::DescribeConsumer(Ok(description)));
+        reply_with(&fixture, Reply::DescribeConsumer(Ok(description)));
         let request = message!(ConsumerGroupDescribeRequest {
             group_ids: vec!["g".into(), "".into()],
             include_authorized_operations: true,
         });
-        let response: ConsumerGroupDescribeResponse = fixture.ask(version, request);
+        let response: ConsumerGroupDescribeResponse = fixture.request(version, request);
         let [group, empty] = &response.groups[..] else {
             panic!("{response:?}");
         };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::authorization::Authorization;
-use super::gateway::AskQuorum;
+use super::gateway::QuorumClient;
 use super::request_context::{
     Connection, Operation, Principal, RequestContext, Resource, authorize,
 };
@@ -54,17 +54,17 @@ pub struct Refused {
 }
 
 /// The local node's handler for node requests.
-pub trait AnswerNodes: AskQuorum {
+pub trait NodeRequestHandler: QuorumClient {
     /// The cluster id, once the node has one.
     fn cluster_id(&self) -> Option<ClusterId>;
 
     /// Handles the body of a node request and returns the body of the response.
-    fn answer(&self, request: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
+    fn handle(&self, request: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>>;
 }
 
 /// Serves one connection to the controller listener.
 pub struct ControllerDispatcher {
-    pub node: Rc<dyn AnswerNodes>,
+    pub node: Rc<dyn NodeRequestHandler>,
     pub clock: Clock,
     pub connection: Rc<Connection>,
     /// The authorizer, if configured. Until the node has the cluster's metadata, only super users
@@ -134,7 +134,7 @@ impl Service for ControllerDispatcher {
                 let refused = respond(head.correlation_id, Err(unauthorized_node(&context)));
                 return Box::pin(std::future::ready(refused));
             }
-            let response = node.answer(head.body);
+            let response = node.handle(head.body);
             return Box::pin(async move { respond(head.correlation_id, response.await) });
         }
         let context = self.context(table::find(head.api_key).map_or("", |row| row.name));
@@ -147,7 +147,7 @@ impl Service for ControllerDispatcher {
 
 /// Handles one of the Kafka requests in [`SERVED`].
 async fn serve_client(
-    node: &dyn AnswerNodes,
+    node: &dyn NodeRequestHandler,
     clock: Clock,
     head: RequestHead,
     context: &RequestContext,
@@ -160,7 +160,7 @@ async fn serve_client(
                 "API key {key} is not supported on a controller listener"
             ))
         })?;
-    dispatch::judge_version(row, row.max, &head)?;
+    dispatch::check_version(row, row.max, &head)?;
     let id = head.correlation_id;
     let version = head.api_version;
     let may = |operation| authorize(context, operation, Resource::Cluster);
@@ -250,7 +250,7 @@ pub(super) fn unsupported(correlation_id: i32) -> Reply {
 ///
 /// # Errors
 /// If the peer rejected the request, or the response is truncated.
-pub fn read_answer(mut body: Bytes) -> Result<Bytes, Refused> {
+pub fn read_node_response(mut body: Bytes) -> Result<Bytes, Refused> {
     if body.len() < 2 {
         return Err(Refused {
             code: ErrorCode::UnknownServerError,

@@ -82,7 +82,7 @@ fn take_from_quota(
     match added {
         // The controller will reject the request.
         0 => Ok(()),
-        added => context.note_changes(added, supports_quota_error, gateway.data.clock),
+        added => context.charge_mutations(added, supports_quota_error, gateway.data.clock),
     }
 }
 
@@ -101,7 +101,7 @@ async fn submit(
         topics: topics.into_iter().map(new_partitions).collect(),
         validate_only,
     };
-    match gateway.controller.ask(request, timeout(timeout_ms)).await {
+    match gateway.controller.send(request, timeout(timeout_ms)).await {
         Ok(Reply::CreatePartitions(results)) => results.into_iter().map(ApiError::from).collect(),
         Ok(_) => vec![ErrorCode::UnknownServerError.into(); count],
         Err(unavailable) => vec![unavailable.into(); count],

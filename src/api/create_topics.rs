@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
-use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use super::{repeated, timeout};
 use milena_metadata::controller::{CreatedTopic, NewTopic, Reply, Request};
 use milena_metadata::topic_defaults::TopicDefaults;
@@ -88,7 +88,7 @@ fn validation_error(
             "Creation of internal topic __cluster_metadata is prohibited.",
         ));
     }
-    let allowed = may_see(context, Operation::Create, Resource::Cluster)
+    let allowed = authorize_quietly(context, Operation::Create, Resource::Cluster)
         || authorize(context, Operation::Create, Resource::Topic(&topic.name));
     (!allowed).then(|| ErrorCode::TopicAuthorizationFailed.into())
 }
@@ -106,12 +106,12 @@ fn over_quota(
     }
     let partitions = match topic.assignments.len() {
         0 => {
-            usize::try_from(topic.num_partitions).unwrap_or(gateway.facts.partitions_of_new_topics)
+            usize::try_from(topic.num_partitions).unwrap_or(gateway.config.partitions_of_new_topics)
         }
         assigned => assigned,
     };
     let supports_quota_error = version >= FIRST_WITH_QUOTA_ERROR;
-    let noted = context.note_changes(partitions, supports_quota_error, gateway.data.clock);
+    let noted = context.charge_mutations(partitions, supports_quota_error, gateway.data.clock);
     noted.err()
 }
 
@@ -126,7 +126,7 @@ async fn submit(
     if count == 0 {
         return Vec::new();
     }
-    let defaults = TopicDefaults::of_file(&gateway.facts.tables);
+    let defaults = TopicDefaults::of_file(&gateway.config.tables);
     let topics: Vec<NewTopic> = topics.into_iter().map(new_topic).collect();
     let requested: Vec<(String, TopicDefaults)> = topics
         .iter()
@@ -136,7 +136,7 @@ async fn submit(
         topics,
         validate_only,
     };
-    match gateway.controller.ask(request, timeout(timeout_ms)).await {
+    match gateway.controller.send(request, timeout(timeout_ms)).await {
         Ok(Reply::CreateTopics(results)) => results
             .into_iter()
             .zip(requested)
@@ -199,7 +199,7 @@ fn describe(
     context: &RequestContext,
 ) -> CreatableTopicResult {
     let topic = Resource::Topic(&name);
-    let shows_configs = may_see(context, Operation::DescribeConfigs, topic);
+    let shows_configs = authorize_quietly(context, Operation::DescribeConfigs, topic);
     let mut entry = message!(CreatableTopicResult {
         name: name,
         error_message: None,

@@ -21,7 +21,7 @@ fn create(
     version: i16,
     topics: Vec<CreatableTopic>,
 ) -> Vec<CreatableTopicResult> {
-    let response: CreateTopicsResponse = fixture.ask(
+    let response: CreateTopicsResponse = fixture.request(
         version,
         message!(CreateTopicsRequest {
             topics: topics,
@@ -158,11 +158,11 @@ fn an_empty_request_does_not_reach_the_controller() {
     for version in 2..=7 {
         assert!(create(&fixture, version, vec![]).is_empty());
     }
-    assert_eq!(fixture.controller.asked.get(), 0);
+    assert_eq!(fixture.controller.request_count.get(), 0);
 }
 
 fn grow(fixture: &Fixture, version: i16, topics: &[(&str, i32)]) -> Vec<String> {
-    let response: CreatePartitionsResponse = fixture.ask(
+    let response: CreatePartitionsResponse = fixture.request(
         version,
         message!(CreatePartitionsRequest {
             topics: topics

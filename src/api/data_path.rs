@@ -34,7 +34,7 @@ pub struct DataLimits {
     /// `fetch.max.bytes`: the maximum size of a Fetch response, regardless of the request.
     pub fetch_bytes_max: usize,
     /// The timeout of a query to a partition.
-    pub question_timeout: Duration,
+    pub query_timeout: Duration,
 }
 
 /// The arbiter's block of unassigned producer ids, shared by its connections.

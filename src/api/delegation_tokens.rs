@@ -7,7 +7,7 @@
 use super::errors::ApiError;
 use super::gateway::{Gateway, TokenRules};
 use super::request_context::{
-    Operation, RequestContext, Resource, authorize, may_see, may_use_own_tokens,
+    Operation, RequestContext, Resource, authorize, authorize_quietly, may_use_own_tokens,
 };
 use super::{REQUEST_TIMEOUT, errors};
 use milena_metadata::controller::{Reply, Request};
@@ -42,7 +42,7 @@ fn admit<'a>(
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let rules = gateway
-        .facts
+        .config
         .tokens
         .as_ref()
         .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
@@ -65,11 +65,11 @@ fn may_create_for(context: &RequestContext, owner: &str) -> bool {
 /// the owner's password.
 fn may_see_token(context: &RequestContext, token: &DelegationToken) -> bool {
     context.authorization.is_some()
-        && (may_see(
+        && (authorize_quietly(
             context,
             Operation::Describe,
             Resource::DelegationToken(&token.id),
-        ) || may_see(
+        ) || authorize_quietly(
             context,
             Operation::DescribeTokens,
             Resource::User(&token.owner),
@@ -79,7 +79,7 @@ fn may_see_token(context: &RequestContext, token: &DelegationToken) -> bool {
 /// Stores a new or renewed token through the controller.
 async fn put(gateway: &Gateway, token: DelegationToken, renews: bool) -> Result<(), ErrorCode> {
     let request = Request::PutDelegationToken { token, renews };
-    match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+    match gateway.controller.send(request, REQUEST_TIMEOUT).await {
         Ok(Reply::PutDelegationToken(Ok(()))) => Ok(()),
         Ok(Reply::PutDelegationToken(Err(refusal))) => Err(errors::refusal_code(&refusal)),
         Ok(_) => Err(ErrorCode::UnknownServerError),
@@ -252,7 +252,7 @@ pub(super) async fn expire(
         let request = Request::RemoveDelegationTokens {
             ids: vec![token.id],
         };
-        match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+        match gateway.controller.send(request, REQUEST_TIMEOUT).await {
             Ok(Reply::RemoveDelegationTokens(Ok(()))) => Ok(gateway.data.clock.wall().0),
             Ok(Reply::RemoveDelegationTokens(Err(refusal))) => Err(errors::refusal_code(&refusal)),
             Ok(_) => Err(ErrorCode::UnknownServerError),

@@ -39,7 +39,7 @@ impl Fixture {
             })],
             max_lifetime_ms: -1,
         });
-        self.ask(3, request)
+        self.request(3, request)
     }
 
     /// Returns the error code and the new expiry.
@@ -48,7 +48,7 @@ impl Fixture {
             hmac: hmac.to_vec().into(),
             renew_period_ms: 2000,
         });
-        let response: RenewDelegationTokenResponse = self.ask(2, request);
+        let response: RenewDelegationTokenResponse = self.request(2, request);
         (response.error_code, response.expiry_timestamp_ms)
     }
 
@@ -57,7 +57,7 @@ impl Fixture {
             hmac: hmac.to_vec().into(),
             expiry_time_period_ms: period_ms,
         });
-        let response: ExpireDelegationTokenResponse = self.ask(2, request);
+        let response: ExpireDelegationTokenResponse = self.request(2, request);
         response.error_code
     }
 
@@ -72,7 +72,7 @@ impl Fixture {
         let request = message!(DescribeDelegationTokenRequest {
             owners: owners.map(|name| vec![owner(name)])
         });
-        let response: DescribeDelegationTokenResponse = self.ask(3, request);
+        let response: DescribeDelegationTokenResponse = self.request(3, request);
         let names = response
             .tokens
             .iter()
@@ -124,7 +124,7 @@ fn a_token_authenticates_its_owner_until_it_expires() {
     let fixture = Fixture::with_file(FILE);
     let alice = fixture.by("alice", false);
     let made = alice.make_token();
-    let rules = fixture.gateway.facts.tokens.clone().unwrap();
+    let rules = fixture.gateway.config.tokens.clone().unwrap();
     let users = ClusterUsers {
         image: Arc::clone(&fixture.gateway.image),
         tokens: Some(rules.secret),

@@ -30,7 +30,7 @@ pub(super) async fn handle(
         .map(|(_, group)| (owned(group), Request::Delete));
     let mut replies = gateway
         .groups
-        .ask_many(requests.collect())
+        .send_many(requests.collect())
         .await
         .into_iter();
     let results = checked.into_iter().map(|(may, group)| {

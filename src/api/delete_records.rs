@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::errors;
 use super::gateway::Gateway;
-use super::partition_queries::{ask, find_named, target};
+use super::partition_queries::{find_named, query, target};
 use super::request_context::{Operation, RequestContext};
 use milena_actors::partition::messages::DeleteRecords;
 use milena_metadata::{Image, TopicImage};
@@ -50,13 +50,13 @@ pub(super) async fn handle(
     }
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = gateway.data.clock.now() + timeout;
-    let query = |before, slot| DeleteRecords {
+    let message = |before, slot| DeleteRecords {
         before,
         deadline,
         slot,
     };
     let code = |error| errors::delete_records_code(&error);
-    let deleted = ask(gateway, &queries, query, code).await;
+    let deleted = query(gateway, &queries, message, code).await;
     let mut deleted = deleted.into_iter();
     let topics = request.topics.iter().map(|topic| {
         let partitions =

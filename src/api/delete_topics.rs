@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
-use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use super::timeout;
 use milena_metadata::controller::{DeletedTopic, Reply, Request, TopicRef};
 use milena_metadata::{Image, TopicImage};
@@ -45,7 +45,7 @@ pub(super) async fn handle(
     let image = gateway.image.load_full();
     let mut responses = Vec::new();
     let mut wanted = Vec::new();
-    let may_all = may_see(context, Operation::Delete, Resource::Cluster);
+    let may_all = authorize_quietly(context, Operation::Delete, Resource::Cluster);
     let may = |name: &str| may_all || authorize(context, Operation::Delete, Resource::Topic(name));
     for (topic, error) in validate(topics, &image, &may) {
         let deletion_error = || {
@@ -173,7 +173,7 @@ fn over_quota(
 ) -> Option<ApiError> {
     let partitions = known(topic, image)?.partitions.len();
     let supports_quota_error = version >= FIRST_WITH_QUOTA_ERROR;
-    let noted = context.note_changes(partitions, supports_quota_error, gateway.data.clock);
+    let noted = context.charge_mutations(partitions, supports_quota_error, gateway.data.clock);
     noted.err()
 }
 
@@ -184,7 +184,7 @@ fn deletion_error(
     version: i16,
     may: &dyn Fn(&str) -> bool,
 ) -> Option<ApiError> {
-    if !gateway.facts.deletes_topics {
+    if !gateway.config.deletes_topics {
         return Some(if version < FIRST_WITH_DELETION_DISABLED {
             ErrorCode::InvalidRequest.into()
         } else {
@@ -217,7 +217,7 @@ async fn submit(
             })
             .collect(),
     };
-    match gateway.controller.ask(request, timeout(timeout_ms)).await {
+    match gateway.controller.send(request, timeout(timeout_ms)).await {
         Ok(Reply::DeleteTopics(results)) => results
             .into_iter()
             .map(|result| result.map_err(|refusal| ApiError::from(&refusal)))
@@ -235,7 +235,8 @@ fn denied(
     version: i16,
     context: &RequestContext,
 ) -> DeletableTopicResult {
-    let may_describe = |name: &str| may_see(context, Operation::Describe, Resource::Topic(name));
+    let may_describe =
+        |name: &str| authorize_quietly(context, Operation::Describe, Resource::Topic(name));
     let mut code = ErrorCode::TopicAuthorizationFailed;
     match (&topic.name, known(&topic, image)) {
         (Some(name), None) if may_describe(name) => code = ErrorCode::UnknownTopicOrPartition,

@@ -14,7 +14,7 @@ fn by_id(id: Uuid) -> DeleteTopicState {
 }
 
 fn delete(fixture: &Fixture, topics: Vec<DeleteTopicState>) -> Vec<String> {
-    let response: DeleteTopicsResponse = fixture.ask(
+    let response: DeleteTopicsResponse = fixture.request(
         6,
         message!(DeleteTopicsRequest {
             topics: topics,
@@ -25,7 +25,7 @@ fn delete(fixture: &Fixture, topics: Vec<DeleteTopicState>) -> Vec<String> {
 }
 
 fn delete_names(fixture: &Fixture, version: i16, names: &[&str]) -> Vec<String> {
-    let response: DeleteTopicsResponse = fixture.ask(
+    let response: DeleteTopicsResponse = fixture.request(
         version,
         message!(DeleteTopicsRequest {
             topic_names: names.iter().map(|name| (*name).into()).collect(),

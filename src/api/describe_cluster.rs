@@ -2,9 +2,7 @@
 
 use super::cluster_view::ClusterView;
 use super::gateway::Gateway;
-use super::request_context::{
-    OPERATIONS_NOT_ASKED, RequestContext, Resource, authorized_operations,
-};
+use super::request_context::{OPERATIONS_OMITTED, RequestContext, Resource, authorized_operations};
 use milena_actors::quorum::{QuorumDescription, QuorumReplica};
 use milena_metadata::{BrokerImage, Endpoint};
 use milena_wire::message;
@@ -46,13 +44,13 @@ pub(super) async fn handle(
     }
     message!(DescribeClusterResponse {
         endpoint_type: BROKERS,
-        cluster_id: gateway.facts.cluster_id.as_str().into(),
-        controller_id: view.controller(gateway.facts.broker_id),
+        cluster_id: gateway.config.cluster_id.as_str().into(),
+        controller_id: view.controller(gateway.config.broker_id),
         brokers: brokers,
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             authorized_operations(context, Resource::Cluster)
         } else {
-            OPERATIONS_NOT_ASKED
+            OPERATIONS_OMITTED
         },
     })
 }
@@ -82,7 +80,7 @@ pub(super) fn controllers(
         cluster_id: cluster_id.into(),
         controller_id: status.leader.unwrap_or(BrokerId::NONE).0,
         brokers: status.voters.iter().filter_map(controller).collect(),
-        cluster_authorized_operations: OPERATIONS_NOT_ASKED,
+        cluster_authorized_operations: OPERATIONS_OMITTED,
     })
 }
 
@@ -109,6 +107,6 @@ fn refuse(code: ErrorCode, message: String) -> DescribeClusterResponse {
         error_code: code.code(),
         error_message: Some(message.into()),
         controller_id: BrokerId::NONE.0,
-        cluster_authorized_operations: OPERATIONS_NOT_ASKED,
+        cluster_authorized_operations: OPERATIONS_OMITTED,
     })
 }

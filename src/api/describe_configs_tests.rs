@@ -39,7 +39,7 @@ fn describe_one(
     name: &str,
     keys: &[&str],
 ) -> DescribeConfigsResult {
-    let response: DescribeConfigsResponse = fixture.ask(
+    let response: DescribeConfigsResponse = fixture.request(
         version,
         message!(DescribeConfigsRequest {
             resources: vec![message!(DescribeConfigsResource {
@@ -171,7 +171,7 @@ fn every_key_is_described_when_none_is_named() {
     let fixture = Fixture::new();
     fixture.create("conf", 1, &[]);
     assert_eq!(describe_one(&fixture, 4, 2, "conf", &[]).configs.len(), 37);
-    let all: DescribeConfigsResponse = fixture.ask(
+    let all: DescribeConfigsResponse = fixture.request(
         1,
         message!(DescribeConfigsRequest {
             resources: vec![message!(DescribeConfigsResource {
@@ -203,7 +203,7 @@ fn documentation_is_returned_on_request() {
     let fixture = Fixture::new();
     fixture.create("conf", 1, &[]);
     for wanted in [false, true] {
-        let response: DescribeConfigsResponse = fixture.ask(
+        let response: DescribeConfigsResponse = fixture.request(
             4,
             message!(DescribeConfigsRequest {
                 resources: vec![message!(DescribeConfigsResource {
@@ -368,7 +368,7 @@ fn loggers_groups_and_subscriptions_are_described_too() {
 }
 
 fn list(fixture: &Fixture, version: i16, types: &[i8]) -> String {
-    let response: ListConfigResourcesResponse = fixture.ask(
+    let response: ListConfigResourcesResponse = fixture.request(
         version,
         message!(ListConfigResourcesRequest {
             resource_types: types.to_vec()
@@ -512,8 +512,12 @@ fn internal_segment_bytes_overrides_segment_bytes_and_is_described_only_when_set
         .remove(0);
     assert_eq!(described.value.as_deref(), Some("1024"));
     let image = fixture.gateway.image.load();
-    let facts = &fixture.gateway.facts;
-    let settings =
-        milena_metadata::TopicSettings::resolve(&image, &facts.tables, facts.broker_id, "small");
+    let static_config = &fixture.gateway.config;
+    let settings = milena_metadata::TopicSettings::resolve(
+        &image,
+        &static_config.tables,
+        static_config.broker_id,
+        "small",
+    );
     assert_eq!(settings.segment_bytes, 1024);
 }

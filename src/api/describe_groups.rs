@@ -45,7 +45,7 @@ pub(super) async fn handle(
         .map(|(_, group)| (owned(group), Request::DescribeClassic));
     let mut replies = gateway
         .groups
-        .ask_many(requests.collect())
+        .send_many(requests.collect())
         .await
         .into_iter();
     let operations = version >= FIRST_WITH_OPERATIONS && request.include_authorized_operations;

@@ -2,7 +2,7 @@
 
 use super::errors;
 use super::gateway::Gateway;
-use super::partition_queries::{ask, find_named, target};
+use super::partition_queries::{find_named, query, target};
 use super::request_context::{Operation, RequestContext};
 use milena_actors::partition::messages::{DescribedProducer, ListProducers};
 use milena_wire::message;
@@ -32,8 +32,8 @@ pub(super) async fn handle(
         let indexes = topic.partition_indexes.iter();
         queries.extend(indexes.map(|index| (target(found, *index), ())));
     }
-    let query = |(), slot| ListProducers { slot };
-    let listed = ask(gateway, &queries, query, errors::fetch_refusal_code).await;
+    let message = |(), slot| ListProducers { slot };
+    let listed = query(gateway, &queries, message, errors::fetch_refusal_code).await;
     let mut listed = listed.into_iter();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic

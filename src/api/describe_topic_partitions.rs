@@ -9,8 +9,8 @@ use std::sync::Arc;
 use super::cluster_view::{ClusterView, ids};
 use super::gateway::Gateway;
 use super::request_context::{
-    OPERATIONS_NOT_ASKED, Operation, RequestContext, Resource, authorize, authorized_operations,
-    may_see,
+    OPERATIONS_OMITTED, Operation, RequestContext, Resource, authorize, authorize_quietly,
+    authorized_operations,
 };
 use milena_metadata::{Image, TopicImage};
 use milena_wire::message;
@@ -56,7 +56,7 @@ pub(super) async fn handle(
     } else {
         Box::new(named.range::<str, _>(onwards))
     };
-    let limit = gateway.facts.partitions_per_answer_max;
+    let limit = gateway.config.partitions_per_response_max;
     let mut page = Page {
         image: &image,
         view: ClusterView::new(&image, &context.connection.listener)
@@ -97,7 +97,7 @@ impl Page<'_> {
     /// Adds as much of a topic as fits. Returns `false` once the page is complete.
     fn add(&mut self, name: &str, only_existing: bool) -> bool {
         let topic = Resource::Topic(name);
-        if only_existing && !may_see(self.context, Operation::Describe, topic) {
+        if only_existing && !authorize_quietly(self.context, Operation::Describe, topic) {
             return true;
         }
         if self.remaining == 0 {
@@ -188,7 +188,7 @@ fn no_topic(name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic
         error_code: code.code(),
         name: Some(name.into()),
         is_internal: is_internal(name),
-        topic_authorized_operations: OPERATIONS_NOT_ASKED,
+        topic_authorized_operations: OPERATIONS_OMITTED,
     })
 }
 

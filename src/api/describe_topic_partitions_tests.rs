@@ -10,7 +10,7 @@ fn page(fixture: &Fixture, names: &[&str], limit: i32, cursor: Option<(&str, i32
             name: (*name).into()
         })
     };
-    let response: DescribeTopicPartitionsResponse = fixture.ask(
+    let response: DescribeTopicPartitionsResponse = fixture.request(
         0,
         message!(DescribeTopicPartitionsRequest {
             topics: names.iter().map(topic).collect(),

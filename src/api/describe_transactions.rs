@@ -1,9 +1,9 @@
 //! DescribeTransactions: returns the state of transactional ids (KIP-664).
 
 use super::errors::transaction_code;
-use super::gateway::{Gateway, TransactionQuestion};
+use super::gateway::{Gateway, TransactionCall};
 use super::groups::bounded_once;
-use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use super::transactions::{CLIENT_WAIT, failure};
 use milena_coordination::transaction::messages::{Description, Reply, Request};
 use milena_wire::message;
@@ -42,12 +42,12 @@ async fn describe(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let call = TransactionQuestion {
+    let call = TransactionCall {
         request: Request::Describe,
         wait: CLIENT_WAIT,
         fresh: None,
     };
-    match gateway.transactions.ask(id, call).await {
+    match gateway.transactions.send(id, call).await {
         Reply::Describe(description) => Ok(description),
         reply => Err(transaction_code(failure(reply))),
     }
@@ -70,7 +70,7 @@ fn state(
     let topics = found
         .partitions
         .iter()
-        .filter(|(name, _)| may_see(context, Operation::Describe, Resource::Topic(name)))
+        .filter(|(name, _)| authorize_quietly(context, Operation::Describe, Resource::Topic(name)))
         .map(|(name, indexes)| {
             message!(TopicData {
                 topic: (&**name).into(),

@@ -94,8 +94,8 @@ impl Service for Dispatcher {
         waits || self.is_throttled()
     }
 
-    fn note_another(&self) {
-        self.current().note_another();
+    fn on_request_blocked(&self) {
+        self.current().on_request_blocked();
     }
 
     /// Requests on a throttled connection are not timed, because the delay would distort the
@@ -135,7 +135,7 @@ pub fn dispatch(
     connection: Rc<Connection>,
     frame: Bytes,
 ) -> LocalBoxFuture<'static, Reply> {
-    match find_row(frame, gateway.facts.has_two_phase_commit) {
+    match find_row(frame, gateway.config.has_two_phase_commit) {
         Ok((row, head)) => {
             let client_id = head.client_id.as_deref().unwrap_or_default();
             connection.note_client(client_id);
@@ -176,12 +176,12 @@ fn find_row(
         let why = format!("API key {} is not supported", head.api_key);
         return Err(Reply::Close(why));
     };
-    judge_version(row, row.max_with(has_two_phase_commit), &head)?;
+    check_version(row, row.max_with(has_two_phase_commit), &head)?;
     Ok((row, head))
 }
 
 /// Rejects a request version outside `row.min..=max`.
-pub(super) fn judge_version(row: &table::Row, max: i16, head: &RequestHead) -> Result<(), Reply> {
+pub(super) fn check_version(row: &table::Row, max: i16, head: &RequestHead) -> Result<(), Reply> {
     let version = head.api_version;
     if (row.min..=max).contains(&version) {
         return Ok(());

@@ -59,7 +59,7 @@ async fn elect(
     let elect = Request::ElectLeaders { election, topics };
     match gateway
         .controller
-        .ask(elect, timeout(request.timeout_ms))
+        .send(elect, timeout(request.timeout_ms))
         .await
     {
         Ok(Reply::ElectLeaders(elections)) => Ok(elections),

@@ -25,7 +25,7 @@ fn elect(fixture: &Fixture, version: i16, election_type: i8, all: bool) -> (i16,
         topic_partitions: (!all).then_some(topics),
         timeout_ms: 5_000,
     });
-    let response: ElectLeadersResponse = fixture.ask(version, request);
+    let response: ElectLeadersResponse = fixture.request(version, request);
     let topics = response.replica_election_results.into_iter().map(|topic| {
         topic
             .partition_result
@@ -77,7 +77,7 @@ fn a_reassignment_to_the_current_replicas_completes_immediately() {
                 partitions: partitions,
             })],
         });
-        let response: AlterPartitionReassignmentsResponse = fixture.ask(version, request);
+        let response: AlterPartitionReassignmentsResponse = fixture.request(version, request);
         let codes: Vec<i16> = response.responses[0]
             .partitions
             .iter()
@@ -86,6 +86,6 @@ fn a_reassignment_to_the_current_replicas_completes_immediately() {
         assert_eq!((response.error_code, codes), (0, vec![0, 85, 39, 3]));
     }
     let listed: ListPartitionReassignmentsResponse =
-        fixture.ask(0, ListPartitionReassignmentsRequest::default());
+        fixture.request(0, ListPartitionReassignmentsRequest::default());
     assert_eq!((listed.error_code, listed.topics.len()), (0, 0));
 }

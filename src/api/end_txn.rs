@@ -6,7 +6,7 @@
 
 use super::gateway::Gateway;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use super::transactions::{CLIENT_WAIT, ask, code_for, failure};
+use super::transactions::{CLIENT_WAIT, code_for, failure, send_to_coordinator};
 use milena_coordination::transaction::messages::{ClientVersion, End, Reply, Request};
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
@@ -35,7 +35,7 @@ pub(super) async fn handle(
             ClientVersion::V1
         },
     });
-    match ask(gateway, id, end, CLIENT_WAIT).await {
+    match send_to_coordinator(gateway, id, end, CLIENT_WAIT).await {
         Reply::End(producer_id, producer_epoch) => message!(EndTxnResponse {
             producer_id: producer_id.0,
             producer_epoch: producer_epoch.0,

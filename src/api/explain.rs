@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 
 use super::errors::{ApiError, transaction_code};
-use super::gateway::{Gateway, TransactionQuestion};
+use super::gateway::{Gateway, TransactionCall};
 use super::groups::failure;
-use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use super::table::Row;
 use super::transactions::failure as failure_of_transaction;
 use milena_actors::quorum::metadata::TellChanges;
@@ -83,7 +83,7 @@ async fn explain(
             if !may(Resource::Group(group)) {
                 return Err(ErrorCode::GroupAuthorizationFailed.into());
             }
-            match gateway.groups.ask(group, GroupRequest::Explain).await {
+            match gateway.groups.send(group, GroupRequest::Explain).await {
                 GroupReply::Explain(Ok(explanation)) => Ok(explanation),
                 GroupReply::Explain(Err(error)) => Err((&error).into()),
                 other => Err((&failure(other)).into()),
@@ -108,15 +108,16 @@ async fn explain_transaction(
 ) -> Result<Explanation, ApiError> {
     let send = |named| {
         let request = TransactionRequest::Explain { named };
-        let call = TransactionQuestion {
+        let call = TransactionCall {
             request,
             wait: Duration::ZERO,
             fresh: None,
         };
-        gateway.transactions.ask(id, call)
+        gateway.transactions.send(id, call)
     };
     let mut reply = send(true).await;
-    let sees = |topic: &Arc<str>| may_see(context, Operation::Describe, Resource::Topic(topic));
+    let sees =
+        |topic: &Arc<str>| authorize_quietly(context, Operation::Describe, Resource::Topic(topic));
     if let TransactionReply::Explain { topics, .. } = &reply
         && !topics.iter().all(sees)
     {
@@ -143,9 +144,10 @@ async fn explain_partition(
     let topic = image
         .topic(name)
         .ok_or_else(|| unknown(format!("there is no topic {name}")))?;
-    let facts = &gateway.facts;
-    let layers = ConfigLayers::of_topic(&image, &facts.tables, facts.broker_id, name);
-    let settings = TopicSettings::from_layers(&layers, &facts.tables);
+    let static_config = &gateway.config;
+    let layers =
+        ConfigLayers::of_topic(&image, &static_config.tables, static_config.broker_id, name);
+    let settings = TopicSettings::from_layers(&layers, &static_config.tables);
     let min_isr = usize::try_from(settings.min_insync_replicas).unwrap_or(1);
     let present = partition_present::present(&image, topic, index, min_isr);
     let (mut present, mut advice) = present.ok_or_else(|| {
@@ -164,7 +166,7 @@ async fn explain_partition(
     let query = TellChanges {
         topic: topic.id,
         partition: index,
-        broker: facts.broker_id,
+        broker: static_config.broker_id,
     };
     let history = async {
         let reply = gateway.changes.as_ref()?.send(query);

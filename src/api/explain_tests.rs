@@ -29,12 +29,12 @@ fn send(fixture: &Fixture, explained: &Explained) -> Result<Explanation, Refused
 fn write(fixture: &Fixture) {
     let fresh = Some(ProducerId(5));
     let send = |request| {
-        let call = TransactionQuestion {
+        let call = TransactionCall {
             request,
             wait: Duration::ZERO,
             fresh,
         };
-        let reply = fixture.gateway.transactions.ask("writer", call);
+        let reply = fixture.gateway.transactions.send("writer", call);
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         runtime.unwrap().block_on(reply)
     };

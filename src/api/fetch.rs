@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use super::errors::session_code;
 use super::fetch_answer;
-use super::fetch_limits::{bytes_awaited, is_due, keep_to_limit};
-use super::fetch_reading::{Found, Reading};
-use super::fetch_session::{FetchContext, PartitionAsk, PartitionKey, SessionRequest};
+use super::fetch_limits::{apply_response_limit, bytes_awaited, is_due};
+use super::fetch_reading::{FetchReader, PartitionRead};
+use super::fetch_session::{FetchContext, FetchParams, PartitionKey, SessionRequest};
 use super::gateway::Gateway;
 use super::partition_queries::Target;
-use super::request_context::{Operation, RequestContext, Resource, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize_quietly};
 use milena_actors::partition::delayed_fetch::DelayedFetch;
 use milena_actors::partition::messages::FetchingReplica;
 use milena_net::LocalBoxFuture;
@@ -55,7 +55,7 @@ pub(super) fn handle(
         let is_follower = request.replica_id != CONSUMER;
         context.connection.note_follower(is_follower);
         // A denial is logged later, when the partitions are looked up.
-        if is_follower && may_see(&context, Operation::ClusterAction, Resource::Cluster) {
+        if is_follower && authorize_quietly(&context, Operation::ClusterAction, Resource::Cluster) {
             let lease = gateway.data.router.lease();
             lease.record_fetch(request.replica_id, &gateway.image.load());
         }
@@ -65,7 +65,7 @@ pub(super) fn handle(
         }
         let now = gateway.data.clock.now();
         let for_session = SessionRequest {
-            serves_consumers: gateway.facts.selects_by_rack,
+            serves_consumers: gateway.config.selects_by_rack,
             ..session_request(&request, api_version)
         };
         let begun = gateway.data.sessions.borrow_mut().begin(for_session, now);
@@ -86,7 +86,7 @@ fn session_request(request: &FetchRequest, api_version: i16) -> SessionRequest {
                 topic: topic.clone(),
                 partition: partition.index,
             };
-            let params = PartitionAsk {
+            let params = FetchParams {
                 current_leader_epoch: partition.current_leader_epoch,
                 fetch_offset: partition.fetch_offset,
                 last_fetched_epoch: partition.last_fetched_epoch,
@@ -128,7 +128,7 @@ async fn fetch(
         CONSUMER => context.fetched_bytes_max(),
         _ => usize::MAX,
     };
-    let reading = Reading {
+    let reader = FetchReader {
         gateway,
         context,
         replica: (request.replica_id != CONSUMER).then_some(FetchingReplica {
@@ -139,7 +139,7 @@ async fn fetch(
         any_replica: request.replica_id == CONSUMER && identity.api_version >= RACKS_FROM,
         rack: Some(request.rack_id.as_str()).filter(|rack| {
             let is_consumer = request.replica_id == CONSUMER;
-            is_consumer && !rack.is_empty() && gateway.facts.selects_by_rack
+            is_consumer && !rack.is_empty() && gateway.config.selects_by_rack
         }),
         bytes_max: bytes_max
             .min(gateway.data.limits.fetch_bytes_max)
@@ -147,26 +147,26 @@ async fn fetch(
     };
     let deadline = gateway.data.clock.now() + wait(request.max_wait_ms);
     let mut found = if session.watch.is_some() {
-        read_for_follower(&reading, &mut session, deadline).await
+        read_for_follower(&reader, &mut session, deadline).await
     } else if gateway.data.clock.now() < deadline {
-        let targets = reading.targets(&session);
+        let targets = reader.targets(&session);
         let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
         let limits = session
             .partitions
             .iter()
             .zip(&targets)
             .filter(|(_, target)| target.is_ok())
-            .map(|((_, params), _)| reading.bytes_max_of(params));
-        let bytes = bytes_awaited(bytes_min, reading.bytes_max, limits);
-        read_when_due(&reading, &session, &targets, bytes, deadline).await
+            .map(|((_, params), _)| reader.bytes_max_of(params));
+        let bytes = bytes_awaited(bytes_min, reader.bytes_max, limits);
+        read_when_due(&reader, &session, &targets, bytes, deadline).await
     } else {
-        let targets = reading.targets(&session);
-        reading.read(&session, &targets, None).await
+        let targets = reader.targets(&session);
+        reader.read(&session, &targets, None).await
     };
-    reading.be_honest(&mut found);
+    reader.mask_stale_high_watermark(&mut found);
     // Applied in session order, which rotates so that no partition is starved.
-    keep_to_limit(&mut found, reading.bytes_max);
-    fetch_answer::answer(&reading, &session, found, identity).await
+    apply_response_limit(&mut found, reader.bytes_max);
+    fetch_answer::encode(&reader, &session, found, identity).await
 }
 
 fn wait(max_wait_ms: i32) -> Duration {
@@ -176,12 +176,12 @@ fn wait(max_wait_ms: i32) -> Duration {
 /// Reads the partitions that have changed. If there is nothing to return, waits for a change, for
 /// the follower's next request, or for the deadline.
 async fn read_for_follower(
-    reading: &Reading<'_>,
+    reader: &FetchReader<'_>,
     context: &mut FetchContext,
     deadline: Moment,
-) -> Vec<Found> {
-    let data = &reading.gateway.data;
-    let found = reading.read(context, &reading.targets(context), None).await;
+) -> Vec<PartitionRead> {
+    let data = &reader.gateway.data;
+    let found = reader.read(context, &reader.targets(context), None).await;
     let Some(watch) = context.watch.clone() else {
         return found;
     };
@@ -192,28 +192,28 @@ async fn read_for_follower(
     tokio::select! {
         biased;
         () = watch.woken() => {}
-        () = reading.context.connection.another_waits() => {}
+        () = reader.context.connection.request_blocked() => {}
         () = data.alarm.at(deadline) => {}
     }
-    data.sessions.borrow_mut().add_news(context);
-    reading.read(context, &reading.targets(context), None).await
+    data.sessions.borrow_mut().add_changed(context);
+    reader.read(context, &reader.targets(context), None).await
 }
 
 /// Reads every partition and registers a waiter with it, then reads again when the waiter is woken
 /// or the deadline passes. An unneeded waiter is cheaper than a second round of messages.
 async fn read_when_due(
-    reading: &Reading<'_>,
+    reader: &FetchReader<'_>,
     context: &FetchContext,
     targets: &[Target],
     bytes_awaited: usize,
     deadline: Moment,
-) -> Vec<Found> {
-    let clock = reading.gateway.data.clock;
-    let alarm = &reading.gateway.data.alarm;
+) -> Vec<PartitionRead> {
+    let clock = reader.gateway.data.clock;
+    let alarm = &reader.gateway.data.alarm;
     loop {
         let waiter = DelayedFetch::new(bytes_awaited.max(1));
         // A partition replies and registers the waker in one message, so no append is missed.
-        let found = reading.read(context, targets, Some(&waiter)).await;
+        let found = reader.read(context, targets, Some(&waiter)).await;
         if is_due(&found, bytes_awaited) || clock.now() >= deadline {
             return found;
         }
@@ -222,7 +222,7 @@ async fn read_when_due(
         tokio::select! {
             biased;
             () = waiter.woken() => {}
-            () = alarm.at(deadline) => return reading.read(context, targets, None).await,
+            () = alarm.at(deadline) => return reader.read(context, targets, None).await,
         }
     }
 }

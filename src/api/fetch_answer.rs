@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use prometheus_client::metrics::counter::Counter;
 
 use super::errors::read_storage_code;
-use super::fetch_reading::{Found, Reading};
+use super::fetch_reading::{FetchReader, PartitionRead};
 use super::fetch_session::{FetchContext, PartitionOutcome};
 use super::gateway::Gateway;
 use milena_net::Reply;
@@ -60,15 +60,15 @@ pub(super) fn refuse(
 }
 
 /// Updates the session, metrics and quotas, and encodes the response for the partitions in `found`.
-pub(super) async fn answer(
-    reading: &Reading<'_>,
+pub(super) async fn encode(
+    reader: &FetchReader<'_>,
     context: &FetchContext,
-    mut found: Vec<Found>,
+    mut found: Vec<PartitionRead>,
     identity: Identity,
 ) -> Result<Reply, ProtocolError> {
-    warm_up(&mut found, &reading.gateway.records.cold_reads).await;
+    warm_up(&mut found, &reader.gateway.records.cold_reads).await;
     let outcomes: Vec<PartitionOutcome> = found.iter().map(outcome).collect();
-    let data = &reading.gateway.data;
+    let data = &reader.gateway.data;
     let finished =
         data.sessions
             .borrow_mut()
@@ -76,9 +76,9 @@ pub(super) async fn answer(
                 data.random_u32()
             });
     if finished.error != ErrorCode::None {
-        return refuse(reading.gateway, identity, finished.error);
+        return refuse(reader.gateway, identity, finished.error);
     }
-    let included: Vec<(&TopicKey, i32, &Found)> = context
+    let included: Vec<(&TopicKey, i32, &PartitionRead)> = context
         .partitions
         .iter()
         .zip(&found)
@@ -91,8 +91,8 @@ pub(super) async fn answer(
         .filter_map(|(_, _, found)| found.plan.as_ref())
         .map(ReadPlan::length)
         .sum();
-    reading.gateway.records.fetched_bytes.inc_by(bytes as u64);
-    let given = match reading.replica {
+    reader.gateway.records.fetched_bytes.inc_by(bytes as u64);
+    let given = match reader.replica {
         Some(_) => TopicCount::ReplicationBytesOut,
         None => TopicCount::BytesOut,
     };
@@ -102,21 +102,18 @@ pub(super) async fn answer(
     let leaders = included
         .iter()
         .filter_map(|(_, _, found)| found.current_leader);
-    let endpoints = super::leaders::endpoints(
-        reading.gateway,
-        &reading.context.connection.listener,
-        leaders,
-    );
-    let throttle_time_ms = match reading.replica {
+    let endpoints =
+        super::leaders::endpoints(reader.gateway, &reader.context.connection.listener, leaders);
+    let throttle_time_ms = match reader.replica {
         // Client quotas do not apply to followers, which have replication throttles.
         Some(_) => {
-            reading.context.forget_work();
+            reader.context.forget_work();
             0
         }
         None => {
             let bytes = included.iter().map(|(_, _, found)| found.bytes()).sum();
-            reading.context.note_fetched(bytes, data.clock);
-            reading.context.throttle_time_ms(data.clock)
+            reader.context.charge_fetched(bytes, data.clock);
+            reader.context.throttle_time_ms(data.clock)
         }
     };
     let topics = runs(&included);
@@ -140,7 +137,7 @@ pub(super) async fn answer(
 }
 
 /// Loads ranges that may be cold into the page cache, on the disk threads of their log directories.
-async fn warm_up(found: &mut [Found], cold_reads: &Counter) {
+async fn warm_up(found: &mut [PartitionRead], cold_reads: &Counter) {
     for found in found {
         let Some(plan) = found.plan.take() else {
             continue;
@@ -158,14 +155,14 @@ async fn warm_up(found: &mut [Found], cold_reads: &Counter) {
             Ok(Ok(plan)) => found.plan = Some(plan),
             Ok(Err(error)) => {
                 log::error!("cannot read records: {error}");
-                *found = Found::failed(read_storage_code(&error));
+                *found = PartitionRead::failed(read_storage_code(&error));
             }
-            Err(_) => *found = Found::failed(ErrorCode::KafkaStorageError),
+            Err(_) => *found = PartitionRead::failed(ErrorCode::KafkaStorageError),
         }
     }
 }
 
-fn outcome(found: &Found) -> PartitionOutcome {
+fn outcome(found: &PartitionRead) -> PartitionOutcome {
     PartitionOutcome {
         records_bytes: found.bytes(),
         high_watermark: found.high_watermark,
@@ -178,8 +175,8 @@ fn outcome(found: &Found) -> PartitionOutcome {
 
 /// Groups adjacent partitions of the same topic.
 fn runs<'a, 'b>(
-    included: &'b [(&'a TopicKey, i32, &'a Found)],
-) -> Vec<&'b [(&'a TopicKey, i32, &'a Found)]> {
+    included: &'b [(&'a TopicKey, i32, &'a PartitionRead)],
+) -> Vec<&'b [(&'a TopicKey, i32, &'a PartitionRead)]> {
     included.chunk_by(|a, b| a.0 == b.0).collect()
 }
 
@@ -187,7 +184,7 @@ fn write(
     encoder: &mut FetchEncoder<'_>,
     identity: Identity,
     index: i32,
-    found: &Found,
+    found: &PartitionRead,
     sendfile_bytes_min: usize,
 ) -> Result<(), ProtocolError> {
     let head = PartitionHead {

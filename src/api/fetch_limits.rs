@@ -7,13 +7,13 @@
 //! waits for more than the sum of its partition limits. `tests/clients/suites/fetch_waits.txt`
 //! compares the cases on both brokers.
 
-use super::fetch_reading::Found;
+use super::fetch_reading::PartitionRead;
 use milena_wire::model::ErrorCode;
 
 /// Limits the partitions' data to `bytes_max` in total, in order. The first nonempty partition is
 /// exempt, so that an oversized first batch is returned whole. Later ones get the whole batches
 /// that fit.
-pub(super) fn keep_to_limit(found: &mut [Found], bytes_max: usize) {
+pub(super) fn apply_response_limit(found: &mut [PartitionRead], bytes_max: usize) {
     let mut left = bytes_max;
     let mut first = true;
     for found in found {
@@ -46,7 +46,7 @@ pub(super) fn bytes_awaited(
 }
 
 /// Whether a fetch that waits for `bytes_awaited` can complete with `found`.
-pub(super) fn is_due(found: &[Found], bytes_awaited: usize) -> bool {
+pub(super) fn is_due(found: &[PartitionRead], bytes_awaited: usize) -> bool {
     // Unknown partitions do not complete a fetch early. Otherwise a consumer of a deleted topic and
     // an idle one would fetch in a busy loop.
     let mut none_known = true;

@@ -42,11 +42,11 @@ fn log(segments: &str) -> Log {
 }
 
 /// Returns the read result and the limit of a partition given as `LIMIT@OFFSET:SEGMENTS`.
-fn find(partition: &str, bytes_max: usize) -> (Found, usize) {
+fn find(partition: &str, bytes_max: usize) -> (PartitionRead, usize) {
     let Some((limit, place)) = partition.split_once('@') else {
-        let unknown = Found {
+        let unknown = PartitionRead {
             is_known: false,
-            ..Found::failed(ErrorCode::UnknownTopicOrPartition)
+            ..PartitionRead::failed(ErrorCode::UnknownTopicOrPartition)
         };
         return (unknown, 0);
     };
@@ -58,13 +58,15 @@ fn find(partition: &str, bytes_max: usize) -> (Found, usize) {
 }
 
 /// Returns the result of reading a log from an offset.
-fn offered(log: &Log, from: Offset, limit: usize) -> Found {
+fn offered(log: &Log, from: Offset, limit: usize) -> PartitionRead {
     let plan = log.reader().plan(from, limit, Offset(i64::MAX), true);
-    plan.map_or(Found::failed(ErrorCode::OffsetOutOfRange), |plan| Found {
-        available: plan.available(),
-        is_complete: plan.is_complete(),
-        plan: Some(plan).filter(|plan| !plan.is_empty()),
-        ..Found::failed(ErrorCode::None)
+    plan.map_or(PartitionRead::failed(ErrorCode::OffsetOutOfRange), |plan| {
+        PartitionRead {
+            available: plan.available(),
+            is_complete: plan.is_complete(),
+            plan: Some(plan).filter(|plan| !plan.is_empty()),
+            ..PartitionRead::failed(ErrorCode::None)
+        }
     })
 }
 
@@ -102,7 +104,7 @@ fn only_the_first_batch_of_a_response_may_exceed_the_limit() {
     let carried = |offsets: &[i64], bytes_max| {
         let offered = |from: &i64| offered(&log, Offset(*from), 2000);
         let mut found: Vec<_> = offsets.iter().map(offered).collect();
-        keep_to_limit(&mut found, bytes_max);
+        apply_response_limit(&mut found, bytes_max);
         found
             .iter()
             .map(|found| found.plan.is_some())

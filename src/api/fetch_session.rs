@@ -21,7 +21,7 @@ mod session;
 mod tests;
 
 use session::Session;
-pub use session::{PartitionAsk, PartitionKey, PartitionOutcome};
+pub use session::{FetchParams, PartitionKey, PartitionOutcome};
 
 /// The age at which a session may be evicted for a bigger one, and the idle time after which it may
 /// be evicted for any (`ServerConfigs.MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
@@ -48,7 +48,7 @@ pub struct SessionRequest {
     /// Whether consumers may read from that follower.
     pub serves_consumers: bool,
     /// The partitions named in the request.
-    pub partitions: Vec<(PartitionKey, PartitionAsk)>,
+    pub partitions: Vec<(PartitionKey, FetchParams)>,
     /// The partitions to forget.
     pub forgotten: Vec<PartitionKey>,
 }
@@ -58,7 +58,7 @@ pub struct SessionRequest {
 pub struct FetchContext {
     kind: Kind,
     /// The partitions to read, in the order in which they share the request's limits.
-    pub partitions: Vec<(PartitionKey, PartitionAsk)>,
+    pub partitions: Vec<(PartitionKey, FetchParams)>,
     /// For a follower's session: the channel through which partitions report changes.
     pub watch: Option<ReplicaWatch>,
 }
@@ -208,7 +208,7 @@ impl FetchSessions {
         if let Some(watch) = session.watch.clone() {
             watch.note_fetch(now);
             for (topic, partition) in watch.take_changed() {
-                session.note_news(PartitionKey::of_id(topic, partition));
+                session.mark_changed(PartitionKey::of_id(topic, partition));
             }
         }
         session.update(&request.partitions, &request.forgotten);
@@ -236,7 +236,7 @@ impl FetchSessions {
     }
 
     /// Adds the partitions that changed while a follower's Fetch was waiting.
-    pub fn add_news(&mut self, context: &mut FetchContext) {
+    pub fn add_changed(&mut self, context: &mut FetchContext) {
         let changed = context.watch.as_ref().map(ReplicaWatch::take_changed);
         // A full fetch reads every partition anyway.
         if let Kind::Incremental { session_id, .. } = context.kind
@@ -246,7 +246,7 @@ impl FetchSessions {
                 .into_iter()
                 .flatten()
                 .map(|(topic, partition)| PartitionKey::of_id(topic, partition))
-                .filter_map(|key| session.note_news(key));
+                .filter_map(|key| session.mark_changed(key));
             context.partitions.extend(changed);
         }
     }
@@ -412,10 +412,10 @@ fn next_epoch(epoch: i32) -> i32 {
 /// Deduplicates partitions. As in Kafka, a duplicate keeps its first position and its last
 /// parameters.
 fn without_repeats(
-    partitions: Vec<(PartitionKey, PartitionAsk)>,
-) -> Vec<(PartitionKey, PartitionAsk)> {
+    partitions: Vec<(PartitionKey, FetchParams)>,
+) -> Vec<(PartitionKey, FetchParams)> {
     let mut places: HashMap<PartitionKey, usize> = HashMap::with_capacity(partitions.len());
-    let mut kept: Vec<(PartitionKey, PartitionAsk)> = Vec::with_capacity(partitions.len());
+    let mut kept: Vec<(PartitionKey, FetchParams)> = Vec::with_capacity(partitions.len());
     for (key, params) in partitions {
         match places.get(&key) {
             Some(place) => {

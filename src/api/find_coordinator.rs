@@ -10,7 +10,7 @@ use super::cluster_view::ClusterView;
 use super::errors::ApiError;
 use super::gateway::Gateway;
 use super::groups::bounded;
-use super::internal_topics::see_to;
+use super::internal_topics::ensure_exists;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::coordinator::router::partition_of;
 use milena_actors::partition::leader_lease::LeaderLease;
@@ -46,7 +46,7 @@ pub(super) async fn handle(
     let checked: Vec<Result<Kind, ApiError>> = keys.iter().map(check).collect();
     match &kind {
         Err(error) => log_rejection(gateway, context, error),
-        Ok(kind) if checked.iter().any(Result::is_ok) => see_to(gateway, kind.topic()).await,
+        Ok(kind) if checked.iter().any(Result::is_ok) => ensure_exists(gateway, kind.topic()).await,
         Ok(_) => {}
     }
     let image = gateway.image.load_full();

@@ -89,7 +89,7 @@ pub(super) fn consumer_protocol_is_on(gateway: &Gateway, image: &Image) -> bool 
         .unwrap_or_default()
         >= 1
         && gateway
-            .facts
+            .config
             .rebalance_protocols
             .iter()
             .any(|protocol| protocol == "consumer")

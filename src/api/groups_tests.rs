@@ -33,13 +33,13 @@ use milena_wire::protocol::messages::{
     OffsetFetchResponse, SyncGroupRequest, SyncGroupResponse, wire_uuid,
 };
 
-pub(super) fn answer_with(fixture: &Fixture, reply: Reply) {
-    fixture.groups.answers.borrow_mut().push_back(reply);
+pub(super) fn reply_with(fixture: &Fixture, reply: Reply) {
+    fixture.groups.replies.borrow_mut().push_back(reply);
 }
 
 /// Returns the requests that the coordinator has received since the last call.
-pub(super) fn asked(fixture: &Fixture) -> Vec<(String, Request)> {
-    fixture.groups.asked.take()
+pub(super) fn received_requests(fixture: &Fixture) -> Vec<(String, Request)> {
+    fixture.groups.requests.take()
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn the_first_find_coordinator_creates_the_offsets_topic_and_succeeds() {
         } else {
             request.coordinator_keys = vec!["g".into(), "".into()];
         }
-        let response: FindCoordinatorResponse = fixture.ask(version, request);
+        let response: FindCoordinatorResponse = fixture.request(version, request);
         let actual: Vec<_> = if version < 4 {
             vec![(
                 response.error_code,
@@ -73,7 +73,7 @@ fn the_first_find_coordinator_creates_the_offsets_topic_and_succeeds() {
         let here = (0, 1, "host-1".into(), 9092);
         assert_eq!(actual, vec![here; if version < 4 { 1 } else { 2 }]);
     }
-    assert_eq!(fixture.controller.asked.get(), 1, "made once");
+    assert_eq!(fixture.controller.request_count.get(), 1, "made once");
     let image = fixture.gateway.image.load();
     let topic = image.topic("__consumer_offsets").unwrap();
     assert_eq!(topic.partitions.len(), 7);
@@ -89,7 +89,8 @@ fn the_first_find_coordinator_creates_the_offsets_topic_and_succeeds() {
         "segment.bytes=2000000",
     ];
     assert_eq!(configs, wanted);
-    let response: MetadataResponse = fixture.ask(12, message!(MetadataRequest { topics: None }));
+    let response: MetadataResponse =
+        fixture.request(12, message!(MetadataRequest { topics: None }));
     assert!(response.topics.iter().all(|topic| topic.is_internal));
 }
 
@@ -97,7 +98,7 @@ fn the_first_find_coordinator_creates_the_offsets_topic_and_succeeds() {
 fn without_an_offsets_topic_there_is_no_coordinator_yet() {
     let fixture = Fixture::with_file(&[("offsets.topic.replication.factor", "3")]);
     let request = message!(FindCoordinatorRequest { key: "g".into() });
-    let response: FindCoordinatorResponse = fixture.ask(3, request);
+    let response: FindCoordinatorResponse = fixture.request(3, request);
     assert_eq!((response.error_code, response.node_id), (15, -1));
 }
 
@@ -138,8 +139,8 @@ fn a_join_is_translated_according_to_its_version() {
                 metadata: Bytes::from_static(b"topics"),
             }],
         };
-        answer_with(&fixture, Reply::Join(Ok(joined)));
-        let response: JoinGroupResponse = fixture.ask(version, join("g", version));
+        reply_with(&fixture, Reply::Join(Ok(joined)));
+        let response: JoinGroupResponse = fixture.request(version, join("g", version));
         let actual = (
             response.error_code,
             response.generation_id,
@@ -153,7 +154,7 @@ fn a_join_is_translated_according_to_its_version() {
             response.members[0].group_instance_id.is_some(),
             version >= 5
         );
-        let Some((_, Request::Join(received))) = asked(&fixture).pop() else {
+        let Some((_, Request::Join(received))) = received_requests(&fixture).pop() else {
             panic!("{version}");
         };
         let timeout = if version == 0 { 10_000 } else { 60_000 };
@@ -173,8 +174,8 @@ fn a_refused_join_names_the_member_and_no_protocol() {
             error: GroupError::MemberIdRequired,
             member_id: Arc::from("new-id"),
         };
-        answer_with(&fixture, Reply::Join(Err(refused)));
-        let response: JoinGroupResponse = fixture.ask(version, join("g", version));
+        reply_with(&fixture, Reply::Join(Err(refused)));
+        let response: JoinGroupResponse = fixture.request(version, join("g", version));
         let actual = (
             response.error_code,
             response.generation_id,
@@ -182,12 +183,16 @@ fn a_refused_join_names_the_member_and_no_protocol() {
         );
         assert_eq!(actual, (79, -1, "new-id"));
         assert_eq!(response.protocol_name.is_none(), version >= 7);
-        let response: JoinGroupResponse = fixture.ask(version, join("", version));
+        let response: JoinGroupResponse = fixture.request(version, join("", version));
         assert_eq!((response.error_code, &*response.member_id), (24, "m"));
-        let response: JoinGroupResponse = fixture.ask(version, join("nobody", version));
+        let response: JoinGroupResponse = fixture.request(version, join("nobody", version));
         assert_eq!(response.error_code, 16);
     }
-    assert!(asked(&fixture).iter().all(|(group, _)| !group.is_empty()));
+    assert!(
+        received_requests(&fixture)
+            .iter()
+            .all(|(group, _)| !group.is_empty())
+    );
 }
 
 #[test]
@@ -200,7 +205,7 @@ fn a_sync_must_name_its_protocol_since_version_5() {
             member_id: "m".into(),
         });
         if version >= 5 {
-            let response: SyncGroupResponse = fixture.ask(version, request.clone());
+            let response: SyncGroupResponse = fixture.request(version, request.clone());
             assert_eq!(response.error_code, 23);
             request.protocol_type = Some("consumer".into());
             request.protocol_name = Some("range".into());
@@ -210,8 +215,8 @@ fn a_sync_must_name_its_protocol_since_version_5() {
             protocol: Some(Arc::from("range")),
             assignment: Bytes::from_static(b"all"),
         };
-        answer_with(&fixture, Reply::Sync(Ok(synced)));
-        let response: SyncGroupResponse = fixture.ask(version, request);
+        reply_with(&fixture, Reply::Sync(Ok(synced)));
+        let response: SyncGroupResponse = fixture.request(version, request);
         assert_eq!(
             (response.error_code, &*response.assignment),
             (0, &b"all"[..])
@@ -238,11 +243,11 @@ fn a_heartbeat_succeeds_while_the_coordinator_is_loading() {
             (Reply::Failed(GroupError::NotCoordinator), 16),
             (Reply::Failed(GroupError::CoordinatorNotAvailable), 15),
         ] {
-            answer_with(&fixture, reply);
-            let response: HeartbeatResponse = fixture.ask(version, request("g"));
+            reply_with(&fixture, reply);
+            let response: HeartbeatResponse = fixture.request(version, request("g"));
             assert_eq!(response.error_code, code, "{version}");
         }
-        let response: HeartbeatResponse = fixture.ask(version, request(""));
+        let response: HeartbeatResponse = fixture.request(version, request(""));
         assert_eq!(response.error_code, 24);
     }
 }
@@ -269,8 +274,8 @@ fn leave_errors_are_top_level_before_version_3_and_per_member_after() {
         };
         let results = [Err(GroupError::UnknownMemberId), Ok(())];
         let results = results[..if version < 3 { 1 } else { 2 }].to_vec();
-        answer_with(&fixture, Reply::Leave(Ok(results)));
-        let response: LeaveGroupResponse = fixture.ask(version, request);
+        reply_with(&fixture, Reply::Leave(Ok(results)));
+        let response: LeaveGroupResponse = fixture.request(version, request);
         let each: Vec<_> = response
             .members
             .iter()
@@ -328,12 +333,12 @@ fn unknown_partitions_are_rejected_and_the_others_are_committed() {
     fixture.create("t", 2, &[]);
     for version in 2..=10 {
         let results = vec![Ok(()), Err(GroupError::OffsetMetadataTooLarge)];
-        answer_with(&fixture, Reply::CommitOffsets(Ok(results)));
+        reply_with(&fixture, Reply::CommitOffsets(Ok(results)));
         let request = commit(version, &fixture, &[("nosuch", &[0]), ("t", &[0, 7, 1])]);
-        let response: OffsetCommitResponse = fixture.ask(version, request);
+        let response: OffsetCommitResponse = fixture.request(version, request);
         let unknown = if version < 10 { 3 } else { 100 };
         assert_eq!(codes(&response), [unknown, 0, 3, 12], "{version}");
-        let Some((_, Request::CommitOffsets(received))) = asked(&fixture).pop() else {
+        let Some((_, Request::CommitOffsets(received))) = received_requests(&fixture).pop() else {
             panic!("{version}");
         };
         let partitions: Vec<_> = received
@@ -343,12 +348,12 @@ fn unknown_partitions_are_rejected_and_the_others_are_committed() {
             .collect();
         assert_eq!(partitions, [("t", 0), ("t", 1)]);
         assert_eq!((received.version, received.retention_ms), (version, None));
-        answer_with(
+        reply_with(
             &fixture,
             Reply::CommitOffsets(Err(GroupError::IllegalGeneration)),
         );
         let request = commit(version, &fixture, &[("t", &[0, 1])]);
-        let response: OffsetCommitResponse = fixture.ask(version, request);
+        let response: OffsetCommitResponse = fixture.request(version, request);
         assert_eq!(codes(&response), [22, 22]);
         assert_empty_commit_is_not_forwarded(&fixture, version);
     }
@@ -356,10 +361,10 @@ fn unknown_partitions_are_rejected_and_the_others_are_committed() {
 
 /// Asserts that a commit without valid partitions does not reach the group.
 fn assert_empty_commit_is_not_forwarded(fixture: &Fixture, version: i16) {
-    asked(fixture);
+    received_requests(fixture);
     let request = commit(version, fixture, &[("nosuch", &[0])]);
-    let _: OffsetCommitResponse = fixture.ask(version, request);
-    assert!(asked(fixture).is_empty());
+    let _: OffsetCommitResponse = fixture.request(version, request);
+    assert!(received_requests(fixture).is_empty());
 }
 
 fn found(topic: &str, partition: i32, offset: i64) -> FetchedOffset {
@@ -388,11 +393,11 @@ fn a_group_error_in_offset_fetch_is_placed_according_to_the_version() {
             unstable: true,
             ..found("t", 1, 7)
         };
-        answer_with(
+        reply_with(
             &fixture,
             Reply::FetchOffsets(Ok(vec![found("t", 0, 5), unstable])),
         );
-        let response: OffsetFetchResponse = fixture.ask(version, request.clone());
+        let response: OffsetFetchResponse = fixture.request(version, request.clone());
         let actual = |response: &OffsetFetchResponse| -> Vec<_> {
             response
                 .topics
@@ -402,8 +407,8 @@ fn a_group_error_in_offset_fetch_is_placed_according_to_the_version() {
                 .collect()
         };
         assert_eq!(actual(&response), [(5, 0), (-1, 88)]);
-        answer_with(&fixture, Reply::Failed(GroupError::NotCoordinator));
-        let response: OffsetFetchResponse = fixture.ask(version, request);
+        reply_with(&fixture, Reply::Failed(GroupError::NotCoordinator));
+        let response: OffsetFetchResponse = fixture.request(version, request);
         if version < 2 {
             assert_eq!(actual(&response), [(-1, 16), (-1, 16)]);
         } else {
@@ -452,14 +457,14 @@ fn a_batched_offset_fetch_has_one_error_per_group() {
         } else {
             vec![found("t", 0, 5)]
         };
-        answer_with(&fixture, Reply::FetchOffsets(Ok(of_a)));
+        reply_with(&fixture, Reply::FetchOffsets(Ok(of_a)));
         let all = vec![found("gone", 0, 1), found("t", 0, 2), found("t", 1, 3)];
-        answer_with(&fixture, Reply::FetchOffsets(Ok(all)));
-        answer_with(
+        reply_with(&fixture, Reply::FetchOffsets(Ok(all)));
+        reply_with(
             &fixture,
             Reply::FetchOffsets(Err(GroupError::StaleMemberEpoch)),
         );
-        let response: OffsetFetchResponse = fixture.ask(version, request);
+        let response: OffsetFetchResponse = fixture.request(version, request);
         let actual: Vec<_> = response
             .groups
             .iter()
@@ -504,8 +509,8 @@ fn offset_delete_has_partition_errors_and_a_top_level_group_error() {
         })
     };
     let results = vec![Err(GroupError::GroupSubscribedToTopic)];
-    answer_with(&fixture, Reply::DeleteOffsets(Ok(results)));
-    let response: OffsetDeleteResponse = fixture.ask(0, request("g"));
+    reply_with(&fixture, Reply::DeleteOffsets(Ok(results)));
+    let response: OffsetDeleteResponse = fixture.request(0, request("g"));
     let actual: Vec<_> = response
         .topics
         .iter()
@@ -514,10 +519,10 @@ fn offset_delete_has_partition_errors_and_a_top_level_group_error() {
         .collect();
     assert_eq!((response.error_code, actual), (0, vec![86, 3, 3, 3]));
     let gone = GroupError::GroupIdNotFound("Group g not found.".to_owned());
-    answer_with(&fixture, Reply::DeleteOffsets(Err(gone)));
-    let response: OffsetDeleteResponse = fixture.ask(0, request("g"));
+    reply_with(&fixture, Reply::DeleteOffsets(Err(gone)));
+    let response: OffsetDeleteResponse = fixture.request(0, request("g"));
     assert_eq!((response.error_code, response.topics.len()), (69, 0));
-    let response: OffsetDeleteResponse = fixture.ask(0, request(""));
+    let response: OffsetDeleteResponse = fixture.request(0, request(""));
     assert_eq!(response.error_code, 24);
 }
 
@@ -541,7 +546,7 @@ fn groups_are_filtered_by_state_and_type_ignoring_case() {
             states_filter: states.iter().map(|s| (*s).into()).collect(),
             types_filter: types.iter().map(|t| (*t).into()).collect(),
         });
-        let response: ListGroupsResponse = fixture.ask(version, request);
+        let response: ListGroupsResponse = fixture.request(version, request);
         response
             .groups
             .iter()
@@ -555,7 +560,7 @@ fn groups_are_filtered_by_state_and_type_ignoring_case() {
     assert_eq!(list(5, &[" STABLE"], &["Consumer"]), ["c Stable"]);
     assert!(list(5, &[], &["nosuch"]).is_empty());
     *fixture.groups.list.borrow_mut() = Some(Err(GroupError::LoadInProgress));
-    let response: ListGroupsResponse = fixture.ask(5, ListGroupsRequest::default());
+    let response: ListGroupsResponse = fixture.request(5, ListGroupsRequest::default());
     assert_eq!(response.error_code, 14);
 }
 
@@ -578,15 +583,15 @@ fn a_missing_group_is_dead_and_from_version_6_not_found() {
                 assignment: Bytes::from_static(b"all"),
             }],
         };
-        answer_with(&fixture, Reply::DescribeClassic(Ok(described)));
+        reply_with(&fixture, Reply::DescribeClassic(Ok(described)));
         let gone = GroupError::GroupIdNotFound("Group gone not found.".to_owned());
-        answer_with(&fixture, Reply::DescribeClassic(Err(gone)));
-        answer_with(&fixture, Reply::Failed(GroupError::LoadInProgress));
+        reply_with(&fixture, Reply::DescribeClassic(Err(gone)));
+        reply_with(&fixture, Reply::Failed(GroupError::LoadInProgress));
         let request = message!(DescribeGroupsRequest {
             groups: vec!["g".into(), "gone".into(), "loading".into()],
             include_authorized_operations: version >= 3,
         });
-        let response: DescribeGroupsResponse = fixture.ask(version, request);
+        let response: DescribeGroupsResponse = fixture.request(version, request);
         let actual: Vec<_> = response
             .groups
             .iter()
@@ -613,12 +618,12 @@ fn a_missing_group_is_dead_and_from_version_6_not_found() {
 fn groups_are_deleted_each_once() {
     let fixture = Fixture::new();
     for version in 0..=3 {
-        answer_with(&fixture, Reply::Delete(Ok(())));
-        answer_with(&fixture, Reply::Delete(Err(GroupError::NonEmptyGroup)));
+        reply_with(&fixture, Reply::Delete(Ok(())));
+        reply_with(&fixture, Reply::Delete(Err(GroupError::NonEmptyGroup)));
         let request = message!(DeleteGroupsRequest {
             groups_names: vec!["a".into(), "b".into(), "a".into()],
         });
-        let response: DeleteGroupsResponse = fixture.ask(version, request);
+        let response: DeleteGroupsResponse = fixture.request(version, request);
         let actual: Vec<_> = response
             .results
             .iter()
@@ -641,18 +646,18 @@ fn repeated_groups_and_partitions_are_deduplicated_or_capped() {
     let fixture = Fixture::new();
     let names = || vec!["g".into(); 3];
     let dead = || Err(GroupError::GroupIdNotFound(String::new()));
-    answer_with(&fixture, Reply::DescribeClassic(dead()));
+    reply_with(&fixture, Reply::DescribeClassic(dead()));
     let request = message!(DescribeGroupsRequest { groups: names() });
-    let response: DescribeGroupsResponse = fixture.ask(5, request);
+    let response: DescribeGroupsResponse = fixture.request(5, request);
     assert_eq!(response.groups.len(), 1);
-    answer_with(
+    reply_with(
         &fixture,
         Reply::DescribeConsumer(Err(GroupError::UnknownMemberId)),
     );
     let request = message!(ConsumerGroupDescribeRequest { group_ids: names() });
-    let response: ConsumerGroupDescribeResponse = fixture.ask(1, request);
+    let response: ConsumerGroupDescribeResponse = fixture.request(1, request);
     assert_eq!(response.groups.len(), 1);
-    asked(&fixture);
+    received_requests(&fixture);
     let topic = || {
         message!(OffsetFetchRequestTopics {
             name: "t".into(),
@@ -668,12 +673,12 @@ fn repeated_groups_and_partitions_are_deduplicated_or_capped() {
     };
     for _ in 0..16 {
         let offsets = vec![found("t", 1, 5), found("t", 0, 6)];
-        answer_with(&fixture, Reply::FetchOffsets(Ok(offsets)));
+        reply_with(&fixture, Reply::FetchOffsets(Ok(offsets)));
     }
     let request = message!(OffsetFetchRequest {
         groups: (0..100).map(|_| group()).collect(),
     });
-    let response: OffsetFetchResponse = fixture.ask(8, request);
+    let response: OffsetFetchResponse = fixture.request(8, request);
     assert_eq!(response.groups.len(), 16);
     let actual: Vec<_> = response.groups[0]
         .topics
@@ -690,6 +695,6 @@ fn the_number_of_coordinator_keys_is_limited() {
     let request = message!(FindCoordinatorRequest {
         coordinator_keys: vec!["".into(); 100_001],
     });
-    let response: FindCoordinatorResponse = fixture.ask(4, request);
+    let response: FindCoordinatorResponse = fixture.request(4, request);
     assert_eq!(response.coordinators.len(), 100_000);
 }

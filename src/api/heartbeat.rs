@@ -34,7 +34,7 @@ async fn send_heartbeat(gateway: &Gateway, request: &HeartbeatRequest) -> ErrorC
         generation: request.generation_id,
     };
     let heartbeat = Request::Heartbeat(identity);
-    match gateway.groups.ask(&request.group_id, heartbeat).await {
+    match gateway.groups.send(&request.group_id, heartbeat).await {
         Reply::Heartbeat(Ok(())) => ErrorCode::None,
         Reply::Heartbeat(Err(error)) => group_code(&error),
         other => match failure(other) {

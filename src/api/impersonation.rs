@@ -9,9 +9,9 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::controller_listener::{NODE_REQUEST, Refused, read_answer};
+use super::controller_listener::{NODE_REQUEST, Refused, read_node_response};
 use super::request_context::{Connection, Operation, RequestContext, Resource, authorize};
-use milena_net::{Transport, question};
+use milena_net::{Transport, round_trip};
 use milena_security::Principal;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::encode_request_head;
@@ -36,11 +36,11 @@ pub async fn impersonate(
     transport: &mut Transport,
     principal: &Principal,
 ) -> Result<(), ImpersonationError> {
-    let response = question::ask(transport, encode(principal)?).await;
+    let response = round_trip(transport, encode(principal)?).await;
     let mut response = response.map_err(ImpersonationError::Failed)?;
     // Skips the correlation id.
     response.advance(response.len().min(4));
-    match read_answer(response) {
+    match read_node_response(response) {
         Ok(_) => Ok(()),
         Err(refused) if refused.code == ErrorCode::UnsupportedVersion => {
             Err(ImpersonationError::Unsupported)

@@ -74,7 +74,7 @@ impl Client {
     }
 
     fn send_raw(&self, frame: Bytes) -> Result<(), ErrorCode> {
-        let result = read_answer(self.call(frame).slice(4..));
+        let result = read_node_response(self.call(frame).slice(4..));
         result.map(|_| ()).map_err(|refused| refused.code)
     }
 

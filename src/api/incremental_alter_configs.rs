@@ -1,6 +1,6 @@
 //! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from single keys (KIP-339).
 
-use super::config_changes::{AskedConfig, AskedResource, Options, alter};
+use super::config_changes::{Options, RequestedConfig, RequestedResource, alter};
 use super::gateway::Gateway;
 use super::request_context::RequestContext;
 use milena_wire::message;
@@ -23,13 +23,13 @@ pub(super) async fn handle(
     let mut resources = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         identities.push((resource.resource_type, resource.resource_name.clone()));
-        resources.push(AskedResource {
+        resources.push(RequestedResource {
             resource_type: resource.resource_type,
             name: resource.resource_name,
             configs: resource
                 .configs
                 .into_iter()
-                .map(|config| AskedConfig {
+                .map(|config| RequestedConfig {
                     name: config.name,
                     operation: config.config_operation,
                     value: config.value,

@@ -7,9 +7,9 @@
 use super::REQUEST_TIMEOUT;
 use super::gateway::Gateway;
 use super::request_context::{
-    Operation, RequestContext, Resource, authorize, authorize_somewhere, may_see,
+    Operation, RequestContext, Resource, authorize, authorize_for_any, authorize_quietly,
 };
-use super::transactions::{CLIENT_WAIT, ask, code_for, failure};
+use super::transactions::{CLIENT_WAIT, code_for, failure, send_to_coordinator};
 use milena_coordination::transaction::messages::{
     InitProducerId, NO_TIMEOUT, Reply as TransactionReply, Request as TransactionRequest,
 };
@@ -56,8 +56,8 @@ pub(super) async fn handle(
 
 /// Write permission on any topic implies permission for idempotent writes (KIP-679).
 fn may_produce(context: &RequestContext) -> bool {
-    may_see(context, Operation::IdempotentWrite, Resource::Cluster)
-        || authorize_somewhere(context, Operation::Write, ResourceType::Topic)
+    authorize_quietly(context, Operation::IdempotentWrite, Resource::Cluster)
+        || authorize_for_any(context, Operation::Write, ResourceType::Topic)
 }
 
 /// Returns the new producer, and the producer of the ongoing transaction if it is kept (KIP-939).
@@ -80,11 +80,11 @@ async fn of_transactional_id(
     };
     let requested_ms = request.transaction_timeout_ms;
     let timeout_ms = if request.enable2_pc {
-        if !gateway.facts.has_two_phase_commit || !may_keep() {
+        if !gateway.config.has_two_phase_commit || !may_keep() {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
         NO_TIMEOUT
-    } else if (1..=gateway.facts.transaction_timeout_ms_max).contains(&requested_ms) {
+    } else if (1..=gateway.config.transaction_timeout_ms_max).contains(&requested_ms) {
         requested_ms
     } else {
         return Err(ErrorCode::InvalidTransactionTimeout);
@@ -98,7 +98,7 @@ async fn of_transactional_id(
         keeps_open: request.keep_prepared_txn,
         producer: (before.0 != ProducerId::NONE).then_some(before),
     });
-    match ask(gateway, id, request, CLIENT_WAIT).await {
+    match send_to_coordinator(gateway, id, request, CLIENT_WAIT).await {
         TransactionReply::InitProducerId(id, epoch) => Ok(((id, epoch), NO_PRODUCER)),
         TransactionReply::Kept { producer, open } => Ok((producer, open)),
         reply => Err(code_for(failure(reply), version, FIRST_FENCED)),
@@ -121,10 +121,10 @@ pub(super) async fn next_producer_id(gateway: &Gateway) -> Result<i64, ErrorCode
         return Ok(id);
     }
     let request = Request::AllocateProducerIds {
-        broker: gateway.facts.broker_id,
+        broker: gateway.config.broker_id,
         length: BLOCK_LENGTH,
     };
-    match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+    match gateway.controller.send(request, REQUEST_TIMEOUT).await {
         Ok(Reply::AllocateProducerIds(Ok(block))) => {
             ids.refill(block.first..block.first.saturating_add(i64::from(block.length)));
             ids.take().ok_or(ErrorCode::UnknownServerError)

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::gateway::{BrokerFacts, Gateway};
+use super::gateway::{Gateway, StaticConfig};
 use milena_metadata::controller::{NewTopic, Reply, Request};
 use milena_metadata::{EffectiveConfig, Refusal};
 use milena_wire::model::TRANSACTION_STATE;
@@ -16,7 +16,7 @@ const REPLICAS: i16 = 3;
 
 /// Creates the topic if it is missing. A failure is logged; the client then sees
 /// COORDINATOR_NOT_AVAILABLE and retries.
-pub(super) async fn see_to(gateway: &Gateway, topic: &str) {
+pub(super) async fn ensure_exists(gateway: &Gateway, topic: &str) {
     if gateway.image.load().topic(topic).is_some() {
         return;
     }
@@ -35,7 +35,7 @@ async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
     };
     let reply = gateway
         .controller
-        .ask(request, CREATION_TIMEOUT)
+        .send(request, CREATION_TIMEOUT)
         .await
         .map_err(|unavailable| unavailable.to_string())?;
     let Reply::CreateTopics(results) = reply else {
@@ -50,21 +50,21 @@ async fn create(gateway: &Gateway, topic: &str) -> Result<(), String> {
 
 /// The partition count, replication factor and configuration of an internal topic.
 pub(super) fn definition(topic: &str, gateway: &Gateway) -> NewTopic {
-    let facts = &gateway.facts;
+    let static_config = &gateway.config;
     let brokers = gateway.image.load().alive_brokers().count();
     let replicas = i16::try_from(brokers)
         .unwrap_or(i16::MAX)
         .clamp(1, REPLICAS);
     match topic {
-        TRANSACTION_STATE => transactions(facts, replicas),
-        topic => offsets(topic, facts, replicas),
+        TRANSACTION_STATE => transactions(static_config, replicas),
+        topic => offsets(topic, static_config, replicas),
     }
 }
 
 /// Returns the configured value of a key. A node that names only itself as a voter has none by default,
 /// although other brokers may have joined it, so `fallback` must depend on the size of the cluster.
-fn configured_or(facts: &BrokerFacts, key: &str, fallback: i16) -> i16 {
-    let file = facts.tables.static_broker.load();
+fn configured_or(static_config: &StaticConfig, key: &str, fallback: i16) -> i16 {
+    let file = static_config.tables.static_broker.load();
     file.get(key)
         .and_then(|text| text.trim().parse().ok())
         .unwrap_or(fallback)
@@ -75,12 +75,16 @@ fn config(key: &str, value: impl Into<String>) -> (String, Option<String>) {
 }
 
 /// Defines the offsets topic as in `GroupCoordinatorService.groupMetadataTopicConfigs`.
-fn offsets(name: &str, facts: &BrokerFacts, replicas: i16) -> NewTopic {
-    let file = EffectiveConfig::of_file(&facts.tables);
+fn offsets(name: &str, static_config: &StaticConfig, replicas: i16) -> NewTopic {
+    let file = EffectiveConfig::of_file(&static_config.tables);
     NewTopic {
         name: name.to_owned(),
         partitions: file.read("offsets.topic.num.partitions"),
-        replication_factor: configured_or(facts, "offsets.topic.replication.factor", replicas),
+        replication_factor: configured_or(
+            static_config,
+            "offsets.topic.replication.factor",
+            replicas,
+        ),
         configs: vec![
             config("cleanup.policy", "compact"),
             config("compression.type", "producer"),
@@ -94,13 +98,16 @@ fn offsets(name: &str, facts: &BrokerFacts, replicas: i16) -> NewTopic {
 }
 
 /// Defines the transaction topic as in `TransactionStateManager.transactionStateTopicConfigs`.
-fn transactions(facts: &BrokerFacts, replicas: i16) -> NewTopic {
-    let file = EffectiveConfig::of_file(&facts.tables);
+fn transactions(static_config: &StaticConfig, replicas: i16) -> NewTopic {
+    let file = EffectiveConfig::of_file(&static_config.tables);
     let text = |key| file.read::<String>(key);
-    let replication_factor =
-        configured_or(facts, "transaction.state.log.replication.factor", replicas);
+    let replication_factor = configured_or(
+        static_config,
+        "transaction.state.log.replication.factor",
+        replicas,
+    );
     let min_isr = if replication_factor >= REPLICAS { 2 } else { 1 };
-    let min_isr = configured_or(facts, "transaction.state.log.min.isr", min_isr);
+    let min_isr = configured_or(static_config, "transaction.state.log.min.isr", min_isr);
     NewTopic {
         name: TRANSACTION_STATE.to_owned(),
         partitions: file.read("transaction.state.log.num.partitions"),

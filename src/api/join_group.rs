@@ -42,7 +42,7 @@ pub(super) async fn handle(
         return refused(ErrorCode::InvalidGroupId, request.member_id, version);
     }
     let join = Request::Join(join(gateway, &request, version, context));
-    match gateway.groups.ask(&request.group_id, join).await {
+    match gateway.groups.send(&request.group_id, join).await {
         Reply::Join(Ok(joined)) => build_response(joined, version),
         Reply::Join(Err(JoinRefused { error, member_id })) => {
             if let GroupError::InvalidRequest(why) = &error {

@@ -42,7 +42,7 @@ pub(super) async fn handle(
         reason: owned_option(member.reason.as_ref()),
     });
     let leave = Request::Leave(leaving.collect());
-    let results = match gateway.groups.ask(&request.group_id, leave).await {
+    let results = match gateway.groups.send(&request.group_id, leave).await {
         Reply::Leave(results) => results,
         other => Err(failure(other)),
     };

@@ -5,7 +5,7 @@
 
 use super::errors::group_code;
 use super::gateway::Gateway;
-use super::request_context::{Operation, RequestContext, Resource, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize_quietly};
 use milena_coordination::messages::Summary;
 use milena_wire::message;
 use milena_wire::protocol::messages::list_groups_response::ListedGroup;
@@ -26,12 +26,12 @@ pub(super) async fn handle(
             });
         }
     };
-    let all = may_see(context, Operation::Describe, Resource::Cluster);
+    let all = authorize_quietly(context, Operation::Describe, Resource::Cluster);
     groups.retain(|group| {
         matches_filter(&request.states_filter, group.state)
             && matches_filter(&request.types_filter, group.group_type)
             && (all
-                || may_see(
+                || authorize_quietly(
                     context,
                     Operation::Describe,
                     Resource::Group(&group.group_id),

@@ -3,7 +3,7 @@
 
 use super::errors::transaction_code;
 use super::gateway::Gateway;
-use super::request_context::{Operation, RequestContext, Resource, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize_quietly};
 use milena_coordination::transaction::Filter;
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, ProducerId};
@@ -52,7 +52,7 @@ pub(super) async fn handle(
                 .into_iter()
                 .filter(|listed| {
                     let id = Resource::TransactionalId(&listed.id);
-                    may_see(context, Operation::Describe, id)
+                    authorize_quietly(context, Operation::Describe, id)
                 })
                 .map(|listed| {
                     message!(Listed {

@@ -8,8 +8,8 @@ use super::cluster_view::ClusterView;
 use super::gateway::Gateway;
 use super::internal_topics;
 use super::request_context::{
-    OPERATIONS_NOT_ASKED, Operation, RequestContext, Resource, authorize, authorized_operations,
-    may_see,
+    OPERATIONS_OMITTED, Operation, RequestContext, Resource, authorize, authorize_quietly,
+    authorized_operations,
 };
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_metadata::controller::{NewTopic, Reply, Request};
@@ -63,7 +63,7 @@ pub(super) async fn handle(
         return refused;
     }
     let listener = &*context.connection.listener;
-    let creates = request.allow_auto_topic_creation && gateway.facts.creates_topics;
+    let creates = request.allow_auto_topic_creation && gateway.config.creates_topics;
     let with_operations = request.include_topic_authorized_operations;
     let lease = gateway.data.router.lease();
     let wanted = wanted(request.topics, version);
@@ -76,7 +76,9 @@ pub(super) async fn handle(
                 .topic_ids
                 .keys()
                 .filter_map(|name| image.topic(name))
-                .filter(|topic| may_see(context, Operation::Describe, Resource::Topic(&topic.name)))
+                .filter(|topic| {
+                    authorize_quietly(context, Operation::Describe, Resource::Topic(&topic.name))
+                })
                 .map(|topic| describer.topic(topic));
             in_turns(topics).await
         }
@@ -99,7 +101,7 @@ pub(super) async fn handle(
     let mut response = cluster(gateway, listener);
     response.topics = topics;
     if names_topics && lease.is_expired() {
-        omit_if_useless(&mut response, gateway.facts.broker_id);
+        omit_if_useless(&mut response, gateway.config.broker_id);
     }
     if WITH_CLUSTER_OPERATIONS.contains(&version) && request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = authorized_operations(context, Resource::Cluster);
@@ -140,7 +142,7 @@ fn refuse_ids(topics: Option<&[MetadataRequestTopic]>) -> Option<MetadataRespons
                 error_code: ErrorCode::InvalidRequest.code(),
                 name: Some(topic.name.clone().unwrap_or_default()),
                 topic_id: topic.topic_id,
-                topic_authorized_operations: OPERATIONS_NOT_ASKED,
+                topic_authorized_operations: OPERATIONS_OMITTED,
             })
         };
         message!(MetadataResponse {
@@ -203,7 +205,7 @@ async fn create_missing(
         .filter(|name| !refused.contains_key(*name) && image.topic(name).is_none())
         .filter(|name| validate_topic_name(name).is_ok());
     let may = |name: &&StrBytes| {
-        may_see(context, Operation::Create, Resource::Cluster)
+        authorize_quietly(context, Operation::Create, Resource::Cluster)
             || authorize(context, Operation::Create, Resource::Topic(name))
     };
     let (missing, forbidden): (Vec<&StrBytes>, Vec<&StrBytes>) = missing.partition(may);
@@ -212,9 +214,9 @@ async fn create_missing(
     if missing.is_empty() {
         return;
     }
-    let partitions = missing.len() * gateway.facts.partitions_of_new_topics;
+    let partitions = missing.len() * gateway.config.partitions_of_new_topics;
     // Metadata has no quota error, so this only throttles and never fails.
-    let _ = context.note_changes(partitions, false, gateway.data.clock);
+    let _ = context.charge_mutations(partitions, false, gateway.data.clock);
     let request = Request::CreateTopics {
         topics: missing
             .iter()
@@ -222,7 +224,7 @@ async fn create_missing(
             .collect(),
         validate_only: false,
     };
-    let Ok(Reply::CreateTopics(results)) = gateway.controller.ask(request, CREATION_TIMEOUT).await
+    let Ok(Reply::CreateTopics(results)) = gateway.controller.send(request, CREATION_TIMEOUT).await
     else {
         return;
     };
@@ -254,7 +256,7 @@ fn new_topic(gateway: &Gateway, name: &str) -> NewTopic {
     if is_internal(name) {
         return internal_topics::definition(name, gateway);
     }
-    TopicDefaults::of_file(&gateway.facts.tables).automatic_topic(name)
+    TopicDefaults::of_file(&gateway.config.tables).automatic_topic(name)
 }
 
 fn cluster(gateway: &Gateway, listener: &str) -> MetadataResponse {
@@ -273,8 +275,8 @@ fn cluster(gateway: &Gateway, listener: &str) -> MetadataResponse {
         .collect();
     message!(MetadataResponse {
         brokers: brokers,
-        cluster_id: Some(gateway.facts.cluster_id.as_str().into()),
-        controller_id: view.controller(gateway.facts.broker_id),
+        cluster_id: Some(gateway.config.cluster_id.as_str().into()),
+        controller_id: view.controller(gateway.config.broker_id),
     })
 }
 
@@ -324,7 +326,7 @@ impl<'a> TopicDescriber<'a> {
                 error_code: code.code(),
                 name: name,
                 topic_id: id,
-                topic_authorized_operations: OPERATIONS_NOT_ASKED,
+                topic_authorized_operations: OPERATIONS_OMITTED,
             })
         };
         if self.version < FIRST_WITH_TOPIC_IDS || id.is_zero() {
@@ -367,7 +369,7 @@ impl<'a> TopicDescriber<'a> {
             topic_authorized_operations: if self.with_operations {
                 authorized_operations(self.context, Resource::Topic(&topic.name))
             } else {
-                OPERATIONS_NOT_ASKED
+                OPERATIONS_OMITTED
             },
         })
     }
@@ -387,7 +389,7 @@ fn no_topic_of_name(name: StrBytes, error: ErrorCode) -> MetadataResponseTopic {
         error_code: error.code(),
         is_internal: is_internal(&name),
         name: Some(name),
-        topic_authorized_operations: OPERATIONS_NOT_ASKED,
+        topic_authorized_operations: OPERATIONS_OMITTED,
     })
 }
 

@@ -99,14 +99,14 @@ fn topics_and_brokers_are_described_for_the_requests_listener() {
         topic Some("") error 17 internal false operations -2147483648
         topic Some("__consumer_offsets") error 3 internal true operations -2147483648
     "#]]
-    .assert_eq(&show(&fixture.ask(12, request)));
+    .assert_eq(&show(&fixture.request(12, request)));
 
     let inside = fixture.through("INSIDE");
     expect![[r#"
         cluster cluster controller 1
         broker 1 host-1:9094 -
     "#]]
-    .assert_eq(&show(&inside.ask(12, named(&[]))));
+    .assert_eq(&show(&inside.request(12, named(&[]))));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn all_topics_are_selected_by_an_empty_list_in_version_0_and_by_null_later() {
     fixture.create("a", 1, &[]);
     fixture.create("b", 1, &[]);
     for version in 0..=13 {
-        let none: MetadataResponse = fixture.ask(version, {
+        let none: MetadataResponse = fixture.request(version, {
             let mut none = named(&[]);
             none.allow_auto_topic_creation = true;
             none
@@ -123,7 +123,7 @@ fn all_topics_are_selected_by_an_empty_list_in_version_0_and_by_null_later() {
         assert_eq!(none.topics.len(), if version == 0 { 2 } else { 0 });
         if version > 0 {
             let all = MetadataRequest::default();
-            let all: MetadataResponse = fixture.ask(
+            let all: MetadataResponse = fixture.request(
                 version,
                 message!(MetadataRequest {
                     topics: None,
@@ -161,12 +161,12 @@ fn a_topic_is_found_by_its_id_from_version_12_on() {
         (unknown, Some("meta"), ("(null)", 100)),
         (Uuid::default(), None, ("", 42)),
     ] {
-        let response: MetadataResponse = fixture.ask(12, by_id(id, name));
+        let response: MetadataResponse = fixture.request(12, by_id(id, name));
         assert_eq!(errors(&response), [(expected.0.to_owned(), expected.1)]);
     }
     // Versions 10 and 11 have the id field, but no broker supports it.
     for version in 10..=11 {
-        let response: MetadataResponse = fixture.ask(version, by_id(id, None));
+        let response: MetadataResponse = fixture.request(version, by_id(id, None));
         assert_eq!(errors(&response), [(String::new(), 42)]);
         assert_eq!((response.brokers.len(), response.controller_id), (0, -1));
     }
@@ -176,7 +176,7 @@ fn a_topic_is_found_by_its_id_from_version_12_on() {
 fn an_auto_created_topic_is_included_in_the_same_response() {
     let fixture = Fixture::new();
     let response: MetadataResponse =
-        fixture.ask(12, creating(&["auto1", "bad/name", "__consumer_offsets"]));
+        fixture.request(12, creating(&["auto1", "bad/name", "__consumer_offsets"]));
     assert_eq!(
         errors(&response),
         [
@@ -186,24 +186,24 @@ fn an_auto_created_topic_is_included_in_the_same_response() {
         ]
     );
     assert_eq!(response.topics[0].partitions.len(), 1);
-    let collides: MetadataResponse = fixture.ask(12, creating(&["auto.1", "auto1"]));
+    let collides: MetadataResponse = fixture.request(12, creating(&["auto.1", "auto1"]));
     assert_eq!(
         errors(&collides),
         [("auto.1".into(), 0), ("auto1".into(), 0)]
     );
-    let collides: MetadataResponse = fixture.ask(12, creating(&["auto_1"]));
+    let collides: MetadataResponse = fixture.request(12, creating(&["auto_1"]));
     assert_eq!(errors(&collides), [("auto_1".into(), 17)]);
 }
 
 #[test]
 fn nothing_is_created_unless_client_and_broker_both_want_it() {
     let fixture = Fixture::with_file(&[("auto.create.topics.enable", "false")]);
-    let response: MetadataResponse = fixture.ask(12, creating(&["auto1"]));
+    let response: MetadataResponse = fixture.request(12, creating(&["auto1"]));
     assert_eq!(errors(&response), [("auto1".into(), 3)]);
     let fixture = Fixture::new();
-    let response: MetadataResponse = fixture.ask(12, named(&["auto1"]));
+    let response: MetadataResponse = fixture.request(12, named(&["auto1"]));
     assert_eq!(errors(&response), [("auto1".into(), 3)]);
-    assert_eq!(fixture.controller.asked.get(), 0);
+    assert_eq!(fixture.controller.request_count.get(), 0);
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn auto_creation_without_a_controller_returns_unknown_topic() {
         .controller
         .unavailable
         .set(Some(ControllerUnavailable::Undecided));
-    let response: MetadataResponse = fixture.ask(12, creating(&["auto1"]));
+    let response: MetadataResponse = fixture.request(12, creating(&["auto1"]));
     assert_eq!(errors(&response), [("auto1".into(), 3)]);
 }
 
@@ -223,13 +223,13 @@ fn a_partition_with_a_fenced_or_unreachable_leader_has_an_error() {
     fixture.create("meta", 1, &[]);
     let nowhere = fixture.through("NOWHERE");
     for (version, expected) in [(5, 5), (6, 72), (13, 72)] {
-        let response: MetadataResponse = nowhere.ask(version, named(&["meta"]));
+        let response: MetadataResponse = nowhere.request(version, named(&["meta"]));
         let partition = &response.topics[0].partitions[0];
         assert_eq!((partition.error_code, partition.leader_id), (expected, -1));
         assert_eq!(partition.offline_replicas, [1], "{version}");
     }
     fixture.fence(1, true);
-    let response: MetadataResponse = fixture.ask(13, named(&["meta"]));
+    let response: MetadataResponse = fixture.request(13, named(&["meta"]));
     let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.leader_id), (5, -1));
     assert_eq!((response.controller_id, response.brokers.len()), (-1, 0));
@@ -241,15 +241,15 @@ fn cluster_authorized_operations_are_returned_in_versions_8_to_10() {
     for version in 8..=10 {
         let mut request = named(&[]);
         request.include_cluster_authorized_operations = true;
-        let response: MetadataResponse = fixture.ask(version, request);
+        let response: MetadataResponse = fixture.request(version, request);
         assert_eq!(response.cluster_authorized_operations, 8096);
-        let response: MetadataResponse = fixture.ask(version, named(&[]));
+        let response: MetadataResponse = fixture.request(version, named(&[]));
         assert_eq!(response.cluster_authorized_operations, i32::MIN);
     }
 }
 
 fn describe(fixture: &Fixture, version: i16, endpoint_type: i8, fenced: bool) -> String {
-    let response: DescribeClusterResponse = fixture.ask(
+    let response: DescribeClusterResponse = fixture.request(
         version,
         message!(DescribeClusterRequest {
             endpoint_type: endpoint_type,
@@ -307,7 +307,7 @@ fn internal_topics_are_auto_created_with_their_own_settings() {
         ("transaction.state.log.num.partitions", "5"),
     ]);
     let names = ["__consumer_offsets", "__transaction_state"];
-    let response: MetadataResponse = fixture.ask(12, creating(&names));
+    let response: MetadataResponse = fixture.request(12, creating(&names));
     let partitions = response.topics.iter().map(|topic| topic.partitions.len());
     assert_eq!(partitions.collect::<Vec<_>>(), [7, 5]);
     let image = fixture.gateway.image.load();

@@ -43,7 +43,7 @@ fn log_dirs(fixture: &Fixture, version: i16, requested: Option<&[(&str, &[i32])]
             .collect()
     });
     let request = message!(DescribeLogDirsRequest { topics: topics });
-    let response: DescribeLogDirsResponse = fixture.ask(version, request);
+    let response: DescribeLogDirsResponse = fixture.request(version, request);
     response
         .results
         .iter()
@@ -118,7 +118,7 @@ fn quorum(fixture: &Fixture, version: i16, topic: &str, partition: i32) -> Strin
             })],
         })],
     });
-    let response: DescribeQuorumResponse = fixture.ask(version, request);
+    let response: DescribeQuorumResponse = fixture.request(version, request);
     let outcome = &response.topics[0].partitions[0];
     let voters = outcome.current_voters.iter().map(|voter| {
         let is_caught_up = voter.last_caught_up_timestamp >= 0;
@@ -164,7 +164,7 @@ fn the_quorum_is_described_under_the_name_kafka_gives_its_log() {
 }
 
 fn update(fixture: &Fixture, version: i16, feature: &str, level: i16) -> UpdateFeaturesResponse {
-    fixture.ask(
+    fixture.request(
         version,
         message!(UpdateFeaturesRequest {
             timeout_ms: 5_000,
@@ -215,7 +215,7 @@ fn an_upgrade_to_a_release_skips_unsupported_features() {
             timeout_ms: 5_000,
             feature_updates: updates.collect(),
         });
-        let response: UpdateFeaturesResponse = fixture.ask(2, request);
+        let response: UpdateFeaturesResponse = fixture.request(2, request);
         response.error_code
     };
     assert_eq!(update(&release), 0);
@@ -241,8 +241,8 @@ fn an_upgrade_to_a_release_skips_unsupported_features() {
 #[test]
 fn the_quorum_keeps_its_one_voter() {
     let fixture = Fixture::new();
-    let added: AddRaftVoterResponse = fixture.ask(1, AddRaftVoterRequest::default());
-    let removed: RemoveRaftVoterResponse = fixture.ask(0, RemoveRaftVoterRequest::default());
+    let added: AddRaftVoterResponse = fixture.request(1, AddRaftVoterRequest::default());
+    let removed: RemoveRaftVoterResponse = fixture.request(0, RemoveRaftVoterRequest::default());
     assert_eq!((added.error_code, removed.error_code), (35, 35));
     assert!(removed.error_message.is_some());
 }
@@ -253,7 +253,7 @@ fn another_broker_can_be_unregistered_but_this_one_cannot() {
     fixture.register(2, &[("PLAINTEXT", 9093)]);
     let unregister = |id: i32| {
         let request = message!(UnregisterBrokerRequest { broker_id: id });
-        let response: UnregisterBrokerResponse = fixture.ask(0, request);
+        let response: UnregisterBrokerResponse = fixture.request(0, request);
         response.error_code
     };
     assert_eq!([unregister(2), unregister(2), unregister(1)], [0, 102, 42]);
@@ -283,7 +283,7 @@ fn the_consumer_protocol_can_be_turned_off_and_on_again() {
         95,
         "an upgrade goes up"
     );
-    let response: UpdateFeaturesResponse = fixture.ask(
+    let response: UpdateFeaturesResponse = fixture.request(
         1,
         message!(UpdateFeaturesRequest {
             timeout_ms: 5_000,
@@ -315,7 +315,7 @@ fn init_producer_id_rejects_invalid_ids_epochs_and_timeouts() {
             producer_id: identity.0,
             producer_epoch: identity.1,
         });
-        let response: InitProducerIdResponse = fixture.ask(5, request);
+        let response: InitProducerIdResponse = fixture.request(5, request);
         let refused = (
             response.error_code,
             response.producer_id,
@@ -329,7 +329,7 @@ fn init_producer_id_rejects_invalid_ids_epochs_and_timeouts() {
             producer_id: -1,
             producer_epoch: -1,
         });
-        let response: InitProducerIdResponse = fixture.ask(5, request);
+        let response: InitProducerIdResponse = fixture.request(5, request);
         let given = (
             response.error_code,
             response.producer_id,
@@ -360,7 +360,7 @@ fn unsupported_coordinator_types_get_a_non_retriable_error() {
             } else {
                 request.coordinator_keys = vec!["g".into(), "h".into()];
             }
-            let response: FindCoordinatorResponse = fixture.ask(version, request);
+            let response: FindCoordinatorResponse = fixture.request(version, request);
             let outcome = if version < 4 {
                 vec![(
                     response.error_code,
@@ -398,7 +398,7 @@ fn eligible_leader_replicas_can_be_enabled_but_not_disabled() {
     let request = message!(UpdateFeaturesRequest {
         feature_updates: vec![downgrade]
     });
-    let response: UpdateFeaturesResponse = fixture.ask(2, request);
+    let response: UpdateFeaturesResponse = fixture.request(2, request);
     let message = response.error_message.unwrap();
     assert!(message.ends_with("cannot be disabled."), "{message}");
 }

@@ -118,7 +118,7 @@ async fn commit_to_group(
         transactional_id: None,
         offsets,
     });
-    let results = match gateway.groups.ask(&request.group_id, commit).await {
+    let results = match gateway.groups.send(&request.group_id, commit).await {
         Reply::CommitOffsets(results) => results,
         other => Err(failure(other)),
     };

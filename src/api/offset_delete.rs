@@ -80,7 +80,7 @@ async fn delete_from_group(
     wanted: Vec<(Arc<str>, Vec<i32>)>,
 ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
     let delete = Request::DeleteOffsets(wanted);
-    match gateway.groups.ask(&request.group_id, delete).await {
+    match gateway.groups.send(&request.group_id, delete).await {
         Reply::DeleteOffsets(results) => results,
         other => Err(failure(other)),
     }

@@ -13,7 +13,7 @@ use self::answer::{FIRST_WITH_GROUPS, Found, FoundGroup, FoundPartition, FoundTo
 use super::errors::group_code;
 use super::gateway::Gateway;
 use super::groups::{bounded_times, failure, owned};
-use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use milena_coordination::messages::{
     FetchOffsets, FetchedOffset, GroupError, Reply, Request, WantedOffsets,
 };
@@ -57,7 +57,7 @@ pub(super) async fn handle(
         .filter(|fetch| fetch.refusal.is_none())
         .map(|fetch| fetch.to_request(require_stable))
         .collect();
-    let mut replies = gateway.groups.ask_many(requests).await.into_iter();
+    let mut replies = gateway.groups.send_many(requests).await.into_iter();
     let found = fetches.into_iter().map(|fetch| {
         let found = match fetch.refusal {
             Some(refusal) => Err(refusal),
@@ -256,7 +256,7 @@ impl<'a> GroupFetch<'a> {
             if last.as_ref().is_none_or(|(name, _)| *name != offset.topic) {
                 let id = self.image.topic(&offset.topic).map(|topic| topic.id);
                 let topic = Resource::Topic(&offset.topic);
-                let shown = may_see(self.context, Operation::Describe, topic)
+                let shown = authorize_quietly(self.context, Operation::Describe, topic)
                     && (id.is_some() || self.version < FIRST_WITH_TOPIC_IDS);
                 if shown {
                     topics.push(FoundTopic {

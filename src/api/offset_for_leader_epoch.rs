@@ -2,8 +2,8 @@
 //! KIP-320).
 
 use super::gateway::Gateway;
-use super::partition_queries::{find_named, look, target};
-use super::request_context::{Operation, RequestContext, Resource, may_see};
+use super::partition_queries::{find_named, partition_views, target};
+use super::request_context::{Operation, RequestContext, Resource, authorize_quietly};
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
 use milena_wire::protocol::messages::offset_for_leader_epoch_response::{
@@ -20,7 +20,7 @@ pub(super) async fn handle(
     let image = gateway.image.load_full();
     let mut queries = Vec::new();
     // Followers send this request and, since KIP-320, so do consumers.
-    let is_broker = may_see(context, Operation::ClusterAction, Resource::Cluster);
+    let is_broker = authorize_quietly(context, Operation::ClusterAction, Resource::Cluster);
     for topic in &request.topics {
         let found = if is_broker {
             image
@@ -34,7 +34,7 @@ pub(super) async fn handle(
             queries.push((target(found, partition.partition), epoch));
         }
     }
-    let mut views = look(gateway, &queries, false).await.into_iter();
+    let mut views = partition_views(gateway, &queries, false).await.into_iter();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic
             .partitions

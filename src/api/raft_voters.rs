@@ -4,7 +4,7 @@
 //! its `node.id`, and the loss of its log is detected separately.
 
 use super::errors::ApiError;
-use super::gateway::{AskQuorum, Gateway};
+use super::gateway::{Gateway, QuorumClient};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_actors::quorum::{ChangeMember, MemberError};
 use milena_wire::message;
@@ -21,7 +21,7 @@ pub(super) async fn add(
     _version: i16,
     context: &RequestContext,
 ) -> AddRaftVoterResponse {
-    let cluster = may_alter(context).then_some(gateway.facts.cluster_id.as_str());
+    let cluster = may_alter(context).then_some(gateway.config.cluster_id.as_str());
     add_voter(gateway.quorum.as_ref(), cluster, request).await
 }
 
@@ -32,7 +32,7 @@ pub(super) async fn remove(
     _version: i16,
     context: &RequestContext,
 ) -> RemoveRaftVoterResponse {
-    let cluster = may_alter(context).then_some(gateway.facts.cluster_id.as_str());
+    let cluster = may_alter(context).then_some(gateway.config.cluster_id.as_str());
     remove_voter(gateway.quorum.as_ref(), cluster, request).await
 }
 
@@ -42,7 +42,7 @@ fn may_alter(context: &RequestContext) -> bool {
 
 /// Adds a voter. `cluster` is this node's cluster id, or `None` if the client is not authorized.
 pub(super) async fn add_voter(
-    quorum: &dyn AskQuorum,
+    quorum: &dyn QuorumClient,
     cluster: Option<&str>,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
@@ -71,7 +71,7 @@ pub(super) async fn add_voter(
 
 /// Removes a voter. `cluster` is this node's cluster id, or `None` if the client is not authorized.
 pub(super) async fn remove_voter(
-    quorum: &dyn AskQuorum,
+    quorum: &dyn QuorumClient,
     cluster: Option<&str>,
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {
@@ -89,7 +89,7 @@ pub(super) async fn remove_voter(
 }
 
 async fn submit(
-    quorum: &dyn AskQuorum,
+    quorum: &dyn QuorumClient,
     cluster: Option<&str>,
     requested: Option<StrBytes>,
     change: ChangeMember,

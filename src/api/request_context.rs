@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use super::authorization::{Authorization, Told};
+use super::authorization::{Authorization, DenialLogging};
 use super::throttling::{Quotas, Throttle};
 use milena_coordination::topic_access::{TopicAccess, TopicAuthorizer};
 use milena_security::acl::CLUSTER_NAME;
@@ -131,12 +131,12 @@ impl Connection {
     }
 
     /// Signals that another request is blocked behind those in flight.
-    pub(super) fn note_another(&self) {
+    pub(super) fn on_request_blocked(&self) {
         self.another.notify_waiters();
     }
 
     /// Waits until another request is blocked behind those in flight.
-    pub(super) async fn another_waits(&self) {
+    pub(super) async fn request_blocked(&self) {
         self.another.notified().await;
     }
 
@@ -168,7 +168,7 @@ impl Connection {
     }
 
     /// Records the client's software.
-    pub fn introduce(&self, software: ClientSoftware) {
+    pub fn set_software(&self, software: ClientSoftware) {
         *self.software.borrow_mut() = Some(software);
     }
 }
@@ -246,24 +246,28 @@ const CLUSTER_OPERATIONS: &[Operation] = &[
 ];
 
 /// The value of an authorized operations field that the client did not request.
-pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// Whether the client may perform `operation` on `resource`. A denial is logged.
 pub fn authorize(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
-    check(context, operation, resource, Told::InTheLog)
+    check(context, operation, resource, DenialLogging::Logged)
 }
 
 /// Like [`authorize`], but a denial is not logged. Used for filtering and for alternative
 /// permissions.
-pub fn may_see(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
-    check(context, operation, resource, Told::Nowhere)
+pub fn authorize_quietly(
+    context: &RequestContext,
+    operation: Operation,
+    resource: Resource<'_>,
+) -> bool {
+    check(context, operation, resource, DenialLogging::Silent)
 }
 
 fn check(
     context: &RequestContext,
     operation: Operation,
     resource: Resource<'_>,
-    told: Told,
+    logging: DenialLogging,
 ) -> bool {
     let Some(authorization) = &context.authorization else {
         return true;
@@ -276,7 +280,7 @@ fn check(
         resource,
         name,
     };
-    let allows = |action: &Action<'_>| authorization.allows(action, context.request, told);
+    let allows = |action: &Action<'_>| authorization.allows(action, context.request, logging);
     context.connection.is_allowed(&action, allows)
 }
 
@@ -296,11 +300,11 @@ pub(super) fn may_use_own_tokens(context: &RequestContext) -> bool {
     context
         .authorization
         .as_ref()
-        .is_some_and(|it| it.allows(&action, context.request, Told::InTheLog))
+        .is_some_and(|it| it.allows(&action, context.request, DenialLogging::Logged))
 }
 
 /// Whether the client may perform `operation` on at least one resource of this type.
-pub fn authorize_somewhere(
+pub fn authorize_for_any(
     context: &RequestContext,
     operation: Operation,
     resource: ResourceType,
@@ -315,7 +319,7 @@ pub fn authorize_somewhere(
         resource,
         name: "",
     };
-    let allows = |action: &Action<'_>| authorization.allows_somewhere(action, context.request);
+    let allows = |action: &Action<'_>| authorization.allows_for_any(action, context.request);
     context.connection.is_allowed(&action, allows)
 }
 
@@ -354,7 +358,8 @@ impl TopicAuthorizer for DescribePermissions {
                 name: topic,
             };
             let request = "ConsumerGroupHeartbeat";
-            self.authorization.allows(&action, request, Told::Nowhere)
+            self.authorization
+                .allows(&action, request, DenialLogging::Silent)
         })
     }
 
@@ -377,7 +382,7 @@ pub fn authorized_operations(context: &RequestContext, resource: Resource<'_>) -
     };
     operations
         .iter()
-        .filter(|operation| may_see(context, **operation, resource))
+        .filter(|operation| authorize_quietly(context, **operation, resource))
         .fold(0, |bits, operation| bits | 1 << (*operation as u8))
 }
 

@@ -212,7 +212,7 @@ async fn change(gateway: &Gateway, users: Users) -> BTreeMap<String, ApiError> {
     }
     let names: Vec<String> = changes.iter().map(|change| change.user.clone()).collect();
     let request = Request::AlterScramCredentials { changes };
-    let results: Vec<ApiError> = match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+    let results: Vec<ApiError> = match gateway.controller.send(request, REQUEST_TIMEOUT).await {
         Ok(Reply::AlterScramCredentials(results)) => {
             results.into_iter().map(ApiError::from).collect()
         }

@@ -31,7 +31,7 @@ fn alter(
         deletions: deletions,
         upsertions: upsertions,
     });
-    let response: AlterUserScramCredentialsResponse = fixture.ask(0, request);
+    let response: AlterUserScramCredentialsResponse = fixture.request(0, request);
     response
         .results
         .into_iter()
@@ -51,7 +51,7 @@ fn describe(fixture: &Fixture, users: &[&str]) -> Vec<Described> {
     let request = message!(DescribeUserScramCredentialsRequest {
         users: Some(users.iter().map(name).collect())
     });
-    let response: DescribeUserScramCredentialsResponse = fixture.ask(0, request);
+    let response: DescribeUserScramCredentialsResponse = fixture.request(0, request);
     assert_eq!(response.error_code, 0);
     let results = response.results.into_iter();
     let result = |result: DescribeUserScramCredentialsResult| {

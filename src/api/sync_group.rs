@@ -33,7 +33,7 @@ pub(super) async fn handle(
         return refused(ErrorCode::InvalidGroupId);
     }
     let sync = Request::Sync(sync(&request));
-    match gateway.groups.ask(&request.group_id, sync).await {
+    match gateway.groups.send(&request.group_id, sync).await {
         Reply::Sync(Ok(synced)) => assigned(synced, version),
         Reply::Sync(Err(error)) => refused(group_code(&error)),
         other => refused(group_code(&failure(other))),

@@ -8,6 +8,7 @@ use crate::request_context::Connection;
 use crate::testing_tests::Fixture;
 use milena_net::Service;
 use milena_wire::protocol::{api_key, supported_versions};
+use milena_wire::random::SplitMix64;
 
 /// The versions in Kafka's schemas that a stock 4.4 broker does not serve: they are not stable yet.
 const UNSTABLE: &[(i16, i16)] = &[(api_key::INIT_PRODUCER_ID, 6)];
@@ -68,7 +69,7 @@ fn a_malformed_or_unsupported_request_closes_the_connection() {
         let outcome = fixture.send(frame(hex));
         assert!(matches!(outcome, Reply::Close(_)), "{what}: {outcome:?}");
     }
-    assert_eq!(fixture.controller.asked.get(), 0);
+    assert_eq!(fixture.controller.request_count.get(), 0);
 }
 
 #[test]
@@ -90,17 +91,14 @@ fn only_produce_is_pipelined() {
 #[test]
 fn random_request_bodies_cause_no_panic() {
     let fixture = Fixture::new();
-    let mut seed = 0x9e37_79b9_u32;
+    let mut random = SplitMix64::new(0);
     for row in API_TABLE {
         for version in row.min..=row.max {
             for length in [0usize, 1, 3, 8, 21, 60] {
                 let mut bytes = vec![0, row.key as u8];
                 bytes.extend(version.to_be_bytes());
                 bytes.extend([0, 0, 0, 1, 0xff, 0xff]);
-                for _ in 0..length {
-                    seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                    bytes.push((seed >> 24) as u8 & 0x0f);
-                }
+                bytes.extend((0..length).map(|_| random.below(16) as u8));
                 fixture.send(bytes.into());
             }
         }

@@ -129,7 +129,7 @@ impl ClientQuotas {
     }
 
     /// Reports throttling to `metrics`.
-    pub fn counted_in(self, metrics: QuotaMetrics) -> ClientQuotas {
+    pub fn with_metrics(self, metrics: QuotaMetrics) -> ClientQuotas {
         ClientQuotas { metrics, ..self }
     }
 
@@ -229,13 +229,13 @@ impl ClientQuotas {
 
 /// Applies the `connection_creation_rate` quota to new connections.
 #[derive(Debug)]
-pub struct Arrivals {
+pub struct ConnectionRateLimiter {
     pub quotas: Arc<ClientQuotas>,
     pub image: Arc<ArcSwap<Image>>,
     pub clock: Clock,
 }
 
-impl Admission for Arrivals {
+impl Admission for ConnectionRateLimiter {
     fn admits(&self, address: IpAddr) -> bool {
         let image = self.image.load();
         self.quotas.admits(&image, address, self.clock.now())
@@ -289,7 +289,7 @@ impl RequestContext {
     }
 
     /// Charges fetched bytes to the consumer quota.
-    pub(super) fn note_fetched(&self, bytes: usize, clock: Clock) {
+    pub(super) fn charge_fetched(&self, bytes: usize, clock: Clock) {
         self.charge(|quotas| &quotas.fetched, bytes as f64, clock);
     }
 
@@ -306,7 +306,7 @@ impl RequestContext {
 
     /// Charges created or deleted partitions to the controller mutation quota. If `supports_quota_error`
     /// is set, a client in debt gets THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
-    pub(super) fn note_changes(
+    pub(super) fn charge_mutations(
         &self,
         partitions: usize,
         supports_quota_error: bool,

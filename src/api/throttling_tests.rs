@@ -116,7 +116,7 @@ async fn a_burst_within_the_quota_window_is_not_throttled() {
 
 #[test]
 fn a_used_burst_is_remembered_when_idle_clients_are_forgotten() {
-    let quotas = ClientQuotas::new(&Fixture::new().gateway.facts.tables);
+    let quotas = ClientQuotas::new(&Fixture::new().gateway.config.tables);
     let bucket = |client_id: usize| {
         let share = QuotaShare {
             key: QuotaKey::ProducerByteRate,
@@ -208,7 +208,7 @@ async fn a_client_over_its_mutation_quota_is_rejected_until_the_throttle_ends() 
 #[test]
 fn the_connection_rate_of_an_address_is_limited() {
     let image = Image::default();
-    let quotas = ClientQuotas::new(&Fixture::new().gateway.facts.tables);
+    let quotas = ClientQuotas::new(&Fixture::new().gateway.config.tables);
     let address = IpAddr::from([10, 0, 0, 7]);
     assert!((0..100).all(|_| quotas.admits(&image, address, Moment(0))));
 

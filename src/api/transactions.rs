@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::errors::transaction_code;
-use super::gateway::{Gateway, TransactionQuestion};
+use super::gateway::{Gateway, TransactionCall};
 use super::init_producer_id::next_producer_id;
 use milena_coordination::transaction::messages::{Reply, Request, TransactionError};
 use milena_wire::model::{ErrorCode, ProducerId};
@@ -14,20 +14,25 @@ use milena_wire::model::{ErrorCode, ProducerId};
 pub(super) const CLIENT_WAIT: Duration = Duration::from_secs(1);
 
 /// Sends a request to the coordinator, and repeats it with a new producer id if one is needed.
-pub(super) async fn ask(gateway: &Gateway, id: &str, request: Request, wait: Duration) -> Reply {
-    let call = |fresh| TransactionQuestion {
+pub(super) async fn send_to_coordinator(
+    gateway: &Gateway,
+    id: &str,
+    request: Request,
+    wait: Duration,
+) -> Reply {
+    let call = |fresh| TransactionCall {
         request: request.clone(),
         wait,
         fresh,
     };
-    let reply = gateway.transactions.ask(id, call(None)).await;
+    let reply = gateway.transactions.send(id, call(None)).await;
     if reply != Reply::NeedsProducerId {
         return reply;
     }
     match next_producer_id(gateway).await {
         Ok(fresh) => {
             let call = call(Some(ProducerId(fresh)));
-            gateway.transactions.ask(id, call).await
+            gateway.transactions.send(id, call).await
         }
         Err(_) => Reply::Failed(TransactionError::CoordinatorNotAvailable),
     }

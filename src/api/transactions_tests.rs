@@ -15,7 +15,7 @@ fn begin(fixture: &Fixture, version: i16, before: (i64, i16)) -> Result<(i64, i1
         producer_id: before.0,
         producer_epoch: before.1,
     });
-    let response: InitProducerIdResponse = fixture.ask(version, request);
+    let response: InitProducerIdResponse = fixture.request(version, request);
     match response.error_code {
         0 => Ok((response.producer_id, response.producer_epoch)),
         code => Err(code),
@@ -43,7 +43,7 @@ fn add(fixture: &Fixture, version: i16, producer: (i64, i16), names: &[&str]) ->
         v3_and_below_producer_epoch: producer.1,
         v3_and_below_topics: topics(names),
     });
-    let response: AddPartitionsToTxnResponse = fixture.ask(version, request);
+    let response: AddPartitionsToTxnResponse = fixture.request(version, request);
     response
         .results_by_topic_v3_and_below
         .into_iter()
@@ -59,7 +59,7 @@ fn end(fixture: &Fixture, version: i16, producer: (i64, i16), committed: bool) -
         producer_epoch: producer.1,
         committed: committed,
     });
-    let response: EndTxnResponse = fixture.ask(version, request);
+    let response: EndTxnResponse = fixture.request(version, request);
     (
         response.error_code,
         response.producer_id,
@@ -122,7 +122,7 @@ fn brokers_verify_and_add_partitions_for_a_batch_of_transactions() {
         let request = message!(AddPartitionsToTxnRequest {
             transactions: transactions,
         });
-        let response: AddPartitionsToTxnResponse = fixture.ask(5, request);
+        let response: AddPartitionsToTxnResponse = fixture.request(5, request);
         response
             .results_by_transaction
             .into_iter()
@@ -148,7 +148,7 @@ fn offsets_belong_to_a_transaction_through_the_partition_of_their_group() {
         producer_epoch: producer.1,
         group_id: "group".into(),
     });
-    let response: AddOffsetsToTxnResponse = fixture.ask(4, request);
+    let response: AddOffsetsToTxnResponse = fixture.request(4, request);
     assert_eq!(response.error_code, 0);
     let described = describe(&fixture, &["orders"]);
     let topic = &described[0].topics[0];
@@ -163,7 +163,7 @@ fn describe(
     let request = message!(DescribeTransactionsRequest {
         transactional_ids: ids.iter().map(|id| (*id).into()).collect(),
     });
-    let response: DescribeTransactionsResponse = fixture.ask(0, request);
+    let response: DescribeTransactionsResponse = fixture.request(0, request);
     response.transaction_states
 }
 
@@ -177,7 +177,7 @@ fn transactions_are_listed_and_described() {
             transactional_id_pattern: Some(pattern.into()),
             duration_filter: -1,
         });
-        let response: ListTransactionsResponse = fixture.ask(2, request);
+        let response: ListTransactionsResponse = fixture.request(2, request);
         let found = response.transaction_states.len();
         (
             response.error_code,

@@ -21,7 +21,7 @@ pub(super) async fn handle(
     let broker = BrokerId(request.broker_id);
     let error = if !authorize(context, Operation::Alter, Resource::Cluster) {
         ErrorCode::ClusterAuthorizationFailed.into()
-    } else if broker == gateway.facts.broker_id {
+    } else if broker == gateway.config.broker_id {
         ApiError::invalid_request(format!(
             "Broker {broker} is running and cannot unregister itself; stop it first."
         ))
@@ -36,7 +36,7 @@ pub(super) async fn handle(
 
 async fn submit(gateway: &Gateway, broker: BrokerId) -> ApiError {
     let request = Request::UnregisterBroker { broker };
-    match gateway.controller.ask(request, REQUEST_TIMEOUT).await {
+    match gateway.controller.send(request, REQUEST_TIMEOUT).await {
         Ok(Reply::UnregisterBroker(result)) => ApiError::from(result),
         Ok(_) => ErrorCode::UnknownServerError.into(),
         Err(unavailable) => unavailable.into(),

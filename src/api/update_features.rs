@@ -69,7 +69,7 @@ async fn submit(gateway: &Gateway, mut request: UpdateFeaturesRequest, version: 
             .collect(),
         validate_only: request.validate_only,
     };
-    match gateway.controller.ask(request, timeout(timeout_ms)).await {
+    match gateway.controller.send(request, timeout(timeout_ms)).await {
         Ok(Reply::UpdateFeatures(Ok(()))) => ApiError::NONE,
         Ok(Reply::UpdateFeatures(Err(refusal))) => (&refusal).into(),
         Ok(_) => ErrorCode::UnknownServerError.into(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::errors;
 use super::gateway::Gateway;
 use super::partition_queries::{Target, target};
-use super::request_context::{Operation, RequestContext, Resource, authorize, may_see};
+use super::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use milena_actors::partition::messages::{Marker, WriteMarker};
 use milena_actors::runtime::gather::gather;
 use milena_wire::message;
@@ -30,7 +30,7 @@ pub(super) async fn handle(
     _version: i16,
     context: &RequestContext,
 ) -> WriteTxnMarkersResponse {
-    if !may_see(context, Operation::Alter, Resource::Cluster)
+    if !authorize_quietly(context, Operation::Alter, Resource::Cluster)
         && !authorize(context, Operation::ClusterAction, Resource::Cluster)
     {
         return build_response(&request, &mut || ErrorCode::ClusterAuthorizationFailed);

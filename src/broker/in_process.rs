@@ -50,7 +50,7 @@ impl InProcess {
         if self.shutdown.is_begun() {
             return Err(ConnectError::Stopped);
         }
-        let slot = self.quota.enter_from_inside();
+        let slot = self.quota.enter_in_process();
         let slot = slot.ok_or(ConnectError::TooMany)?;
         let (ours, pipe) = tokio::io::duplex(PIPE_BYTES);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.acceptors.len().max(1);

@@ -12,7 +12,7 @@ use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_metadata::MetadataRecord;
-use milena_net::{LoggingIn, Network, SystemNetwork};
+use milena_net::{SaslNetwork, Network, SystemNetwork};
 use milena_security::sasl::ClientLogin;
 
 /// See the module.
@@ -70,7 +70,7 @@ impl World {
         match login {
             Some(login) => {
                 let random = Arc::clone(&environment.random);
-                let network = LoggingIn::over(network, login, random);
+                let network = SaslNetwork::over(network, login, random);
                 Arc::new(network.with_issuer_network(Arc::clone(&self.outside)))
             }
             None => network,

@@ -40,7 +40,7 @@ const CONNECTIONS_MAX: usize = 64;
 
 /// The parts of an HTTP request that a [`Site`] needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct HttpRequest {
     /// The path without the query string.
     pub path: String,
     /// The `Accept` header.
@@ -80,7 +80,7 @@ impl Page {
 /// An HTTP request handler.
 pub trait Site: 'static {
     /// Returns the response to a request.
-    fn page(&self, request: Asked) -> LocalBoxFuture<'static, Page>;
+    fn page(&self, request: HttpRequest) -> LocalBoxFuture<'static, Page>;
 }
 
 /// Serves `site` until shutdown. Must run in a `LocalSet` or on an arbiter.
@@ -168,7 +168,7 @@ impl Default for Options {
 }
 
 /// Reads the request head. The inner error is the response to an invalid request.
-async fn read_head(connection: &mut Transport) -> io::Result<Result<(Asked, Options), Page>> {
+async fn read_head(connection: &mut Transport) -> io::Result<Result<(HttpRequest, Options), Page>> {
     let mut head = BytesMut::with_capacity(1024);
     loop {
         head.reserve(1024);
@@ -185,7 +185,7 @@ async fn read_head(connection: &mut Transport) -> io::Result<Result<(Asked, Opti
 }
 
 /// Parses a request head. Returns `None` if it is incomplete.
-fn parse_head(head: &[u8]) -> Option<Result<(Asked, Options), Page>> {
+fn parse_head(head: &[u8]) -> Option<Result<(HttpRequest, Options), Page>> {
     let mut lines = [httparse::EMPTY_HEADER; HEAD_LINES_MAX];
     let mut request = httparse::Request::new(&mut lines);
     match request.parse(head) {
@@ -204,7 +204,7 @@ fn parse_head(head: &[u8]) -> Option<Result<(Asked, Options), Page>> {
         .map(|line| String::from_utf8_lossy(line.value))
         .collect();
     let path = request.path.unwrap_or_default().split('?').next();
-    let parsed = Asked {
+    let parsed = HttpRequest {
         path: path.unwrap_or_default().to_owned(),
         accept: accept.join(","),
     };

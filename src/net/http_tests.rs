@@ -11,7 +11,7 @@ use crate::listener::ListenOptions;
 struct Echo;
 
 impl Site for Echo {
-    fn page(&self, request: Asked) -> LocalBoxFuture<'static, Page> {
+    fn page(&self, request: HttpRequest) -> LocalBoxFuture<'static, Page> {
         Box::pin(async move {
             if request.path != "/pieces" {
                 return Page::text(200, format!("{} {}", request.path, request.accept));

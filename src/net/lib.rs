@@ -22,11 +22,11 @@ pub mod http;
 pub mod http_client;
 mod limits;
 pub mod listener;
-mod login;
 mod network;
-pub mod question;
 mod quota;
 mod reserved_port;
+mod round_trip;
+mod sasl;
 mod shutdown;
 pub mod tls;
 mod transport;
@@ -47,11 +47,12 @@ pub use connection::{CloseReason, ConnectionContext, serve};
 pub use credits::{Charge, Credits};
 pub use error::NetError;
 pub use limits::ConnectionLimits;
-pub use login::LoggingIn;
 pub use network::{Connecting, Network, SystemNetwork};
 pub use quota::ListenerLimits;
 pub use quota::{Admission, ConnectionQuota, ConnectionSlot, QuotaLimits};
 pub use reserved_port::ReservedPort;
+pub use round_trip::round_trip;
+pub use sasl::SaslNetwork;
 pub use shutdown::Shutdown;
 pub use transport::{Stream, Transport};
 pub use turn::in_turns;
@@ -78,7 +79,7 @@ pub trait Service: 'static {
 
     /// Signals that another request is blocked behind those in flight. Called on every poll of the
     /// connection while that is the case.
-    fn note_another(&self) {}
+    fn on_request_blocked(&self) {}
 
     /// Whether the request is dropped when the client closes its sending side. The default is
     /// `false`, because Kafka clients may half-close and still read their responses.

@@ -154,7 +154,7 @@ impl ConnectionQuota {
     }
 
     /// Installs the per-address rate limit. Later calls have no effect.
-    pub fn be_admitted_by(&self, admission: impl Admission + 'static) {
+    pub fn set_admission(&self, admission: impl Admission + 'static) {
         self.shared.admission.get_or_init(|| Box::new(admission));
     }
 
@@ -211,7 +211,7 @@ impl ConnectionQuota {
     }
 
     /// Takes a slot for an in-process connection. Returns `None` if the quota is full.
-    pub fn enter_from_inside(&self) -> Option<ConnectionSlot> {
+    pub fn enter_in_process(&self) -> Option<ConnectionSlot> {
         let mut state = self.shared.lock();
         if state.is_full(&self.listener) {
             return None;
@@ -348,8 +348,8 @@ mod tests {
         assert!(!waiter.is_finished());
         drop(third);
         waiter.await.expect("there is room now");
-        let inside = quota.enter_from_inside().expect("there is room");
-        assert!(quota.enter_from_inside().is_none(), "three in all");
+        let inside = quota.enter_in_process().expect("there is room");
+        assert!(quota.enter_in_process().is_none(), "three in all");
         drop((first, again));
         let waiter = tokio::spawn({
             let quota = quota.clone();

@@ -70,7 +70,7 @@ pub(super) fn describe_resource(
             "Client metrics subscription name must not be empty",
         )),
         ResourceType::ClientMetrics => Ok(describe_flat(
-            &gateway.facts.tables.client_metrics,
+            &gateway.config.tables.client_metrics,
             image
                 .config(ResourceKind::ClientMetrics, name)
                 .map(|v| &**v),
@@ -110,8 +110,8 @@ fn describe_topic(
     if image.topic(name).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition.into());
     }
-    let tables = &gateway.facts.tables;
-    let layers = ConfigLayers::of_topic(image, tables, gateway.facts.broker_id, name);
+    let tables = &gateway.config.tables;
+    let layers = ConfigLayers::of_topic(image, tables, gateway.config.broker_id, name);
     let describe = |key: &'static ConfigKey| {
         let effective = layers.topic_value(key);
         let primary = key.broker_synonym.unwrap_or(key.name);
@@ -143,8 +143,8 @@ fn describe_broker(
     own_broker_id(gateway, name, "Broker", |me, id| {
         format!("Unexpected broker id, expected {me} or empty string, but received {id}")
     })?;
-    let me = gateway.facts.broker_id;
-    let tables = &gateway.facts.tables;
+    let me = gateway.config.broker_id;
+    let tables = &gateway.config.tables;
     let layers = ConfigLayers::of_broker(image, tables, me);
     let describe = |key: &'static ConfigKey| {
         let all = layers.broker_value(key).synonyms;
@@ -206,7 +206,7 @@ fn describe_all_brokers(gateway: &Gateway, image: &Image) -> Vec<Described> {
     values
         .iter()
         .map(
-            |(name, value)| match gateway.facts.tables.broker_key(name) {
+            |(name, value)| match gateway.config.tables.broker_key(name) {
                 None => unknown_key(name),
                 Some(key) => {
                     let synonym = ConfigSynonym {
@@ -248,8 +248,8 @@ fn describe_loggers(gateway: &Gateway, name: &str) -> Result<Vec<Described>, Api
 
 /// Describes a group's keys. Its own values override the broker's group defaults.
 fn describe_group(gateway: &Gateway, image: &Image, name: &str) -> Vec<Described> {
-    let tables = &gateway.facts.tables;
-    let layers = ConfigLayers::of_broker(image, tables, gateway.facts.broker_id);
+    let tables = &gateway.config.tables;
+    let layers = ConfigLayers::of_broker(image, tables, gateway.config.broker_id);
     let set = image.config(ResourceKind::Group, name);
     let describe = |key: &'static ConfigKey| {
         let mut below = layers.topic_value(key);

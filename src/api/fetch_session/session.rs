@@ -25,7 +25,7 @@ impl PartitionKey {
 
 /// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PartitionAsk {
+pub struct FetchParams {
     /// The leader epoch known to the client, or `LeaderEpoch::NONE`.
     pub current_leader_epoch: LeaderEpoch,
     /// The offset to read from. It is not validated and may be negative.
@@ -54,7 +54,7 @@ pub struct PartitionOutcome {
 #[derive(Debug)]
 struct Entry {
     key: PartitionKey,
-    params: PartitionAsk,
+    params: FetchParams,
     /// The value last sent to the client. `Offset::NONE` forces the partition into the next
     /// response.
     high_watermark: Offset,
@@ -100,7 +100,7 @@ impl Session {
     }
 
     /// Returns the partitions to read, in read order.
-    pub(super) fn to_read(&self) -> Vec<(PartitionKey, PartitionAsk)> {
+    pub(super) fn to_read(&self) -> Vec<(PartitionKey, FetchParams)> {
         let params = |entry: &Entry| (entry.key.clone(), entry.params);
         match &self.watch {
             None => self.entries.values().map(params).collect(),
@@ -114,7 +114,10 @@ impl Session {
     }
 
     /// Marks a partition as changed. Returns its fetch parameters unless it was already due.
-    pub(super) fn note_news(&mut self, key: PartitionKey) -> Option<(PartitionKey, PartitionAsk)> {
+    pub(super) fn mark_changed(
+        &mut self,
+        key: PartitionKey,
+    ) -> Option<(PartitionKey, FetchParams)> {
         let place = self.places.get(&key)?;
         let entry = self.entries.get(place)?;
         self.due.insert(*place).then_some((key, entry.params))
@@ -124,7 +127,7 @@ impl Session {
     /// ones.
     pub(super) fn update(
         &mut self,
-        updates: &[(PartitionKey, PartitionAsk)],
+        updates: &[(PartitionKey, FetchParams)],
         forgotten: &[PartitionKey],
     ) {
         for (key, params) in updates {
@@ -160,7 +163,7 @@ impl Session {
     pub(super) fn add(
         &mut self,
         key: PartitionKey,
-        params: PartitionAsk,
+        params: FetchParams,
         sent: Option<&PartitionOutcome>,
     ) {
         let key = detached(key);

@@ -11,8 +11,8 @@ fn key(topic: &str, partition: i32) -> PartitionKey {
     }
 }
 
-fn params(offset: i64) -> PartitionAsk {
-    PartitionAsk {
+fn params(offset: i64) -> FetchParams {
+    FetchParams {
         current_leader_epoch: LeaderEpoch::NONE,
         fetch_offset: Offset(offset),
         last_fetched_epoch: LeaderEpoch::NONE,

@@ -9,10 +9,10 @@ use milena_metadata::controller::{Reply, Request};
 use milena_net::LocalBoxFuture;
 
 /// Submits metadata changes to the controller.
-pub trait AskController {
+pub trait ControllerClient {
     /// Sends a request and waits until the change is committed and published in this broker's
     /// image. After `timeout`, the outcome is unknown.
-    fn ask(
+    fn send(
         &self,
         request: Request,
         timeout: Duration,
@@ -22,8 +22,8 @@ pub trait AskController {
 /// The mailbox of the controller, or of the actor that forwards to it.
 pub struct Controller(pub Recipient<Ask>);
 
-impl AskController for Controller {
-    fn ask(
+impl ControllerClient for Controller {
+    fn send(
         &self,
         request: Request,
         timeout: Duration,

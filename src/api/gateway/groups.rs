@@ -25,13 +25,13 @@ const CONCURRENT_REQUESTS_MAX: usize = 1_000;
 ///
 /// Delivery failures are returned as [`group::Reply::Failed`]: `NotCoordinator` if this broker is
 /// not the group's coordinator, and `CoordinatorNotAvailable` on timeout.
-pub trait AskGroups {
+pub trait GroupClient {
     /// Sends a request to one group and waits for the reply. A join or sync waits as long as the
     /// group's own timeouts allow.
-    fn ask(&self, group: &str, request: group::Request) -> LocalBoxFuture<'_, group::Reply>;
+    fn send(&self, group: &str, request: group::Request) -> LocalBoxFuture<'_, group::Reply>;
 
     /// Sends requests to several groups concurrently. The replies are in request order.
-    fn ask_many(
+    fn send_many(
         &self,
         requests: Vec<(Arc<str>, group::Request)>,
     ) -> LocalBoxFuture<'_, Vec<group::Reply>>;
@@ -56,7 +56,7 @@ pub struct Groups {
 
 impl Groups {
     /// Sends the requests. The slot of a group that is not coordinated here is dropped.
-    fn send(
+    fn enqueue(
         &self,
         requests: impl ExactSizeIterator<Item = (Arc<str>, Request)>,
     ) -> Gathered<Reply> {
@@ -83,11 +83,11 @@ impl Groups {
     }
 }
 
-impl AskGroups for Groups {
-    fn ask(&self, group: &str, request: Request) -> LocalBoxFuture<'_, Reply> {
+impl GroupClient for Groups {
+    fn send(&self, group: &str, request: Request) -> LocalBoxFuture<'_, Reply> {
         // The group's own timeouts bound a join or sync.
         let waits = matches!(request, Request::Join(_) | Request::Sync(_));
-        let gathered = self.send(std::iter::once((Arc::from(group), request)));
+        let gathered = self.enqueue(std::iter::once((Arc::from(group), request)));
         Box::pin(async move {
             let mut replies = if waits {
                 gathered.all().await
@@ -101,7 +101,7 @@ impl AskGroups for Groups {
         })
     }
 
-    fn ask_many(&self, requests: Vec<(Arc<str>, Request)>) -> LocalBoxFuture<'_, Vec<Reply>> {
+    fn send_many(&self, requests: Vec<(Arc<str>, Request)>) -> LocalBoxFuture<'_, Vec<Reply>> {
         Box::pin(async move {
             let mut all_replies = Vec::with_capacity(requests.len());
             // Send in chunks, so that a request for many groups does not flood the mailboxes.
@@ -109,7 +109,7 @@ impl AskGroups for Groups {
             while left.len() > 0 {
                 let part: Vec<_> = left.by_ref().take(CONCURRENT_REQUESTS_MAX).collect();
                 let count = part.len();
-                let gathered = self.send(part.into_iter());
+                let gathered = self.enqueue(part.into_iter());
                 match tokio::time::timeout(REPLY_TIMEOUT, gathered.all()).await {
                     Ok(replies) => all_replies.extend(replies.into_iter().map(or_not_coordinator)),
                     Err(_) => {

@@ -30,32 +30,32 @@ use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{BrokerId, ClusterId};
 use milena_wire::protocol::api_key;
 
-pub use controller::{AskController, Controller};
-pub use groups::{AskGroups, Groups};
+pub use controller::{Controller, ControllerClient};
+pub use groups::{GroupClient, Groups};
 pub use listeners::{ListenerSettings, NoListenerSettings};
-pub use log_dirs::{AskLogDirs, Directories, LogDirReplica, LogDirReport};
+pub use log_dirs::{Directories, LogDirClient, LogDirReplica, LogDirReport};
 pub use loggers::{Levels, Loggers};
-pub use quorum::{AskQuorum, QuorumState};
-pub use transactions::{AskTransactions, TransactionQuestion, Transactions};
+pub use quorum::{QuorumClient, QuorumState};
+pub use transactions::{TransactionCall, TransactionClient, Transactions};
 
 /// Everything that a request handler can access.
 #[derive(Clone)]
 pub struct Gateway {
     /// The latest published metadata image.
     pub image: Arc<ArcSwap<Image>>,
-    pub facts: Arc<BrokerFacts>,
+    pub config: Arc<StaticConfig>,
     /// The authorizer, if configured.
     pub authorization: Option<Arc<Authorization>>,
     pub quotas: Arc<ClientQuotas>,
-    pub controller: Rc<dyn AskController>,
-    pub quorum: Rc<dyn AskQuorum>,
+    pub controller: Rc<dyn ControllerClient>,
+    pub quorum: Rc<dyn QuorumClient>,
     /// The source of partition histories, if they are recorded.
     pub changes: Option<Recipient<TellChanges>>,
-    pub log_dirs: Rc<dyn AskLogDirs>,
+    pub log_dirs: Rc<dyn LogDirClient>,
     /// The group coordinator.
-    pub groups: Rc<dyn AskGroups>,
+    pub groups: Rc<dyn GroupClient>,
     /// The transaction coordinator.
-    pub transactions: Rc<dyn AskTransactions>,
+    pub transactions: Rc<dyn TransactionClient>,
     pub loggers: Rc<dyn Loggers>,
     pub listeners: Rc<dyn ListenerSettings>,
     /// The rate-limited log for warnings that clients cause.
@@ -110,7 +110,7 @@ impl TokenRules {
 
 /// The broker's identity and the settings that are fixed at startup.
 #[derive(Debug, Clone)]
-pub struct BrokerFacts {
+pub struct StaticConfig {
     pub cluster_id: ClusterId,
     pub broker_id: BrokerId,
     /// The configuration key definitions, and the values of the configuration file.
@@ -127,7 +127,7 @@ pub struct BrokerFacts {
     pub selects_by_rack: bool,
     /// `max.request.partition.size.limit`: the maximum number of partitions in one
     /// DescribeTopicPartitions response.
-    pub partitions_per_answer_max: i32,
+    pub partitions_per_response_max: i32,
     /// `group.consumer.assignors`.
     pub consumer_assignors: Vec<String>,
     /// `group.coordinator.rebalance.protocols`.
@@ -138,11 +138,11 @@ pub struct BrokerFacts {
     pub has_two_phase_commit: bool,
 }
 
-impl BrokerFacts {
+impl StaticConfig {
     /// Reads the settings from the configuration file in `tables`.
-    pub fn new(cluster_id: ClusterId, broker_id: BrokerId, tables: ConfigTables) -> BrokerFacts {
+    pub fn new(cluster_id: ClusterId, broker_id: BrokerId, tables: ConfigTables) -> StaticConfig {
         let file = EffectiveConfig::of_file(&tables);
-        BrokerFacts {
+        StaticConfig {
             cluster_id,
             broker_id,
             tokens: TokenRules::read(&file),
@@ -152,7 +152,7 @@ impl BrokerFacts {
             selects_by_rack: file
                 .get::<String>("replica.selector.class")
                 .is_some_and(|class| !class.is_empty()),
-            partitions_per_answer_max: file.read("max.request.partition.size.limit"),
+            partitions_per_response_max: file.read("max.request.partition.size.limit"),
             consumer_assignors: file.list("group.consumer.assignors"),
             rebalance_protocols: file.list("group.coordinator.rebalance.protocols"),
             transaction_timeout_ms_max: file.read("transaction.max.timeout.ms"),

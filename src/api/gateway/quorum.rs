@@ -14,7 +14,7 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Describes the quorum and changes its membership.
-pub trait AskQuorum {
+pub trait QuorumClient {
     /// Returns the leader's view of the quorum, or else this node's. If neither is available,
     /// returns the default, which has no leader.
     fn status(&self) -> LocalBoxFuture<'_, QuorumDescription>;
@@ -29,7 +29,7 @@ pub struct QuorumState {
     pub members: Recipient<ChangeMember>,
 }
 
-impl AskQuorum for QuorumState {
+impl QuorumClient for QuorumState {
     fn status(&self) -> LocalBoxFuture<'_, QuorumDescription> {
         Box::pin(async move {
             let reply = tokio::time::timeout(QUORUM_TIMEOUT, self.status.send(QuorumStatus)).await;

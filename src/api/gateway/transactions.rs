@@ -22,7 +22,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request for the coordinator of a transactional id.
 #[derive(Debug, Clone)]
-pub struct TransactionQuestion {
+pub struct TransactionCall {
     pub request: Request,
     /// How long the request may wait for the previous transaction to complete.
     pub wait: Duration,
@@ -34,10 +34,10 @@ pub struct TransactionQuestion {
 ///
 /// Delivery failures are returned as [`Reply::Failed`]: `NotCoordinator` if this broker is not the
 /// coordinator, and `CoordinatorNotAvailable` on timeout.
-pub trait AskTransactions {
+pub trait TransactionClient {
     /// Sends a request for one id. It is sent before this returns; the future only awaits the
     /// reply.
-    fn ask(&self, id: &str, call: TransactionQuestion) -> LocalBoxFuture<'static, Reply>;
+    fn send(&self, id: &str, call: TransactionCall) -> LocalBoxFuture<'static, Reply>;
 
     /// Lists the ids that match a filter. Fails if any shard fails.
     fn list(&self, filter: Filter) -> LocalBoxFuture<'_, Result<Vec<Summary>, TransactionError>>;
@@ -53,8 +53,8 @@ pub struct Transactions {
     pub clock: Clock,
 }
 
-impl AskTransactions for Transactions {
-    fn ask(&self, id: &str, call: TransactionQuestion) -> LocalBoxFuture<'static, Reply> {
+impl TransactionClient for Transactions {
+    fn send(&self, id: &str, call: TransactionCall) -> LocalBoxFuture<'static, Reply> {
         let image = self.image.load();
         let partitions = image
             .topic(TRANSACTION_STATE)

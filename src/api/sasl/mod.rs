@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-pub use self::session::{Authenticator, Entered};
+pub use self::session::{Authenticator, SaslLogin};
 use self::session::{FrameAction, Session};
 pub use self::token_keys::TokenKeys;
 pub use self::users::ControllerUsers;
@@ -43,7 +43,7 @@ impl<S: Service> Authenticated<S> {
     pub fn new(
         inner: S,
         authenticator: Option<Rc<Authenticator>>,
-        entered: impl Fn(&Entered) + 'static,
+        entered: impl Fn(&SaslLogin) + 'static,
     ) -> Authenticated<S> {
         let session = authenticator.map(|login| Session::new(login, Box::new(entered)));
         Authenticated { inner, session }
@@ -63,8 +63,8 @@ impl<S: Service> Service for Authenticated<S> {
         self.is_authenticated() && self.inner.may_abandon(frame)
     }
 
-    fn note_another(&self) {
-        self.inner.note_another();
+    fn on_request_blocked(&self) {
+        self.inner.on_request_blocked();
     }
 
     fn ends_with_client(&self, frame: &[u8]) -> bool {

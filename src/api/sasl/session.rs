@@ -36,7 +36,7 @@ pub struct Authenticator {
 
 /// A successful authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entered {
+pub struct SaslLogin {
     pub login: Login,
     pub mechanism: Mechanism,
 }
@@ -59,10 +59,10 @@ enum State {
         exchange: Exchange,
         /// The messages are raw frames, not SaslAuthenticate requests (SaslHandshake v0).
         is_raw: bool,
-        before: Option<Entered>,
+        before: Option<SaslLogin>,
     },
     Authenticated {
-        entered: Entered,
+        entered: SaslLogin,
         since: Instant,
         until: Option<Instant>,
     },
@@ -74,7 +74,7 @@ enum State {
 
 pub(super) struct Session {
     authenticator: Rc<Authenticator>,
-    on_authenticated: Box<dyn Fn(&Entered)>,
+    on_authenticated: Box<dyn Fn(&SaslLogin)>,
     state: RefCell<State>,
 }
 
@@ -93,7 +93,7 @@ fn refuse<A: Answer>(head: &RequestHead, response: &A, reason: String) -> Reply 
 impl Session {
     pub(super) fn new(
         authenticator: Rc<Authenticator>,
-        on_authenticated: Box<dyn Fn(&Entered)>,
+        on_authenticated: Box<dyn Fn(&SaslLogin)>,
     ) -> Session {
         Session {
             authenticator,
@@ -180,7 +180,7 @@ impl Session {
     }
 
     /// Processes a SaslHandshake. Any other request is an error.
-    fn handshake(&self, frame: Bytes, before: Option<Entered>) -> Result<(State, Reply), Reply> {
+    fn handshake(&self, frame: Bytes, before: Option<SaslLogin>) -> Result<(State, Reply), Reply> {
         let head = read(frame, api_key::SASL_HANDSHAKE)?;
         let rules = &self.authenticator.rules;
         let request: SaslHandshakeRequest = dispatch::decode(head.clone())?;
@@ -258,7 +258,7 @@ impl Session {
             }
             Ok(Step::Done(bytes, login)) => {
                 let lifetime_ms = rules.lifetime_ms(mechanism, &login, clock.wall().0);
-                let entered = Entered { login, mechanism };
+                let entered = SaslLogin { login, mechanism };
                 (self.on_authenticated)(&entered);
                 let until = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
                 *state = State::Authenticated {
@@ -288,7 +288,7 @@ impl Session {
 }
 
 /// Rejects a re-authentication that changes the principal.
-fn check_same_principal(step: Step, before: Option<&Entered>) -> Result<Step, String> {
+fn check_same_principal(step: Step, before: Option<&SaslLogin>) -> Result<Step, String> {
     match (&step, before) {
         (Step::Done(_, login), Some(before)) if login.principal != before.login.principal => {
             let old = &before.login.principal;
@@ -310,7 +310,7 @@ fn read(frame: Bytes, expected: i16) -> Result<RequestHead, Reply> {
         let reason = format!("received a request with API key {key} before authentication");
         return Err(Reply::Close(reason));
     };
-    dispatch::judge_version(row, row.max, &head)?;
+    dispatch::check_version(row, row.max, &head)?;
     Ok(head)
 }
 

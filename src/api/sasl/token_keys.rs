@@ -40,7 +40,7 @@ impl TokenKeys {
     }
 
     /// Validates a token and returns the identity of its bearer.
-    pub(super) fn judge(&self, token: &str, now_ms: i64) -> Result<Login, Denied> {
+    pub(super) fn validate(&self, token: &str, now_ms: i64) -> Result<Login, Denied> {
         let result = self.rules.judge(token, &self.keys.load(), now_ms);
         if result == Err(Denied::UnknownKey) {
             self.missed.notify_one();

@@ -31,7 +31,7 @@ impl Users for ClusterUsers {
     fn judge_token(&self, token: &str) -> Result<Login, Denied> {
         let none = Denied::Because("OAUTHBEARER is not configured on this listener");
         let keys = self.bearers.as_ref().ok_or(none)?;
-        keys.judge(token, self.clock.wall().0)
+        keys.validate(token, self.clock.wall().0)
     }
 
     fn find(&self, mechanism: ScramMechanism, user: &str, by_token: bool) -> Account {
@@ -110,7 +110,7 @@ impl Users for ControllerUsers {
         // The session outlives the token, because the controller fences a broker whose connection closes.
         Ok(Login {
             expires_ms: None,
-            ..keys.judge(token, self.clock.wall().0)?
+            ..keys.validate(token, self.clock.wall().0)?
         })
     }
 }

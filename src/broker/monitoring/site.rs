@@ -13,7 +13,7 @@ use super::{Health, Watched};
 use milena_actors::quorum::{QuorumDescription, QuorumStatus};
 use milena_actors::runtime::clock::Clock;
 use milena_net::LocalBoxFuture;
-use milena_net::http::{Asked, Body, Page, Site};
+use milena_net::http::{HttpRequest, Body, Page, Site};
 use milena_telemetry::exposition::Format;
 use milena_telemetry::metrics::Metrics;
 use milena_telemetry::request_metrics::RecentTimes;
@@ -128,7 +128,7 @@ async fn quorum(watched: Option<&Watched>) -> Option<QuorumDescription> {
 }
 
 impl Site for BrokerSite {
-    fn page(&self, asked: Asked) -> LocalBoxFuture<'static, Page> {
+    fn page(&self, asked: HttpRequest) -> LocalBoxFuture<'static, Page> {
         let page = match asked.path.as_str() {
             "/metrics" => return self.metrics(&asked.accept),
             "/health/live" => Page::text(200, "alive\n"),

@@ -20,8 +20,8 @@ use milena_actors::quorum::controller::{AskForBroker, ControllerUnavailable};
 use milena_actors::quorum::{
     AnswerPeer, ChangeMember, MemberError, PeerAnswer, PeerUnreachable, Peers, QuorumDescription,
 };
-use milena_api::controller_listener::{AnswerNodes, Refused};
-use milena_api::gateway::AskQuorum;
+use milena_api::controller_listener::{NodeRequestHandler, Refused};
+use milena_api::gateway::QuorumClient;
 use milena_metadata::controller::Request;
 use milena_net::LocalBoxFuture;
 use milena_storage::quorum_log::codec::{decode, encode};
@@ -226,7 +226,7 @@ impl Peers for SharedNode {
     }
 }
 
-impl AskQuorum for SharedNode {
+impl QuorumClient for SharedNode {
     fn status(&self) -> LocalBoxFuture<'_, QuorumDescription> {
         Box::pin(self.0.status_of_leader())
     }
@@ -245,12 +245,12 @@ impl Handler<ChangeMember> for ControllerChannel {
     }
 }
 
-impl AnswerNodes for SharedNode {
+impl NodeRequestHandler for SharedNode {
     fn cluster_id(&self) -> Option<ClusterId> {
         self.0.state().cluster.clone()
     }
 
-    fn answer(&self, question: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>> {
+    fn handle(&self, question: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>> {
         let node = Arc::clone(&self.0);
         Box::pin(async move { node.answer_question(question).await })
     }

@@ -356,7 +356,7 @@ impl QuorumNode {
             CallError::OutcomeUnknown(_) => NoAnswer::Unknown(error.to_string()),
             _ => NoAnswer::NotAsked(error.to_string()),
         })?;
-        let response = controller_listener::read_answer(answer.body);
+        let response = controller_listener::read_node_response(answer.body);
         if let (Some(node), Err(refused)) = (to, &response)
             && rejections::is_wrong_node(refused)
         {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::asking::{NoAnswer, Purpose};
 use crate::config::Address;
-use milena_api::controller_listener::{Refused, read_answer};
+use milena_api::controller_listener::{Refused, read_node_response};
 use milena_wire::model::ErrorCode;
 
 /// Marks the rejection of a request that was meant for another node. It shares its error code with a fatal rejection,
@@ -30,7 +30,7 @@ pub(super) fn is_wrong_node(refused: &Refused) -> bool {
 pub(super) fn is_from_wrong_node(body: &[u8]) -> bool {
     let is_success = body.starts_with(&ErrorCode::None.code().to_be_bytes());
     !is_success
-        && read_answer(Bytes::copy_from_slice(body)).is_err_and(|refused| {
+        && read_node_response(Bytes::copy_from_slice(body)).is_err_and(|refused| {
             refused.code == ErrorCode::InconsistentClusterId || is_wrong_node(&refused)
         })
 }

@@ -20,10 +20,10 @@ pub(crate) use self::actor::ClusterHandle;
 pub(crate) use self::list_offsets::{FoundOffsets, OffsetSpec, list_offsets};
 pub(crate) use self::view::{ClusterView, Node, TopicView};
 use super::settings::CommonSettings;
-use super::{ClientError, Place};
-use milena_net::LoggingIn;
+use super::{ClientContext, ClientError};
+use milena_net::SaslNetwork;
 use milena_net::connector::{
-    CallError, Connector, ConnectorOptions, EncodedAnswer, EncodedRequest,
+    CallError, Connector, ConnectorOptions, EncodedRequest, EncodedResponse,
 };
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch};
@@ -41,10 +41,10 @@ const COORDINATOR_KEYS_FROM: i16 = 4;
 pub(crate) struct Cluster(Rc<Shared>);
 
 struct Shared {
-    place: Place,
+    context: ClientContext,
     settings: CommonSettings,
-    /// The SASL layer of `place.network`, if there is one.
-    login: Option<Arc<LoggingIn>>,
+    /// The SASL layer of `context.network`, if there is one.
+    login: Option<Arc<SaslNetwork>>,
     view: RefCell<ClusterView>,
     /// Counts metadata refreshes, so that a caller that waited for one can skip its own.
     refreshes: Cell<u64>,
@@ -60,7 +60,7 @@ struct Shared {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     /// Requests that the broker responds to promptly.
-    Questions,
+    General,
     /// Fetch requests, which wait for records.
     Fetch,
     /// Group membership requests, which can wait for other members.
@@ -69,7 +69,7 @@ pub(crate) enum Purpose {
 
 /// The key type of a FindCoordinator request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Coordinated {
+pub(crate) enum CoordinatorType {
     /// A consumer group.
     Group = 0,
     /// A transactional id.
@@ -89,17 +89,17 @@ pub(crate) enum Topics {
 
 impl Cluster {
     /// Creates the state for use on the current thread. Connections are opened lazily.
-    pub(crate) fn new(mut place: Place, settings: CommonSettings) -> Cluster {
+    pub(crate) fn new(mut context: ClientContext, settings: CommonSettings) -> Cluster {
         let login = settings.login.clone().map(|login| {
-            let random = Arc::clone(&place.random);
-            let network = LoggingIn::over(Arc::clone(&place.network), login, random);
-            Arc::new(network.with_issuer_network(Arc::clone(&place.issuer_network)))
+            let random = Arc::clone(&context.random);
+            let network = SaslNetwork::over(Arc::clone(&context.network), login, random);
+            Arc::new(network.with_issuer_network(Arc::clone(&context.issuer_network)))
         });
         if let Some(login) = &login {
-            place.network = Arc::<LoggingIn>::clone(login);
+            context.network = Arc::<SaslNetwork>::clone(login);
         }
         Cluster(Rc::new(Shared {
-            place,
+            context,
             settings,
             login,
             view: RefCell::default(),
@@ -115,7 +115,7 @@ impl Cluster {
     }
 
     pub(crate) fn random(&self) -> [u8; 16] {
-        (self.0.place.random)()
+        (self.0.context.random)()
     }
 
     /// Returns the cached metadata.
@@ -124,7 +124,7 @@ impl Cluster {
     }
 
     /// Updates the cached metadata, for example with a leader hint from a response.
-    pub(crate) fn change_view<T>(&self, change: impl FnOnce(&mut ClusterView) -> T) -> T {
+    pub(crate) fn update_view<T>(&self, change: impl FnOnce(&mut ClusterView) -> T) -> T {
         change(&mut self.0.view.borrow_mut())
     }
 
@@ -139,7 +139,7 @@ impl Cluster {
     }
 
     /// Sends a request to a broker once. `build` creates the request for the negotiated version.
-    pub(crate) async fn ask<R>(
+    pub(crate) async fn send<R>(
         &self,
         broker: BrokerId,
         timeout: Duration,
@@ -148,12 +148,12 @@ impl Cluster {
     where
         R: RequestResponsePair,
     {
-        ask(&self.connector(broker)?, timeout, build).await
+        send(&self.connector(broker)?, timeout, build).await
     }
 
     /// Returns the default connection to a broker.
     pub(crate) fn connector(&self, broker: BrokerId) -> Result<Connector, CallError> {
-        self.connector_for(broker, Purpose::Questions)
+        self.connector_for(broker, Purpose::General)
     }
 
     /// Returns the connection to a broker for `purpose`.
@@ -172,7 +172,7 @@ impl Cluster {
     /// Returns the connection to an address, creating it on first use.
     pub(crate) fn connector_to(&self, purpose: Purpose, host: &str, port: u16) -> Connector {
         let Shared {
-            place, settings, ..
+            context, settings, ..
         } = &*self.0;
         let options = ConnectorOptions {
             client_id: settings.client_id.clone(),
@@ -188,8 +188,8 @@ impl Cluster {
         let mut connectors = self.0.connectors.borrow_mut();
         let connector = connectors.entry((purpose, host.to_owned(), port));
         let start = || {
-            let network = Arc::clone(&place.network);
-            let random = Arc::clone(&place.random);
+            let network = Arc::clone(&context.network);
+            let random = Arc::clone(&context.random);
             Connector::start(network, host, port, options, random)
         };
         connector.or_insert_with(start).clone()
@@ -197,7 +197,7 @@ impl Cluster {
 
     /// Sends a read-only request to one broker after another until one responds or the deadline
     /// passes.
-    pub(crate) async fn ask_any<R>(
+    pub(crate) async fn send_to_any<R>(
         &self,
         deadline: Instant,
         build: impl FnOnce(i16) -> R + Clone + Send + 'static,
@@ -210,7 +210,7 @@ impl Cluster {
             let mut failures = Vec::new();
             for (host, port) in self.candidates() {
                 let timeout = retry.rest().min(self.0.settings.request_timeout);
-                let connector = self.connector_to(Purpose::Questions, &host, port);
+                let connector = self.connector_to(Purpose::General, &host, port);
                 let versions = versions_of::<R>();
                 match exchange(&connector, versions, timeout, build.clone()).await {
                     Ok(response) => {
@@ -276,7 +276,11 @@ impl Cluster {
 
     /// Refreshes the metadata of the brokers and of `topics`. Per-topic errors are stored in the
     /// view.
-    pub(crate) async fn learn(&self, topics: Topics, deadline: Instant) -> Result<(), ClientError> {
+    pub(crate) async fn update_metadata(
+        &self,
+        topics: Topics,
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
         let refreshes = self.0.refreshes.get();
         let refresh_lock = timeout_at(deadline, self.0.refresh_lock.lock()).await;
         let timed_out =
@@ -286,9 +290,14 @@ impl Cluster {
             return Ok(());
         }
         let is_complete = topics == Topics::All;
-        let response = self.ask_any(deadline, |_| metadata_request(topics)).await?;
-        ClientError::of_answer(response.error_code, None)?;
-        self.0.view.borrow_mut().learn(response, is_complete);
+        let response = self
+            .send_to_any(deadline, |_| metadata_request(topics))
+            .await?;
+        ClientError::check_response(response.error_code, None)?;
+        self.0
+            .view
+            .borrow_mut()
+            .update_metadata(response, is_complete);
         self.0.refreshes.set(self.0.refreshes.get() + 1);
         self.close_stale_connections();
         Ok(())
@@ -337,9 +346,9 @@ impl Cluster {
                 names,
                 create: false,
             };
-            self.learn(topics, deadline).await?;
+            self.update_metadata(topics, deadline).await?;
             if self.view().leader(topic, partition).is_none() {
-                let error = self.why_no_leader(topic, partition);
+                let error = self.no_leader_error(topic, partition);
                 if !super::error::is_retriable(error) || !retry.wait().await {
                     let message = Some(format!("{topic}-{partition}: {}", error.message()));
                     return Err(ClientError::Refused {
@@ -352,7 +361,7 @@ impl Cluster {
     }
 
     /// Returns the error code that explains why the cache has no leader for a partition.
-    pub(crate) fn why_no_leader(&self, topic: &str, partition: i32) -> ErrorCode {
+    pub(crate) fn no_leader_error(&self, topic: &str, partition: i32) -> ErrorCode {
         let view = self.view();
         let Some(topic) = view.topics.get(topic) else {
             return ErrorCode::UnknownTopicOrPartition;
@@ -370,15 +379,15 @@ impl Cluster {
     /// deadline passes.
     pub(crate) async fn coordinator(
         &self,
-        coordinated: Coordinated,
+        coordinator_type: CoordinatorType,
         key: &str,
         deadline: Instant,
     ) -> Result<BrokerId, ClientError> {
         let mut retry = self.retry(deadline);
         loop {
             let owned_key = key.to_owned();
-            let build = move |version| coordinator_request(coordinated, &owned_key, version);
-            let response = self.ask_any(deadline, build).await?;
+            let build = move |version| coordinator_request(coordinator_type, &owned_key, version);
+            let response = self.send_to_any(deadline, build).await?;
             let (code, message, id, host, port) = match response.coordinators.into_iter().next() {
                 Some(found) => (
                     found.error_code,
@@ -395,7 +404,7 @@ impl Cluster {
                     response.port,
                 ),
             };
-            match ClientError::of_answer(code, message.as_deref()) {
+            match ClientError::check_response(code, message.as_deref()) {
                 Ok(()) => {
                     let id = BrokerId(id);
                     let port = u16::try_from(port).unwrap_or_default();
@@ -404,7 +413,7 @@ impl Cluster {
                         port,
                         rack: None,
                     };
-                    self.change_view(|view| view.note_broker(id, node));
+                    self.update_view(|view| view.update_broker(id, node));
                     return Ok(id);
                 }
                 Err(error) if error.is_retriable() && retry.wait().await => {}
@@ -451,7 +460,7 @@ pub(crate) fn failure(host: &str, port: u16, why: String) -> String {
 }
 
 /// Sends a request once. `build` creates the request for the negotiated version.
-pub(crate) async fn ask<R>(
+pub(crate) async fn send<R>(
     connector: &Connector,
     timeout: Duration,
     build: impl FnOnce(i16) -> R + Send + 'static,
@@ -459,15 +468,15 @@ pub(crate) async fn ask<R>(
 where
     R: RequestResponsePair,
 {
-    ask_within(connector, versions_of::<R>(), timeout, build).await
+    send_with_versions(connector, versions_of::<R>(), timeout, build).await
 }
 
 fn versions_of<R: Request>() -> (i16, i16) {
     supported_versions(R::API_KEY.value()).unwrap_or_default()
 }
 
-/// Like [`ask`], but restricted to an inclusive range of versions.
-pub(crate) async fn ask_within<R>(
+/// Like [`send`], but restricted to an inclusive range of versions.
+pub(crate) async fn send_with_versions<R>(
     connector: &Connector,
     versions: (i16, i16),
     timeout: Duration,
@@ -486,7 +495,7 @@ async fn exchange<R: Request>(
     versions: (i16, i16),
     timeout: Duration,
     build: impl FnOnce(i16) -> R + Send + 'static,
-) -> Result<EncodedAnswer, CallError> {
+) -> Result<EncodedResponse, CallError> {
     let request = EncodedRequest {
         api_key: <R as Request>::API_KEY.value(),
         versions,
@@ -513,11 +522,11 @@ fn metadata_request(topics: Topics) -> MetadataRequest {
 }
 
 fn coordinator_request(
-    coordinated: Coordinated,
+    coordinator_type: CoordinatorType,
     key: &str,
     version: i16,
 ) -> FindCoordinatorRequest {
-    let key_type = coordinated as i8;
+    let key_type = coordinator_type as i8;
     if version >= COORDINATOR_KEYS_FROM {
         message!(FindCoordinatorRequest {
             key_type: key_type,

@@ -13,18 +13,18 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::accumulator::{Accumulator, News};
-use super::answers;
+use super::accumulator::{Accumulator, Event};
 use super::lock;
 use super::metadata::Metadata;
-use super::queue::{Identity, Rules};
+use super::queue::{Identity, SendPolicy};
+use super::responses;
 use super::sender::{BatchKey, Limits, Outgoing, Sender};
 use super::topic::{Partition, Topic};
 use super::transactions::{Protocol, Transactions};
 use crate::ClientError;
 use crate::cluster::Cluster;
 use milena_net::LocalBoxFuture;
-use milena_net::connector::{CallError, EncodedAnswer, EncodedRequest};
+use milena_net::connector::{CallError, EncodedRequest, EncodedResponse};
 use milena_wire::message;
 use milena_wire::model::{ProducerEpoch, ProducerId};
 use milena_wire::protocol::api_key;
@@ -42,17 +42,17 @@ const FIRST_TO_ADD_PARTITIONS: i16 = 12;
 /// A command from a `Producer` handle.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) enum Order {
+pub(super) enum Command {
     /// The accumulator has events.
-    Look,
+    Wake,
     /// Reply when all records sent so far have an outcome.
     Flush(oneshot::Sender<()>),
     /// Reply when buffer space is available.
-    AwaitRoom(oneshot::Sender<Result<(), ClientError>>),
+    AwaitMemory(oneshot::Sender<Result<(), ClientError>>),
     /// Fail all batches that are not in flight, and reply when none remain.
     Abandon(oneshot::Sender<()>),
     /// Use this producer id, epoch and transaction protocol for subsequent batches.
-    GoOnAs(Identity, Protocol, oneshot::Sender<()>),
+    SetIdentity(Identity, Protocol, oneshot::Sender<()>),
     /// Run a task with the producer's connections.
     Run(Task),
     /// The last `Producer` handle was dropped.
@@ -68,7 +68,7 @@ struct Flush {
     parked: u64,
     /// It then waits until all batches with a lower number have completed.
     batches: Option<u64>,
-    told: oneshot::Sender<()>,
+    reply: oneshot::Sender<()>,
 }
 
 /// The background half of a `Producer`.
@@ -93,30 +93,30 @@ impl Actor for ProducerActor {
     type Context = Context<Self>;
 }
 
-impl Handler<Order> for ProducerActor {
+impl Handler<Command> for ProducerActor {
     type Result = ();
 
-    fn handle(&mut self, order: Order, ctx: &mut Context<Self>) {
-        match order {
-            Order::Look => {}
-            Order::Flush(told) => self.flush(told),
-            Order::Abandon(told) => {
+    fn handle(&mut self, command: Command, ctx: &mut Context<Self>) {
+        match command {
+            Command::Wake => {}
+            Command::Flush(reply) => self.flush(reply),
+            Command::Abandon(reply) => {
                 self.abandon();
-                self.flush(told);
+                self.flush(reply);
             }
-            Order::GoOnAs(identity, protocol, told) => {
-                self.sender.go_on_as(identity, protocol);
+            Command::SetIdentity(identity, protocol, reply) => {
+                self.sender.begin_epoch(identity, protocol);
                 // The caller may have stopped waiting.
-                let _ = told.send(());
+                let _ = reply.send(());
             }
-            Order::Run(task) => {
+            Command::Run(task) => {
                 ctx.spawn(task(self.cluster.clone()).into_actor(self));
             }
-            Order::AwaitRoom(told) => {
+            Command::AwaitMemory(reply) => {
                 let due = Instant::now() + self.accumulator.settings.max_block;
-                self.memory_waiters.push((due, told));
+                self.memory_waiters.push((due, reply));
             }
-            Order::Leave => self.is_left = true,
+            Command::Leave => self.is_left = true,
         }
         self.run(ctx);
     }
@@ -130,7 +130,7 @@ impl ProducerActor {
     ) -> ProducerActor {
         let own = &accumulator.settings;
         let common = cluster.settings();
-        let rules = Rules {
+        let policy = SendPolicy {
             retries: own.retries,
             backoff: common.retry_backoff,
             backoff_max: common.retry_backoff_max,
@@ -143,7 +143,7 @@ impl ProducerActor {
             request_timeout: common.request_timeout,
         };
         ProducerActor {
-            sender: Sender::new(rules, limits),
+            sender: Sender::new(policy, limits),
             metadata: Metadata::new(Instant::now() + common.metadata_max_age),
             accumulator,
             cluster,
@@ -163,19 +163,19 @@ impl ProducerActor {
         loop {
             let now = Instant::now();
             self.complete_batches();
-            for news in self.accumulator.take_news() {
-                match news {
-                    News::Parked(topic) => {
+            for event in self.accumulator.take_events() {
+                match event {
+                    Event::Parked(topic) => {
                         self.parked.insert(Arc::clone(&topic.name), topic);
                     }
-                    news => self.sender.note(news),
+                    event => self.sender.note(event),
                 }
             }
             // Batches opened here are picked up as events in the next iteration.
             self.place_parked(now);
-            self.hurry();
+            self.end_linger_below();
             self.send(now, ctx);
-            self.ask_metadata(now, ctx);
+            self.refresh_metadata(now, ctx);
             let brokers = self.cluster.view();
             let is_saturated = self.sender.is_saturated(brokers.brokers.keys().copied());
             drop(brokers);
@@ -189,11 +189,11 @@ impl ProducerActor {
         self.set_timer(ctx);
     }
 
-    fn flush(&mut self, told: oneshot::Sender<()>) {
+    fn flush(&mut self, reply: oneshot::Sender<()>) {
         self.flushes.push(Flush {
             parked: self.accumulator.number_of_now(),
             batches: None,
-            told,
+            reply,
         });
     }
 
@@ -202,13 +202,13 @@ impl ProducerActor {
         let error =
             ClientError::MustAbort("the record was discarded by abort_transaction".to_owned());
         let now = Instant::now();
-        for news in self.accumulator.take_news() {
-            match news {
-                News::Parked(topic) => {
+        for event in self.accumulator.take_events() {
+            match event {
+                Event::Parked(topic) => {
                     self.accumulator
                         .place_parked(&topic, now, Some(&error), None);
                 }
-                news => self.sender.note(news),
+                event => self.sender.note(event),
             }
         }
         for topic in self.parked.values() {
@@ -220,16 +220,17 @@ impl ProducerActor {
 
     fn complete_batches(&mut self) {
         for finished in self.sender.take_finished() {
-            self.accumulator.give_back_room(finished.reports.reserved);
+            self.accumulator
+                .release_memory(finished.completion.reserved);
             if let Err(error) = &finished.result {
                 self.note_failure(error);
             }
-            finished.reports.tell(finished.result);
+            finished.completion.complete(finished.result);
         }
     }
 
     /// Ends the linger time of the batches that a flush is waiting for.
-    fn hurry(&mut self) {
+    fn end_linger_below(&mut self) {
         for flush in &mut self.flushes {
             let mut parked = self.parked.values();
             if flush.batches.is_none() && parked.all(|topic| !topic.has_parked_below(flush.parked))
@@ -243,7 +244,7 @@ impl ProducerActor {
             self.flushes.iter().filter_map(|flush| flush.batches).max()
         };
         if let Some(below) = below {
-            self.sender.hurry(below);
+            self.sender.end_linger_below(below);
         }
     }
 
@@ -252,7 +253,7 @@ impl ProducerActor {
         let is_done = |flush: &mut Flush| flush.batches.is_some_and(|below| below <= first);
         for flush in self.flushes.extract_if(.., is_done) {
             // The caller may have stopped waiting.
-            let _ = flush.told.send(());
+            let _ = flush.reply.send(());
         }
     }
 
@@ -261,25 +262,29 @@ impl ProducerActor {
             return;
         }
         let now = Instant::now();
-        let has_room = self.accumulator.has_room(2) && self.parked.is_empty();
-        let is_done = |(due, _): &mut (Instant, _)| has_room || *due <= now;
-        for (_, told) in self.memory_waiters.extract_if(.., is_done) {
-            let room = if has_room {
+        let has_memory = self.accumulator.has_memory(2) && self.parked.is_empty();
+        let is_done = |(due, _): &mut (Instant, _)| has_memory || *due <= now;
+        for (_, reply) in self.memory_waiters.extract_if(.., is_done) {
+            let free_memory = if has_memory {
                 Ok(())
             } else {
-                Err(self.accumulator.no_room())
+                Err(self.accumulator.buffer_full_error())
             };
-            let _ = told.send(room);
+            let _ = reply.send(free_memory);
         }
     }
 
     fn set_timer(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
         let parked = self.parked.values().filter_map(|topic| topic.parked_due());
-        let room = self.memory_waiters.iter().map(|(due, _)| *due);
+        let free_memory = self.memory_waiters.iter().map(|(due, _)| *due);
         let sender = self.sender.next_deadline(now).into_iter();
         let metadata = self.metadata.next_deadline(self.is_left);
-        let next = sender.chain(metadata).chain(parked).chain(room).min();
+        let next = sender
+            .chain(metadata)
+            .chain(parked)
+            .chain(free_memory)
+            .min();
         if let Some((due, timer)) = self.timer {
             // An early timer is harmless. It is cancelled only if nothing is due, because it would
             // keep the actor alive.
@@ -341,7 +346,7 @@ impl ProducerActor {
             if expects_response {
                 Call::WithResponse(connector.send_encoded(encoded, request.timeout))
             } else {
-                Call::WithoutResponse(connector.send_unanswered(encoded, request.timeout))
+                Call::WithoutResponse(connector.send_one_way(encoded, request.timeout))
             }
         });
         let call = async {
@@ -352,7 +357,7 @@ impl ProducerActor {
         };
         let keys = request.batches.into_iter().map(|(key, _)| key).collect();
         let call = call.into_actor(self).map(move |response, actor, ctx| {
-            actor.answered(broker, keys, response);
+            actor.handle_response(broker, keys, response);
             actor.run(ctx);
         });
         ctx.spawn(call);
@@ -362,7 +367,7 @@ impl ProducerActor {
     fn produce(&self, batches: &[(BatchKey, Bytes)]) -> (OutboundProduce, (i16, i16)) {
         let settings = &self.accumulator.settings;
         let timeout = self.cluster.settings().request_timeout.as_millis();
-        let (topics, have_ids) = answers::by_topic(batches, &self.cluster.view());
+        let (topics, have_ids) = responses::by_topic(batches, &self.cluster.view());
         let (mut first, mut last) = PRODUCE_VERSIONS;
         if settings.codec == Codec::Zstd {
             first = FIRST_WITH_ZSTD;
@@ -384,21 +389,22 @@ impl ProducerActor {
         (request, (first, last))
     }
 
-    fn answered(
+    fn handle_response(
         &mut self,
         broker: milena_wire::model::BrokerId,
         keys: Vec<BatchKey>,
-        response: Result<EncodedAnswer, CallError>,
+        response: Result<EncodedResponse, CallError>,
     ) {
         if response.is_err() {
             // The leaders may have changed.
             let topics = keys.iter().map(|key| Arc::clone(&key.partition.topic));
             self.metadata.want(topics.collect());
         }
-        let answers = self
+        let responses = self
             .cluster
-            .change_view(|view| answers::read(keys, response, view));
-        self.sender.answered(broker, answers, Instant::now());
+            .update_view(|view| responses::read(keys, response, view));
+        self.sender
+            .handle_response(broker, responses, Instant::now());
     }
 
     /// Requests a producer id, unless such a request is already in flight.
@@ -416,8 +422,8 @@ impl ProducerActor {
                         transactional_id: None
                     })
                 };
-                let response = cluster.ask_any(deadline, request).await?;
-                match ClientError::of_answer(response.error_code, None) {
+                let response = cluster.send_to_any(deadline, request).await?;
+                match ClientError::check_response(response.error_code, None) {
                     Err(error) if error.is_retriable() && retry.wait().await => {}
                     Err(error) => return Err(error),
                     Ok(()) => {

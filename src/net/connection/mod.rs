@@ -11,7 +11,7 @@
 //!   many response bytes are unsent. The memory of a connection is therefore bounded.
 //! - A connection runs for at most one [`Turn`] before it yields to the others on its thread.
 
-mod closing;
+mod close_reason;
 mod deadlines;
 mod requests;
 #[cfg(test)]
@@ -27,7 +27,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-pub use self::closing::CloseReason;
+pub use self::close_reason::CloseReason;
 use self::deadlines::{Deadlines, PROGRESS_BYTES, Timeout, WaitState};
 use self::requests::{Options, Requests, SlowRequest, Timer};
 use super::Service;
@@ -223,7 +223,7 @@ impl<S: Service> Connection<S> {
             self.find_next(cx, now);
             if !self.may_begin() {
                 if self.next.is_some() {
-                    self.service.note_another();
+                    self.service.on_request_blocked();
                 }
                 return false;
             }

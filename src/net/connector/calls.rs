@@ -12,11 +12,11 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use super::versions::Versions;
-use super::{CallError, EncodedAnswer, EncodedRequest};
+use super::{CallError, EncodedRequest, EncodedResponse};
 use milena_wire::protocol::{ProtocolError, encode_request_head, split_response};
 
 /// The channel that delivers the result to the caller.
-pub(super) type Completion = oneshot::Sender<Result<EncodedAnswer, CallError>>;
+pub(super) type Completion = oneshot::Sender<Result<EncodedResponse, CallError>>;
 
 /// A request that has not been sent yet.
 pub(super) struct Call {
@@ -147,7 +147,7 @@ impl Calls {
         }
         let version = sent.version;
         let completion = self.sent.pop_front().and_then(|sent| sent.completion);
-        complete(completion, Ok(EncodedAnswer { version, body }));
+        complete(completion, Ok(EncodedResponse { version, body }));
         Ok(())
     }
 
@@ -165,7 +165,7 @@ impl Calls {
                 break;
             };
             let body = Bytes::new();
-            complete(completion, Ok(EncodedAnswer { version, body }));
+            complete(completion, Ok(EncodedResponse { version, body }));
         }
         self.one_way.len() < before
     }
@@ -253,7 +253,7 @@ fn encode(
 }
 
 /// Delivers the result, unless the caller has timed out or cancelled.
-fn complete(completion: Option<Completion>, result: Result<EncodedAnswer, CallError>) {
+fn complete(completion: Option<Completion>, result: Result<EncodedResponse, CallError>) {
     if let Some(completion) = completion {
         let _ = completion.send(result);
     }

@@ -20,19 +20,19 @@
 //! # }
 //! ```
 //!
-//! [`calls`] tracks the requests, [`wire`] does the I/O of one connection, [`versions`] negotiates
+//! [`calls`] tracks the requests, [`connection`] does the I/O of one connection, [`versions`] negotiates
 //! API versions, [`backoff`] delays reconnects, and [`task`] drives them all. Invariants: every
 //! call completes by its deadline, and queued and in-flight requests are bounded by
 //! [`ConnectorOptions`].
 
 mod backoff;
 mod calls;
+mod connection;
 mod peer_check;
 mod task;
 #[cfg(test)]
 mod tests;
 mod versions;
-mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +80,7 @@ pub struct ConnectorOptions {
     /// request that exceeds the limit fails immediately.
     pub request_bytes_max: usize,
     /// The maximum size of a response.
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
 }
 
 impl Default for ConnectorOptions {
@@ -95,7 +95,7 @@ impl Default for ConnectorOptions {
             backoff_max: Duration::from_secs(1),
             requests_in_flight_max: 5,
             request_bytes_max: 16 * 1024 * 1024,
-            answer_bytes_max: 100 * 1024 * 1024,
+            response_bytes_max: 100 * 1024 * 1024,
         }
     }
 }
@@ -135,7 +135,7 @@ pub struct EncodedRequest {
 
 /// The undecoded response to an [`EncodedRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EncodedAnswer {
+pub struct EncodedResponse {
     /// The negotiated version of the request and the response.
     pub version: i16,
     /// The response without its header.
@@ -239,7 +239,7 @@ impl Connector {
         &self,
         request: EncodedRequest,
         timeout: Duration,
-    ) -> impl Future<Output = Result<EncodedAnswer, CallError>> + Send + use<> {
+    ) -> impl Future<Output = Result<EncodedResponse, CallError>> + Send + use<> {
         self.call(request, timeout, true)
     }
 
@@ -248,11 +248,11 @@ impl Connector {
     ///
     /// # Errors
     /// See [`CallError`].
-    pub fn send_unanswered(
+    pub fn send_one_way(
         &self,
         request: EncodedRequest,
         timeout: Duration,
-    ) -> impl Future<Output = Result<EncodedAnswer, CallError>> + Send + use<> {
+    ) -> impl Future<Output = Result<EncodedResponse, CallError>> + Send + use<> {
         self.call(request, timeout, false)
     }
 
@@ -261,7 +261,7 @@ impl Connector {
         request: EncodedRequest,
         timeout: Duration,
         expects_response: bool,
-    ) -> impl Future<Output = Result<EncodedAnswer, CallError>> + Send + use<> {
+    ) -> impl Future<Output = Result<EncodedResponse, CallError>> + Send + use<> {
         let begun = self.begin(request, timeout, expects_response);
         async {
             let stopped = |_| CallError::OutcomeUnknown("the connector has stopped".to_owned());
@@ -274,7 +274,7 @@ impl Connector {
         request: EncodedRequest,
         timeout: Duration,
         expects_response: bool,
-    ) -> Result<oneshot::Receiver<Result<EncodedAnswer, CallError>>, CallError> {
+    ) -> Result<oneshot::Receiver<Result<EncodedResponse, CallError>>, CallError> {
         let not_sent = |reason: &str| CallError::NotSent(reason.to_owned());
         let bytes = u32::try_from(request.bytes.max(CALL_BYTES_MIN))
             .map_err(|_| not_sent("it is too large"))?;

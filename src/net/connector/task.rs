@@ -10,8 +10,8 @@ use tokio::time::{Instant, Sleep};
 
 use super::backoff::Backoff;
 use super::calls::{Call, Calls};
+use super::connection::PeerConnection;
 use super::versions::{self, ConnectError, Versions};
-use super::wire::Wire;
 use super::{ConnectorOptions, PeerCheck, Random};
 use crate::network::Network;
 use crate::transport::Transport;
@@ -134,8 +134,14 @@ impl Task {
         let now = Instant::now();
         let lifetime = peer.network.lifetime(&peer.host, peer.port);
         let retires = lifetime.and_then(|lifetime| now.checked_add(lifetime * 4 / 5));
-        let mut wire = Wire::new(transport, versions, options.answer_bytes_max, retires, now)
-            .checked_by(peer.check.clone());
+        let mut connection = PeerConnection::new(
+            transport,
+            versions,
+            options.response_bytes_max,
+            retires,
+            now,
+        )
+        .checked_by(peer.check.clone());
         let mut timer = pin!(tokio::time::sleep_until(now));
         let reason = poll_fn(|cx| {
             loop {
@@ -144,10 +150,12 @@ impl Task {
                     return Poll::Ready(Err(Dropped));
                 }
                 self.calls.expire(now);
-                if let Poll::Ready(reason) = wire.poll(cx, now, &mut self.calls, options) {
+                if let Poll::Ready(reason) = connection.poll(cx, now, &mut self.calls, options) {
                     return Poll::Ready(Ok(reason));
                 }
-                let stall = wire.next_deadline(&self.calls, options).map(|(due, _)| due);
+                let stall = connection
+                    .next_deadline(&self.calls, options)
+                    .map(|(due, _)| due);
                 let next = self.calls.next_deadline().into_iter().chain(stall).min();
                 ready!(poll_timer(timer.as_mut(), cx, next));
             }
@@ -156,8 +164,8 @@ impl Task {
         let Peer { host, port, .. } = &*self.peer;
         let reason = format!("the connection to {host}:{port} ended: {reason}");
         log::debug!("{reason}");
-        self.calls.disconnected(&reason, wire.written());
-        if wire.was_useful() {
+        self.calls.disconnected(&reason, connection.written());
+        if connection.was_useful() {
             self.backoff.succeeded();
         } else {
             self.failed();

@@ -529,7 +529,7 @@ async fn a_request_without_a_response_completes_once_it_is_written() {
             body: Box::new(|_| Ok(vec![Bytes::from(vec![1; 400])])),
         };
         let timeout = Duration::from_secs(10);
-        let first = fixture.connector.send_unanswered(request(), timeout);
+        let first = fixture.connector.send_one_way(request(), timeout);
         let pending = fixture.send_metadata(10);
         let mut server = fixture.accept().await;
         assert_eq!(server.request().await.body.len(), 400);
@@ -537,7 +537,7 @@ async fn a_request_without_a_response_completes_once_it_is_written() {
         let metadata = server.request().await;
         server.respond_metadata(&metadata, 3).await;
         pending.await.expect("no panic").expect("its own response");
-        let cut_off = fixture.connector.send_unanswered(request(), timeout);
+        let cut_off = fixture.connector.send_one_way(request(), timeout);
         drop(server);
         cut_off.await.expect_err("it was not fully written");
     })

@@ -5,9 +5,9 @@
 //! certificates. Invariants: a peer that must present a certificate is rejected if it presents none
 //! or an untrusted one, and no message contains a private key.
 
-mod accepting;
-mod connecting;
+mod acceptor;
 mod error;
+mod network;
 mod rejection;
 mod settings;
 mod stores;
@@ -17,7 +17,7 @@ mod tests;
 mod trust;
 #[cfg(test)]
 mod trust_tests;
-mod verifying;
+mod verifiers;
 mod version1;
 
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use std::sync::Arc;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::version::{TLS12, TLS13};
 
-pub use accepting::TlsAcceptor;
-pub use connecting::TlsNetwork;
+pub use acceptor::TlsAcceptor;
 pub use error::TlsError;
+pub use network::TlsNetwork;
 pub use settings::{ClientAuth, TlsSettings};
 pub use stores::CertificateChange;
 

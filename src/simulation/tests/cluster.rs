@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::broker::{BrokerHandle, CreateTopicError, StartError};
 use crate::simulation::Node;
-use milena_api::controller_listener::{NODE_REQUEST, read_answer};
+use milena_api::controller_listener::{NODE_REQUEST, read_node_response};
 use milena_net::connector::{CallError, Connector, ConnectorOptions, EncodedRequest};
 use milena_wire::message;
 use milena_wire::model::ErrorCode;
@@ -271,7 +271,7 @@ fn every_node_describes_the_quorum_and_rejects_malformed_node_requests() {
             };
             let admin = cluster.admin_connection(1, 9093);
             let response = admin.send_encoded(request, Duration::from_secs(1)).await;
-            let refused = read_answer(response.unwrap().body).unwrap_err();
+            let refused = read_node_response(response.unwrap().body).unwrap_err();
             assert_eq!(
                 refused.code,
                 ErrorCode::InvalidRequest,

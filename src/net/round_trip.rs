@@ -16,7 +16,7 @@ use milena_wire::protocol::Response;
 const RESPONSE_BYTES_MAX: usize = 128 * 1024;
 
 /// Sends a frame and returns the response frame. The caller applies the timeout.
-pub async fn ask(transport: &mut Transport, request: Bytes) -> Result<Bytes, String> {
+pub async fn round_trip(transport: &mut Transport, request: Bytes) -> Result<Bytes, String> {
     let mut writer = Writer::default();
     writer.push(Response::from_bytes(request));
     let mut turn = Turn::new(TURN, Instant::now());

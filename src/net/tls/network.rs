@@ -21,7 +21,7 @@ use super::settings::TlsSettings;
 use super::stores::{LastRead, own_key, trusted, trusted_by_system};
 use super::stream::{ReadAhead, TlsStream};
 use super::trust::TrustStore;
-use super::verifying::ServerVerifier;
+use super::verifiers::ServerVerifier;
 use super::{provider, versions};
 use crate::error::NetError;
 use crate::listener::{ListenOptions, Listener};

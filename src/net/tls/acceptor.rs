@@ -18,7 +18,7 @@ use super::rejection::{
 use super::settings::{ClientAuth, KEYSTORE, TRUSTSTORE, TlsSettings};
 use super::stores::{CertificateChange, LastRead, own_key, trusted};
 use super::stream::{ReadAhead, TlsStream};
-use super::verifying::ClientVerifier;
+use super::verifiers::ClientVerifier;
 use super::{provider, versions};
 use crate::connection::ConnectionContext;
 use crate::transport::Transport;

@@ -15,7 +15,7 @@ use super::connector::Random;
 use super::error::NetError;
 use super::listener::{ListenOptions, Listener};
 use super::network::{Connecting, Network};
-use super::question::ask;
+use super::round_trip::round_trip;
 use super::transport::Transport;
 use milena_security::sasl::{ClientExchange, ClientLogin};
 use milena_wire::message;
@@ -31,7 +31,7 @@ const VERSION: i16 = 1;
 const CLIENT_ID: &str = "milena";
 
 /// A [`Network`] whose outgoing connections are authenticated with SASL.
-pub struct LoggingIn {
+pub struct SaslNetwork {
     network: Arc<dyn Network>,
     login: Arc<ClientLogin>,
     random: Random,
@@ -62,10 +62,10 @@ impl From<String> for LoginError {
 /// The session lifetime that each peer granted to the last connection.
 type Lifetimes = BTreeMap<(String, u16), Duration>;
 
-impl LoggingIn {
+impl SaslNetwork {
     /// Wraps `network`.
-    pub fn over(network: Arc<dyn Network>, login: ClientLogin, random: Random) -> LoggingIn {
-        LoggingIn {
+    pub fn over(network: Arc<dyn Network>, login: ClientLogin, random: Random) -> SaslNetwork {
+        SaslNetwork {
             issuer_network: Arc::clone(&network),
             tokens: Arc::default(),
             network,
@@ -77,8 +77,8 @@ impl LoggingIn {
     }
 
     /// Requests OAUTHBEARER tokens over this network, which must not add the TLS of the brokers.
-    pub fn with_issuer_network(self, issuer_network: Arc<dyn Network>) -> LoggingIn {
-        LoggingIn {
+    pub fn with_issuer_network(self, issuer_network: Arc<dyn Network>) -> SaslNetwork {
+        SaslNetwork {
             issuer_network,
             ..self
         }
@@ -94,7 +94,7 @@ impl LoggingIn {
     }
 }
 
-impl Network for LoggingIn {
+impl Network for SaslNetwork {
     fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
         self.network.resolve(host, port)
     }
@@ -213,7 +213,7 @@ where
 {
     let request =
         encode_request(0, VERSION, Some(CLIENT_ID), &request).map_err(|error| error.to_string())?;
-    let frame = ask(transport, request).await?;
+    let frame = round_trip(transport, request).await?;
     decode_response::<R::Response>(frame, VERSION)
         .map(|(_, response)| response)
         .map_err(|error| error.to_string())
@@ -269,7 +269,7 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(4096);
         let login = ClientLogin::new(Mechanism::Plain, "alice", "secret", false);
         let network = Arc::new(Pipe(Mutex::new(Some(ours))));
-        let network = LoggingIn::over(network, login, Arc::new(|| [1; 16]));
+        let network = SaslNetwork::over(network, login, Arc::new(|| [1; 16]));
         let serving = async {
             let request: SaslHandshakeRequest =
                 respond(&mut theirs, SaslHandshakeResponse::default()).await;
@@ -315,7 +315,7 @@ mod tests {
         let token = "HTTP/1.0 200 OK\r\n\r\n{\"access_token\":\"t\",\"expires_in\":100}";
         let issuer = ScriptedServer::new(&[token, token]);
         let broker = ScriptedServer::new(&["", ""]);
-        let network = LoggingIn::over(broker, login, Arc::new(|| [1; 16]));
+        let network = SaslNetwork::over(broker, login, Arc::new(|| [1; 16]));
         let network = network.with_issuer_network(issuer.clone());
         for _ in 0..2 {
             let error = network.connect("peer", 9092).await.unwrap_err().to_string();

@@ -40,7 +40,7 @@ impl Progress {
     }
 }
 
-pub(super) struct Wire {
+pub(super) struct PeerConnection {
     transport: Transport,
     versions: Versions,
     reader: FrameReader,
@@ -59,18 +59,18 @@ pub(super) struct Wire {
     is_misdirected: bool,
 }
 
-impl Wire {
+impl PeerConnection {
     pub(super) fn new(
         transport: Transport,
         versions: Versions,
-        answer_bytes_max: usize,
+        response_bytes_max: usize,
         retires: Option<Instant>,
         now: Instant,
-    ) -> Wire {
-        Wire {
+    ) -> PeerConnection {
+        PeerConnection {
             transport,
             versions,
-            reader: FrameReader::new(answer_bytes_max, Credits::unlimited()),
+            reader: FrameReader::new(response_bytes_max, Credits::unlimited()),
             writer: Writer::default(),
             received: Progress::from(now),
             taken: Progress::from(now),
@@ -83,8 +83,8 @@ impl Wire {
     }
 
     /// Applies a check to every response.
-    pub(super) fn checked_by(self, check: Option<PeerCheck>) -> Wire {
-        Wire { check, ..self }
+    pub(super) fn checked_by(self, check: Option<PeerCheck>) -> PeerConnection {
+        PeerConnection { check, ..self }
     }
 
     /// The total number of bytes written.
