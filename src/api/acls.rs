@@ -4,9 +4,9 @@
 //! these requests fail with SECURITY_DISABLED. MirrorMaker 2 treats that error as "continue without
 //! ACLs".
 
-use super::REQUEST_TIMEOUT;
 use super::errors::ApiError;
 use super::gateway::Gateway;
+use super::handler::REQUEST_TIMEOUT;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller::{ACLS_PER_REQUEST_MAX, Reply, Request};
 use milena_security::acl::CLUSTER_NAME;

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-use super::REQUEST_TIMEOUT;
 use super::errors::ApiError;
 use super::gateway::Gateway;
+use super::handler::REQUEST_TIMEOUT;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller::{QuotaChange, Reply, Request};
 use milena_security::{QuotaEntity, QuotaName, QuotaValue};
@@ -219,7 +219,7 @@ pub(super) async fn alter(
 
 /// Rejects all entries of an entity that occurs more than once, because they are ambiguous.
 fn reject_duplicates(validated: &mut [Result<(), ApiError>], changes: &mut Vec<QuotaChange>) {
-    let repeated = super::repeated(changes.iter().map(|change| &change.entity));
+    let repeated = super::handler::repeated(changes.iter().map(|change| &change.entity));
     if repeated.is_empty() {
         return;
     }

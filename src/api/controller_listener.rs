@@ -1,22 +1,24 @@
 //! The request dispatcher of the controller listener. It serves the requests that Kafka's tools
 //! send to a controller, and Milena's own node-to-node request.
 //!
-//! Each connection has a [`ControllerDispatcher`]. The node request has an API key far above
-//! Kafka's and is advertised only here. Its response starts with an error code, which is
-//! UNSUPPORTED_VERSION on all other listeners. Invariant: nothing here requires a running broker,
-//! because the broker cannot start without the quorum.
+//! Each connection has a [`ControllerDispatcher`]. The node request is advertised only here, and
+//! fails with UNSUPPORTED_VERSION on all other listeners. Invariant: nothing here requires a
+//! running broker, because the broker cannot start without the quorum.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::authorization::Authorization;
 use super::gateway::QuorumClient;
+use super::node_request::respond;
+pub use super::node_request::{NODE_REQUEST, NODE_REQUEST_VERSIONS, Refused, read_node_response};
 use super::request_context::{
     Connection, Operation, Principal, RequestContext, Resource, authorize,
 };
-use super::{api_versions, describe_cluster, describe_quorum, dispatch, raft_voters, table};
+use super::{api_versions, dispatch, handler, table};
+use super::{describe_cluster, describe_quorum, raft_voters};
 use milena_actors::runtime::clock::Clock;
 use milena_net::{LocalBoxFuture, Reply, Service};
 use milena_wire::message;
@@ -26,12 +28,7 @@ use milena_wire::protocol::messages::{
     AddRaftVoterRequest, ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest,
     DescribeQuorumRequest, RemoveRaftVoterRequest,
 };
-use milena_wire::protocol::{RequestHead, Response, Segment, api_key, parse_request};
-
-/// The API key of the node-to-node request.
-pub const NODE_REQUEST: i16 = 20_000;
-/// The lowest and highest version of [`NODE_REQUEST`].
-pub const NODE_REQUEST_VERSIONS: (i16, i16) = (0, 0);
+use milena_wire::protocol::{RequestHead, api_key, parse_request};
 
 /// The Kafka requests that this listener serves.
 const SERVED: [i16; 5] = [
@@ -44,14 +41,6 @@ const SERVED: [i16; 5] = [
 
 /// The requests that `sasl` handles before they reach this dispatcher.
 const LOGIN: [i16; 2] = [api_key::SASL_HANDSHAKE, api_key::SASL_AUTHENTICATE];
-
-/// The rejection of a node request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
-    pub code: ErrorCode,
-    /// An explanation for the operator of the requesting node.
-    pub reason: String,
-}
 
 /// The local node's handler for node requests.
 pub trait NodeRequestHandler: QuorumClient {
@@ -167,39 +156,39 @@ async fn serve_client(
     let may_alter = || may(Operation::Alter).then(|| node.cluster_id().unwrap_or_default());
     Ok(match head.api_key {
         api_key::DESCRIBE_QUORUM if !may(Operation::Describe) => {
-            dispatch::respond(id, version, &describe_quorum::refused())
+            handler::respond(id, version, &describe_quorum::refused())
         }
         api_key::DESCRIBE_CLUSTER if !may(Operation::Alter) => {
-            dispatch::respond(id, version, &describe_cluster::refused())
+            handler::respond(id, version, &describe_cluster::refused())
         }
         api_key::DESCRIBE_QUORUM => {
-            let request: DescribeQuorumRequest = dispatch::decode(head)?;
+            let request: DescribeQuorumRequest = handler::decode(head)?;
             let status = node.status().await;
             let response = describe_quorum::describe(&status, clock.wall(), request, version);
-            dispatch::respond(id, version, &response)
+            handler::respond(id, version, &response)
         }
         api_key::DESCRIBE_CLUSTER => {
-            let request: DescribeClusterRequest = dispatch::decode(head)?;
+            let request: DescribeClusterRequest = handler::decode(head)?;
             let status = node.status().await;
             let cluster = node.cluster_id().unwrap_or_default();
             let response = describe_cluster::controllers(&request, &cluster, &status);
-            dispatch::respond(id, version, &response)
+            handler::respond(id, version, &response)
         }
         api_key::ADD_RAFT_VOTER => {
-            let request: AddRaftVoterRequest = dispatch::decode(head)?;
+            let request: AddRaftVoterRequest = handler::decode(head)?;
             let cluster = may_alter();
             let response = raft_voters::add_voter(node, cluster.as_deref(), request).await;
-            dispatch::respond(id, version, &response)
+            handler::respond(id, version, &response)
         }
         api_key::REMOVE_RAFT_VOTER => {
-            let request: RemoveRaftVoterRequest = dispatch::decode(head)?;
+            let request: RemoveRaftVoterRequest = handler::decode(head)?;
             let cluster = may_alter();
             let response = raft_voters::remove_voter(node, cluster.as_deref(), request).await;
-            dispatch::respond(id, version, &response)
+            handler::respond(id, version, &response)
         }
         _ => {
-            dispatch::decode::<ApiVersionsRequest>(head)?;
-            dispatch::respond(id, version, &versions())
+            handler::decode::<ApiVersionsRequest>(head)?;
+            handler::respond(id, version, &versions())
         }
     })
 }
@@ -217,51 +206,4 @@ fn versions() -> ApiVersionsResponse {
     message!(ApiVersionsResponse {
         api_keys: rows.map(api_versions::advertised).chain([ours]).collect(),
     })
-}
-
-/// Encodes a response to [`NODE_REQUEST`]: an error code, followed by the body or the error
-/// message.
-pub(super) fn respond(correlation_id: i32, response: Result<Vec<u8>, Refused>) -> Reply {
-    let (code, body) = match response {
-        Ok(body) => (ErrorCode::None, body),
-        Err(refused) => (refused.code, refused.reason.into_bytes()),
-    };
-    let Ok(size) = i32::try_from(body.len().saturating_add(6)) else {
-        return Reply::Close("the response to a node request is too large".to_owned());
-    };
-    let mut head = BytesMut::with_capacity(10);
-    head.put_i32(size);
-    head.put_i32(correlation_id);
-    head.put_i16(code.code());
-    let body = vec![Segment::Bytes(body.into())];
-    Reply::Respond(Response::from_parts(head.freeze(), body))
-}
-
-/// The response to [`NODE_REQUEST`] on a broker listener.
-pub(super) fn unsupported(correlation_id: i32) -> Reply {
-    let refused = Refused {
-        code: ErrorCode::UnsupportedVersion,
-        reason: "only a controller listener serves this request".to_owned(),
-    };
-    respond(correlation_id, Err(refused))
-}
-
-/// Decodes a response to [`NODE_REQUEST`].
-///
-/// # Errors
-/// If the peer rejected the request, or the response is truncated.
-pub fn read_node_response(mut body: Bytes) -> Result<Bytes, Refused> {
-    if body.len() < 2 {
-        return Err(Refused {
-            code: ErrorCode::UnknownServerError,
-            reason: "the response is truncated".to_owned(),
-        });
-    }
-    match ErrorCode::from_code(body.get_i16()) {
-        Some(ErrorCode::None) => Ok(body),
-        code => Err(Refused {
-            code: code.unwrap_or(ErrorCode::UnknownServerError),
-            reason: String::from_utf8_lossy(&body).into_owned(),
-        }),
-    }
 }

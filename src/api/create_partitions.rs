@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
+use super::handler::{repeated, timeout};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use super::{repeated, timeout};
 use milena_metadata::controller::{NewPartitions, Reply, Request};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode};

@@ -7,8 +7,8 @@ use std::collections::{HashMap, HashSet};
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
+use super::handler::{repeated, timeout};
 use super::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
-use super::{repeated, timeout};
 use milena_metadata::controller::{CreatedTopic, NewTopic, Reply, Request};
 use milena_metadata::topic_defaults::TopicDefaults;
 use milena_wire::message;

@@ -4,12 +4,13 @@
 //! the HMAC of a token is returned only to its requester, its owner, its renewers, and principals
 //! that the authorizer allows to describe it.
 
+use super::errors;
 use super::errors::ApiError;
 use super::gateway::{Gateway, TokenRules};
+use super::handler::REQUEST_TIMEOUT;
 use super::request_context::{
     Operation, RequestContext, Resource, authorize, authorize_quietly, may_use_own_tokens,
 };
-use super::{REQUEST_TIMEOUT, errors};
 use milena_metadata::controller::{Reply, Request};
 use milena_security::principal::USER;
 use milena_security::{DelegationToken, Principal};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
+use super::handler::timeout;
 use super::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
-use super::timeout;
 use milena_metadata::controller::{DeletedTopic, Reply, Request, TopicRef};
 use milena_metadata::{Image, TopicImage};
 use milena_wire::message;
@@ -108,7 +108,7 @@ fn validate(
     image: &Image,
     may: &dyn Fn(&str) -> bool,
 ) -> Vec<(RequestedTopic, Option<ApiError>)> {
-    let repeated = super::repeated(topics.iter());
+    let repeated = super::handler::repeated(topics.iter());
     let by_id: HashSet<Uuid> = topics
         .iter()
         .filter(|topic| topic.name.is_none())

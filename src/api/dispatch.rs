@@ -11,18 +11,16 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::api_versions;
-use super::controller_listener;
 use super::gateway::Gateway;
+use super::handler::{Row, refused, respond};
 use super::impersonation;
+use super::node_request;
 use super::request_context::{Connection, RequestContext};
 use super::table;
 use super::throttling;
 use milena_net::{LocalBoxFuture, Reply, Service};
 use milena_telemetry::request_metrics::RequestTimes;
-use milena_wire::protocol::messages::{Answer, Message};
-use milena_wire::protocol::{
-    ProtocolError, RequestHead, api_key, decode_body, encode_response, parse_request,
-};
+use milena_wire::protocol::{RequestHead, api_key, parse_request};
 
 /// Serves the requests of one connection.
 pub struct Dispatcher {
@@ -67,7 +65,7 @@ impl Dispatcher {
             self.impersonated.get_or_init(|| Rc::new(connection));
             Vec::new()
         });
-        controller_listener::respond(head.correlation_id, result)
+        node_request::respond(head.correlation_id, result)
     }
 
     fn is_throttled(&self) -> bool {
@@ -145,7 +143,12 @@ pub fn dispatch(
                 // Never throttled: coordinators send it, and `read_committed` consumers wait for
                 // it.
                 api_key::WRITE_TXN_MARKERS => None,
-                _ => gateway.quotas.of(&image, &connection, client_id, clock),
+                _ => {
+                    let user = &connection.principal().name;
+                    gateway
+                        .quotas
+                        .of(&image, &connection.throttle, user, client_id, clock)
+                }
             };
             drop(image);
             let context = RequestContext {
@@ -167,10 +170,10 @@ pub fn dispatch(
 fn find_row(
     frame: Bytes,
     has_two_phase_commit: bool,
-) -> Result<(&'static table::Row, RequestHead), Reply> {
+) -> Result<(&'static Row, RequestHead), Reply> {
     let head = parse_request(frame).map_err(|error| refused(&error))?;
-    if head.api_key == controller_listener::NODE_REQUEST {
-        return Err(controller_listener::unsupported(head.correlation_id));
+    if head.api_key == node_request::NODE_REQUEST {
+        return Err(node_request::unsupported(head.correlation_id));
     }
     let Some(row) = table::find(head.api_key) else {
         let why = format!("API key {} is not supported", head.api_key);
@@ -181,7 +184,7 @@ fn find_row(
 }
 
 /// Rejects a request version outside `row.min..=max`.
-pub(super) fn check_version(row: &table::Row, max: i16, head: &RequestHead) -> Result<(), Reply> {
+pub(super) fn check_version(row: &Row, max: i16, head: &RequestHead) -> Result<(), Reply> {
     let version = head.api_version;
     if (row.min..=max).contains(&version) {
         return Ok(());
@@ -194,22 +197,4 @@ pub(super) fn check_version(row: &table::Row, max: i16, head: &RequestHead) -> R
         "version {version} of {} is not supported; the supported versions are {} to {}",
         row.name, row.min, max
     )))
-}
-
-/// Decodes the request body. The error closes the connection.
-pub fn decode<R: Message>(head: RequestHead) -> Result<R, Reply> {
-    decode_body(head.body, head.api_version).map_err(|error| refused(&error))
-}
-
-/// Encodes a response. If the version cannot represent it, which is a broker bug, the connection is
-/// closed so that the client does not wait.
-pub fn respond<A: Answer>(correlation_id: i32, version: i16, response: &A) -> Reply {
-    match encode_response(correlation_id, version, response) {
-        Ok(response) => Reply::Respond(response),
-        Err(error) => refused(&error),
-    }
-}
-
-fn refused(error: &ProtocolError) -> Reply {
-    Reply::Close(error.to_string())
 }

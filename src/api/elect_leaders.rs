@@ -2,8 +2,8 @@
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
+use super::handler::timeout;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use super::timeout;
 use milena_metadata::controller::{Election, Elections, Reply, Request};
 use milena_wire::message;
 use milena_wire::model::ErrorCode;

@@ -9,7 +9,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::controller_listener::{NODE_REQUEST, Refused, read_node_response};
+use super::node_request::{NODE_REQUEST, Refused, read_node_response};
 use super::request_context::{Connection, Operation, RequestContext, Resource, authorize};
 use milena_net::{Transport, round_trip};
 use milena_security::Principal;

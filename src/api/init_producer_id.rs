@@ -1,26 +1,20 @@
 //! InitProducerId: assigns a producer id and epoch.
 //!
-//! The controller allocates ids in blocks and commits each block to the metadata log before it is
-//! used, so no id is assigned twice. A transactional producer gets its id and epoch from the
-//! transaction coordinator, which fences the previous producer.
+//! A transactional producer gets its id and epoch from the transaction coordinator, which fences
+//! the previous producer.
 
-use super::REQUEST_TIMEOUT;
 use super::gateway::Gateway;
+use super::producer_ids::next_producer_id;
 use super::request_context::{
     Operation, RequestContext, Resource, authorize, authorize_for_any, authorize_quietly,
 };
 use super::transactions::{CLIENT_WAIT, code_for, failure, send_to_coordinator};
-use milena_coordination::transaction::messages::{
-    InitProducerId, NO_TIMEOUT, Reply as TransactionReply, Request as TransactionRequest,
-};
-use milena_metadata::controller::{Reply, Request};
+use milena_coordination::transaction::messages::{InitProducerId, NO_TIMEOUT, Reply, Request};
 use milena_security::ResourceType;
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
 use milena_wire::protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-/// The number of ids in a block, as in Kafka (`ProducerIdsBlock`).
-const BLOCK_LENGTH: i32 = 1000;
 const FIRST_FENCED: i16 = 4;
 
 type Producer = (ProducerId, ProducerEpoch);
@@ -93,14 +87,14 @@ async fn of_transactional_id(
         ProducerId(request.producer_id),
         ProducerEpoch(request.producer_epoch),
     );
-    let request = TransactionRequest::InitProducerId(InitProducerId {
+    let request = Request::InitProducerId(InitProducerId {
         timeout_ms,
         keeps_open: request.keep_prepared_txn,
         producer: (before.0 != ProducerId::NONE).then_some(before),
     });
     match send_to_coordinator(gateway, id, request, CLIENT_WAIT).await {
-        TransactionReply::InitProducerId(id, epoch) => Ok(((id, epoch), NO_PRODUCER)),
-        TransactionReply::Kept { producer, open } => Ok((producer, open)),
+        Reply::InitProducerId(id, epoch) => Ok(((id, epoch), NO_PRODUCER)),
+        Reply::Kept { producer, open } => Ok((producer, open)),
         reply => Err(code_for(failure(reply), version, FIRST_FENCED)),
     }
 }
@@ -111,25 +105,4 @@ fn refuse(error: ErrorCode) -> InitProducerIdResponse {
         producer_id: -1,
         producer_epoch: -1,
     })
-}
-
-/// Returns an unused producer id. Concurrent callers that find the block exhausted each allocate
-/// one, which wastes ids but is harmless.
-pub(super) async fn next_producer_id(gateway: &Gateway) -> Result<i64, ErrorCode> {
-    let ids = &gateway.data.producer_ids;
-    if let Some(id) = ids.take() {
-        return Ok(id);
-    }
-    let request = Request::AllocateProducerIds {
-        broker: gateway.config.broker_id,
-        length: BLOCK_LENGTH,
-    };
-    match gateway.controller.send(request, REQUEST_TIMEOUT).await {
-        Ok(Reply::AllocateProducerIds(Ok(block))) => {
-            ids.refill(block.first..block.first.saturating_add(i64::from(block.length)));
-            ids.take().ok_or(ErrorCode::UnknownServerError)
-        }
-        // The client retries this error.
-        Ok(_) | Err(_) => Err(ErrorCode::CoordinatorLoadInProgress),
-    }
 }

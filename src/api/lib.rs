@@ -48,6 +48,7 @@ pub mod fetch_session;
 mod find_coordinator;
 pub mod gateway;
 mod groups;
+mod handler;
 mod heartbeat;
 pub mod impersonation;
 mod incremental_alter_configs;
@@ -62,12 +63,15 @@ mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
 mod metadata;
+mod node_request;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod partition_queries;
 mod produce;
+mod producer_ids;
+mod quotas;
 mod raft_voters;
 pub mod request_context;
 pub mod sasl;
@@ -77,6 +81,7 @@ pub mod table;
 pub mod throttling;
 mod transactions;
 mod txn_offset_commit;
+mod unexpected_sasl;
 mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
@@ -97,22 +102,3 @@ mod consumer_groups_tests;
 mod groups_tests;
 #[cfg(test)]
 mod transactions_tests;
-
-use std::collections::HashSet;
-use std::hash::Hash;
-use std::time::Duration;
-
-/// How long a request without a timeout field waits for the controller: the default of Kafka's
-/// `request.timeout.ms`.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Converts a request's timeout field. A negative value counts as zero.
-fn timeout(timeout_ms: i32) -> Duration {
-    Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
-}
-
-/// Returns the items that occur more than once.
-fn repeated<'a, T: Hash + Eq + Clone + 'a>(items: impl Iterator<Item = &'a T>) -> HashSet<T> {
-    let mut seen = HashSet::new();
-    items.filter(|item| !seen.insert(*item)).cloned().collect()
-}

@@ -120,7 +120,7 @@ fn repeated_partitions(request: &ListOffsetsRequest) -> HashSet<(StrBytes, i32)>
                 .map(|partition| (topic.name.clone(), partition.partition_index))
         })
         .collect();
-    super::repeated(named.iter())
+    super::handler::repeated(named.iter())
 }
 
 fn partition_response(

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::authorization::{Authorization, DenialLogging};
-use super::throttling::{Quotas, Throttle};
+use super::quotas::{Quotas, Throttle};
 use milena_coordination::topic_access::{TopicAccess, TopicAuthorizer};
 use milena_security::acl::CLUSTER_NAME;
 use milena_security::sasl::Login;

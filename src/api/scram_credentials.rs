@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::errors::ApiError;
 use super::gateway::Gateway;
+use super::handler::{REQUEST_TIMEOUT, repeated};
 use super::request_context::{Operation, RequestContext, Resource, authorize};
-use super::{REQUEST_TIMEOUT, repeated};
 use milena_metadata::controller::{Reply, Request, ScramChange};
 use milena_security::sasl::{ITERATIONS_MAX, ITERATIONS_MIN};
 use milena_security::{ScramCredential, ScramMechanism};

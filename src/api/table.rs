@@ -4,16 +4,12 @@
 //! To add a request, write a handler and add a row here. Tests that must cover every request also
 //! use [`served_requests!`](crate::served_requests).
 
-use std::rc::Rc;
-
-use super::dispatch;
-use super::gateway::{Gateway, ServedTimes};
-use super::request_context::RequestContext;
-use milena_net::{LocalBoxFuture, Reply};
+use super::gateway::ServedTimes;
+use super::handler;
+pub use super::handler::{Row, Serve};
 use milena_telemetry::metrics::Metrics;
 use milena_telemetry::request_metrics::{FETCH, FETCH_CONSUMER, FETCH_FOLLOWER};
 use milena_wire::protocol::messages::{self, Request};
-use milena_wire::protocol::{RequestHead, api_key};
 
 /// Passes the table to the named macro. A row has the request type in `protocol::messages`, the
 /// versions and the handler.
@@ -36,7 +32,7 @@ macro_rules! served_requests {
             SyncGroupRequest                    0..=5  sync_group::handle;
             DescribeGroupsRequest               0..=6  describe_groups::handle;
             ListGroupsRequest                   0..=5  list_groups::handle;
-            SaslHandshakeRequest                0..=1  sasl::handshake;
+            SaslHandshakeRequest                0..=1  unexpected_sasl::handshake;
             ApiVersionsRequest                  0..=5  api_versions::handle;
             CreateTopicsRequest                 2..=7  create_topics::handle;
             DeleteTopicsRequest                 1..=6  delete_topics::handle;
@@ -55,7 +51,7 @@ macro_rules! served_requests {
             AlterConfigsRequest                 0..=2  alter_configs::handle;
             AlterReplicaLogDirsRequest          1..=2  alter_replica_log_dirs::handle;
             DescribeLogDirsRequest              1..=5  describe_log_dirs::handle;
-            SaslAuthenticateRequest             0..=2  sasl::authenticate;
+            SaslAuthenticateRequest             0..=2  unexpected_sasl::authenticate;
             CreatePartitionsRequest             0..=3  create_partitions::handle;
             CreateDelegationTokenRequest        1..=3  delegation_tokens::create;
             RenewDelegationTokenRequest         1..=2  delegation_tokens::renew;
@@ -86,22 +82,6 @@ macro_rules! served_requests {
             RemoveRaftVoterRequest              0..=0  raft_voters::remove;
         }
     };
-}
-
-/// Decodes a request, handles it and encodes the response.
-pub type Serve = fn(Rc<Gateway>, RequestContext, RequestHead) -> LocalBoxFuture<'static, Reply>;
-
-/// One served request type.
-pub struct Row {
-    /// The API key.
-    pub key: i16,
-    /// The name in Kafka's protocol, such as `MetadataRequest`.
-    pub name: &'static str,
-    /// The lowest supported version.
-    pub min: i16,
-    /// The highest supported version.
-    pub max: i16,
-    pub serve: Serve,
 }
 
 /// Sets `throttle_time_ms` in a response, for the types that have the field.
@@ -143,14 +123,14 @@ macro_rules! serve {
             Box::pin(async move {
                 let correlation_id = head.correlation_id;
                 let version = head.api_version;
-                let request = match dispatch::decode::<messages::$request>(head) {
+                let request = match handler::decode::<messages::$request>(head) {
                     Ok(request) => request,
                     Err(refused) => return refused,
                 };
                 let response = $handler(&gateway, request, version, &context).await;
                 let throttle_ms = context.throttle_time_ms(gateway.data.clock);
                 let response = with_throttle_time!($request, response, throttle_ms);
-                dispatch::respond(correlation_id, version, &response)
+                handler::respond(correlation_id, version, &response)
             })
         }
     };
@@ -166,19 +146,6 @@ macro_rules! rows {
             serve: serve!($request, super::$($handler)::+),
         }),*]
     };
-}
-
-/// The version of InitProducerId with two-phase commit (KIP-939), which Kafka 4.4 calls unstable.
-const INIT_PRODUCER_ID_IN_TWO_PHASES: i16 = 6;
-
-impl Row {
-    /// The highest supported version, which for InitProducerId depends on two-phase commit.
-    pub fn max_with(&self, has_two_phase_commit: bool) -> i16 {
-        match self.key {
-            api_key::INIT_PRODUCER_ID if has_two_phase_commit => INIT_PRODUCER_ID_IN_TWO_PHASES,
-            _ => self.max,
-        }
-    }
 }
 
 /// The served requests, sorted by API key.

@@ -1,12 +1,14 @@
 //! Tests that the table matches a stock Kafka 4.4 broker, and tests of malformed frames.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 
 use super::*;
 use crate::dispatch::Dispatcher;
 use crate::request_context::Connection;
 use crate::testing_tests::Fixture;
-use milena_net::Service;
+use milena_net::{Reply, Service};
 use milena_wire::protocol::{api_key, supported_versions};
 use milena_wire::random::SplitMix64;
 

@@ -1,5 +1,6 @@
 //! Tests of quota enforcement from the client's point of view, in paused time.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,6 +10,8 @@ use tokio::time::Instant;
 use super::super::dispatch::{Dispatcher, dispatch};
 use super::super::testing_tests::Fixture;
 use super::*;
+use crate::request_context::Connection;
+use milena_metadata::Image;
 use milena_metadata::controller::{QuotaChange, Request};
 use milena_net::Service;
 use milena_security::{QuotaEntity, QuotaName, QuotaValue};
@@ -112,27 +115,6 @@ async fn a_burst_within_the_quota_window_is_not_throttled() {
     tokio::time::sleep(Duration::from_secs(600)).await;
     let throttle_ms = throttled(&fixture, "app", 330_000).await;
     assert!((1_000..1_010).contains(&throttle_ms), "{throttle_ms}");
-}
-
-#[test]
-fn a_used_burst_is_remembered_when_idle_clients_are_forgotten() {
-    let quotas = ClientQuotas::new(&Fixture::new().gateway.config.tables);
-    let bucket = |client_id: usize| {
-        let share = QuotaShare {
-            key: QuotaKey::ProducerByteRate,
-            user: None,
-            client_id: Some(client_id.to_string()),
-            ip: None,
-        };
-        quotas.bucket(share, 1000.0, Moment(0))
-    };
-    let use_burst = || bucket(0).take(10_000.0, 1000.0, quotas.windows.all, Moment(0));
-    assert_eq!(use_burst(), Duration::ZERO);
-    for idle in 1..=SHARES_MIN {
-        bucket(idle);
-    }
-    assert_eq!(quotas.shares.lock().unwrap().by_owner.len(), 2);
-    assert_eq!(use_burst(), Duration::from_secs(10));
 }
 
 #[actix::test]
@@ -241,7 +223,10 @@ async fn inter_broker_requests_are_neither_charged_nor_throttled() {
     let connection = &fixture.connection;
     let image = gateway.image.load();
     let clock = gateway.data.clock;
-    let quotas = gateway.quotas.of(&image, connection, "app", clock).unwrap();
+    let quotas = gateway
+        .quotas
+        .of(&image, &connection.throttle, "ANONYMOUS", "app", clock)
+        .unwrap();
     quotas.work.done.set(Duration::from_secs(5));
     let follower = message!(FetchRequest { replica_id: 7 });
     let _: FetchResponse = send(&fixture, "app", 12, follower).await;

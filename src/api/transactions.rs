@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::errors::transaction_code;
 use super::gateway::{Gateway, TransactionCall};
-use super::init_producer_id::next_producer_id;
+use super::producer_ids::next_producer_id;
 use milena_coordination::transaction::messages::{Reply, Request, TransactionError};
 use milena_wire::model::{ErrorCode, ProducerId};
 

@@ -3,9 +3,9 @@
 //! A broker refuses to unregister itself. Kafka allows that, after which the broker serves no
 //! clients until it is restarted.
 
-use super::REQUEST_TIMEOUT;
 use super::errors::ApiError;
 use super::gateway::Gateway;
+use super::handler::REQUEST_TIMEOUT;
 use super::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_metadata::controller::{Reply, Request};
 use milena_wire::message;

@@ -20,7 +20,7 @@ use arc_swap::ArcSwap;
 
 use super::authorization::Authorization;
 use super::data_path::DataPath;
-use super::throttling::ClientQuotas;
+use super::quotas::ClientQuotas;
 use milena_actors::quorum::metadata::TellChanges;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_security::TokenSecret;

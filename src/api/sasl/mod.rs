@@ -20,15 +20,8 @@ use self::session::{FrameAction, Session};
 pub use self::token_keys::TokenKeys;
 pub use self::users::ControllerUsers;
 pub use self::users::{ClusterUsers, NoUsers};
-use super::gateway::Gateway;
-use super::request_context::RequestContext;
 use milena_net::{LocalBoxFuture, Reply, Service};
 use milena_telemetry::request_metrics::RequestTimes;
-use milena_wire::message;
-use milena_wire::model::ErrorCode;
-use milena_wire::protocol::messages::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
-};
 
 /// A service that requires SASL authentication before it passes requests on.
 pub struct Authenticated<S> {
@@ -105,30 +98,4 @@ impl<S: Service> Service for Authenticated<S> {
             }),
         }
     }
-}
-
-/// Handles a SaslHandshake that reaches the dispatcher: the listener has no SASL, or
-/// re-authentication is not allowed now.
-pub(super) async fn handshake(
-    _gateway: &Gateway,
-    _request: SaslHandshakeRequest,
-    _version: i16,
-    _context: &RequestContext,
-) -> SaslHandshakeResponse {
-    message!(SaslHandshakeResponse {
-        error_code: ErrorCode::IllegalSaslState.code(),
-    })
-}
-
-/// Handles a SaslAuthenticate outside a SASL exchange.
-pub(super) async fn authenticate(
-    _gateway: &Gateway,
-    _request: SaslAuthenticateRequest,
-    _version: i16,
-    _context: &RequestContext,
-) -> SaslAuthenticateResponse {
-    message!(SaslAuthenticateResponse {
-        error_code: ErrorCode::IllegalSaslState.code(),
-        error_message: Some("no SASL exchange is in progress on this connection".into()),
-    })
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::{dispatch, table};
+use crate::{dispatch, handler, table};
 use milena_actors::runtime::clock::Clock;
 use milena_net::Reply;
 use milena_security::sasl::{Exchange, Login, Mechanism, Refused, Rules, Step, Users};
@@ -79,7 +79,7 @@ pub(super) struct Session {
 }
 
 fn respond<A: Answer>(head: &RequestHead, response: &A) -> Reply {
-    dispatch::respond(head.correlation_id, head.api_version, response)
+    handler::respond(head.correlation_id, head.api_version, response)
 }
 
 /// Sends a response and closes the connection.
@@ -183,7 +183,7 @@ impl Session {
     fn handshake(&self, frame: Bytes, before: Option<SaslLogin>) -> Result<(State, Reply), Reply> {
         let head = read(frame, api_key::SASL_HANDSHAKE)?;
         let rules = &self.authenticator.rules;
-        let request: SaslHandshakeRequest = dispatch::decode(head.clone())?;
+        let request: SaslHandshakeRequest = handler::decode(head.clone())?;
         let names = rules.mechanisms.iter();
         let mut response = message!(SaslHandshakeResponse {
             mechanisms: names.map(|(one, _)| one.name().into()).collect(),
@@ -341,7 +341,7 @@ fn read_token(frame: Bytes) -> Result<(RequestHead, Bytes), Reply> {
         return Err(reply);
     }
     let head = read(frame, api_key::SASL_AUTHENTICATE)?;
-    let request: SaslAuthenticateRequest = dispatch::decode(head.clone())?;
+    let request: SaslAuthenticateRequest = handler::decode(head.clone())?;
     Ok((head, request.auth_bytes))
 }
 

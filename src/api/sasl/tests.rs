@@ -10,8 +10,10 @@ use crate::request_context::Connection;
 use crate::testing_tests::Fixture;
 use milena_security::ScramMechanism;
 use milena_security::sasl::{ClientExchange, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
+use milena_wire::message;
 use milena_wire::protocol::messages::{
     Answer, ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, Request,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use milena_wire::protocol::{decode_response, encode_request};
 
