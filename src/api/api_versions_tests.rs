@@ -1,7 +1,7 @@
 //! Tests of ApiVersions. The expected responses were recorded from Kafka 4.4.0.
 
 use super::*;
-use crate::testing_tests::Fixture;
+use crate::fixture_tests::Fixture;
 use milena_metadata::controller::{
     FeatureUpdate, METADATA_VERSION, METADATA_VERSION_MAX, Request, UpgradeType,
 };

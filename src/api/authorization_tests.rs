@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::authorization::Authorization;
+use super::fixture_tests::Fixture;
 use super::request_context::Operation::{self, *};
 use super::request_context::Resource::{self, Cluster, Group, Topic, TransactionalId};
 use super::table::API_TABLE;
-use super::testing_tests::Fixture;
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::controller::Request as ControllerRequest;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::admin::{describe_cluster, describe_quorum, raft_voters};
 use super::authorization::Authorization;
 use super::gateway::QuorumClient;
 use super::node_request::respond;
@@ -18,7 +19,6 @@ use super::request_context::{
     Connection, Operation, Principal, RequestContext, Resource, authorize,
 };
 use super::{api_versions, dispatch, handler, table};
-use super::{describe_cluster, describe_quorum, raft_voters};
 use milena_actors::runtime::clock::Clock;
 use milena_net::{LocalBoxFuture, Reply, Service};
 use milena_wire::message;

@@ -282,8 +282,8 @@ impl Work {
 
 #[cfg(test)]
 mod tests {
+    use super::fixture_tests::Fixture;
     use super::*;
-    use crate::testing_tests::Fixture;
 
     #[test]
     fn a_used_burst_is_remembered_when_idle_clients_are_forgotten() {

@@ -19,67 +19,67 @@ use milena_wire::protocol::messages::{self, Request};
 macro_rules! served_requests {
     ($take:ident) => {
         $take! {
-            ProduceRequest                      3..=13 produce::handle;
-            FetchRequest                        4..=18 fetch::handle;
-            ListOffsetsRequest                  1..=11 list_offsets::handle;
-            MetadataRequest                     0..=13 metadata::handle;
-            OffsetCommitRequest                 2..=10 offset_commit::handle;
-            OffsetFetchRequest                  1..=10 offset_fetch::handle;
-            FindCoordinatorRequest              0..=6  find_coordinator::handle;
-            JoinGroupRequest                    0..=9  join_group::handle;
-            HeartbeatRequest                    0..=4  heartbeat::handle;
-            LeaveGroupRequest                   0..=5  leave_group::handle;
-            SyncGroupRequest                    0..=5  sync_group::handle;
-            DescribeGroupsRequest               0..=6  describe_groups::handle;
-            ListGroupsRequest                   0..=5  list_groups::handle;
-            SaslHandshakeRequest                0..=1  unexpected_sasl::handshake;
+            ProduceRequest                      3..=13 data::produce::handle;
+            FetchRequest                        4..=18 data::fetch::handle;
+            ListOffsetsRequest                  1..=11 data::list_offsets::handle;
+            MetadataRequest                     0..=13 data::metadata::handle;
+            OffsetCommitRequest                 2..=10 groups::offset_commit::handle;
+            OffsetFetchRequest                  1..=10 groups::offset_fetch::handle;
+            FindCoordinatorRequest              0..=6  groups::find_coordinator::handle;
+            JoinGroupRequest                    0..=9  groups::join_group::handle;
+            HeartbeatRequest                    0..=4  groups::heartbeat::handle;
+            LeaveGroupRequest                   0..=5  groups::leave_group::handle;
+            SyncGroupRequest                    0..=5  groups::sync_group::handle;
+            DescribeGroupsRequest               0..=6  groups::describe_groups::handle;
+            ListGroupsRequest                   0..=5  groups::list_groups::handle;
+            SaslHandshakeRequest                0..=1  security::unexpected_sasl::handshake;
             ApiVersionsRequest                  0..=5  api_versions::handle;
-            CreateTopicsRequest                 2..=7  create_topics::handle;
-            DeleteTopicsRequest                 1..=6  delete_topics::handle;
-            DeleteRecordsRequest                0..=2  delete_records::handle;
-            InitProducerIdRequest               0..=5  init_producer_id::handle;
-            OffsetForLeaderEpochRequest         2..=4  offset_for_leader_epoch::handle;
-            AddPartitionsToTxnRequest           0..=5  add_partitions_to_txn::handle;
-            AddOffsetsToTxnRequest              0..=4  add_offsets_to_txn::handle;
-            EndTxnRequest                       0..=5  end_txn::handle;
-            WriteTxnMarkersRequest              1..=2  write_txn_markers::handle;
-            TxnOffsetCommitRequest              0..=6  txn_offset_commit::handle;
-            DescribeAclsRequest                 1..=3  acls::describe;
-            CreateAclsRequest                   1..=3  acls::create;
-            DeleteAclsRequest                   1..=3  acls::delete;
-            DescribeConfigsRequest              1..=4  describe_configs::handle;
-            AlterConfigsRequest                 0..=2  alter_configs::handle;
-            AlterReplicaLogDirsRequest          1..=2  alter_replica_log_dirs::handle;
-            DescribeLogDirsRequest              1..=5  describe_log_dirs::handle;
-            SaslAuthenticateRequest             0..=2  unexpected_sasl::authenticate;
-            CreatePartitionsRequest             0..=3  create_partitions::handle;
-            CreateDelegationTokenRequest        1..=3  delegation_tokens::create;
-            RenewDelegationTokenRequest         1..=2  delegation_tokens::renew;
-            ExpireDelegationTokenRequest        1..=2  delegation_tokens::expire;
-            DescribeDelegationTokenRequest      1..=3  delegation_tokens::describe;
-            DeleteGroupsRequest                 0..=3  delete_groups::handle;
-            ElectLeadersRequest                 0..=2  elect_leaders::handle;
-            IncrementalAlterConfigsRequest      0..=1  incremental_alter_configs::handle;
-            AlterPartitionReassignmentsRequest  0..=1  alter_partition_reassignments::handle;
-            ListPartitionReassignmentsRequest   0..=0  list_partition_reassignments::handle;
-            OffsetDeleteRequest                 0..=0  offset_delete::handle;
-            DescribeClientQuotasRequest         0..=1  client_quotas::describe;
-            AlterClientQuotasRequest            0..=1  client_quotas::alter;
-            DescribeUserScramCredentialsRequest 0..=0  scram_credentials::describe;
-            AlterUserScramCredentialsRequest    0..=0  scram_credentials::alter;
-            DescribeQuorumRequest               0..=2  describe_quorum::handle;
-            UpdateFeaturesRequest               0..=2  update_features::handle;
-            DescribeClusterRequest              0..=2  describe_cluster::handle;
-            DescribeProducersRequest            0..=0  describe_producers::handle;
-            UnregisterBrokerRequest             0..=0  unregister_broker::handle;
-            DescribeTransactionsRequest         0..=0  describe_transactions::handle;
-            ListTransactionsRequest             0..=2  list_transactions::handle;
-            ConsumerGroupHeartbeatRequest       0..=1  consumer_group_heartbeat::handle;
-            ConsumerGroupDescribeRequest        0..=1  consumer_group_describe::handle;
-            ListConfigResourcesRequest          0..=1  list_config_resources::handle;
-            DescribeTopicPartitionsRequest      0..=0  describe_topic_partitions::handle;
-            AddRaftVoterRequest                 0..=1  raft_voters::add;
-            RemoveRaftVoterRequest              0..=0  raft_voters::remove;
+            CreateTopicsRequest                 2..=7  admin::create_topics::handle;
+            DeleteTopicsRequest                 1..=6  admin::delete_topics::handle;
+            DeleteRecordsRequest                0..=2  data::delete_records::handle;
+            InitProducerIdRequest               0..=5  transactions::init_producer_id::handle;
+            OffsetForLeaderEpochRequest         2..=4  data::offset_for_leader_epoch::handle;
+            AddPartitionsToTxnRequest           0..=5  transactions::add_partitions_to_txn::handle;
+            AddOffsetsToTxnRequest              0..=4  transactions::add_offsets_to_txn::handle;
+            EndTxnRequest                       0..=5  transactions::end_txn::handle;
+            WriteTxnMarkersRequest              1..=2  transactions::write_txn_markers::handle;
+            TxnOffsetCommitRequest              0..=6  transactions::txn_offset_commit::handle;
+            DescribeAclsRequest                 1..=3  security::acls::describe;
+            CreateAclsRequest                   1..=3  security::acls::create;
+            DeleteAclsRequest                   1..=3  security::acls::delete;
+            DescribeConfigsRequest              1..=4  admin::describe_configs::handle;
+            AlterConfigsRequest                 0..=2  admin::alter_configs::handle;
+            AlterReplicaLogDirsRequest          1..=2  admin::alter_replica_log_dirs::handle;
+            DescribeLogDirsRequest              1..=5  admin::describe_log_dirs::handle;
+            SaslAuthenticateRequest             0..=2  security::unexpected_sasl::authenticate;
+            CreatePartitionsRequest             0..=3  admin::create_partitions::handle;
+            CreateDelegationTokenRequest        1..=3  security::delegation_tokens::create;
+            RenewDelegationTokenRequest         1..=2  security::delegation_tokens::renew;
+            ExpireDelegationTokenRequest        1..=2  security::delegation_tokens::expire;
+            DescribeDelegationTokenRequest      1..=3  security::delegation_tokens::describe;
+            DeleteGroupsRequest                 0..=3  groups::delete_groups::handle;
+            ElectLeadersRequest                 0..=2  admin::elect_leaders::handle;
+            IncrementalAlterConfigsRequest      0..=1  admin::incremental_alter_configs::handle;
+            AlterPartitionReassignmentsRequest  0..=1  admin::alter_partition_reassignments::handle;
+            ListPartitionReassignmentsRequest   0..=0  admin::list_partition_reassignments::handle;
+            OffsetDeleteRequest                 0..=0  groups::offset_delete::handle;
+            DescribeClientQuotasRequest         0..=1  security::client_quotas::describe;
+            AlterClientQuotasRequest            0..=1  security::client_quotas::alter;
+            DescribeUserScramCredentialsRequest 0..=0  security::scram_credentials::describe;
+            AlterUserScramCredentialsRequest    0..=0  security::scram_credentials::alter;
+            DescribeQuorumRequest               0..=2  admin::describe_quorum::handle;
+            UpdateFeaturesRequest               0..=2  admin::update_features::handle;
+            DescribeClusterRequest              0..=2  admin::describe_cluster::handle;
+            DescribeProducersRequest            0..=0  data::describe_producers::handle;
+            UnregisterBrokerRequest             0..=0  admin::unregister_broker::handle;
+            DescribeTransactionsRequest         0..=0  transactions::describe_transactions::handle;
+            ListTransactionsRequest             0..=2  transactions::list_transactions::handle;
+            ConsumerGroupHeartbeatRequest       0..=1  groups::consumer_group_heartbeat::handle;
+            ConsumerGroupDescribeRequest        0..=1  groups::consumer_group_describe::handle;
+            ListConfigResourcesRequest          0..=1  admin::list_config_resources::handle;
+            DescribeTopicPartitionsRequest      0..=0  admin::describe_topic_partitions::handle;
+            AddRaftVoterRequest                 0..=1  admin::raft_voters::add;
+            RemoveRaftVoterRequest              0..=0  admin::raft_voters::remove;
         }
     };
 }
@@ -143,7 +143,7 @@ macro_rules! rows {
             name: stringify!($request),
             min: $min,
             max: $max,
-            serve: serve!($request, super::$($handler)::+),
+            serve: serve!($request, crate::$($handler)::+),
         }),*]
     };
 }
@@ -153,8 +153,8 @@ pub static API_TABLE: &[Row] = served_requests!(rows);
 
 /// Returns the row for an API key. This includes Explain, which is not in [`API_TABLE`].
 pub fn find(key: i16) -> Option<&'static Row> {
-    if key == super::explain::ROW.key {
-        return Some(&super::explain::ROW);
+    if key == crate::admin::explain::ROW.key {
+        return Some(&crate::admin::explain::ROW);
     }
     let place = API_TABLE.binary_search_by_key(&key, |row| row.key).ok()?;
     API_TABLE.get(place)

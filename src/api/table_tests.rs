@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::*;
 use crate::dispatch::Dispatcher;
+use crate::fixture_tests::Fixture;
 use crate::request_context::Connection;
-use crate::testing_tests::Fixture;
 use milena_net::{Reply, Service};
 use milena_wire::protocol::{api_key, supported_versions};
 use milena_wire::random::SplitMix64;

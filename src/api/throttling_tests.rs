@@ -8,8 +8,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::super::dispatch::{Dispatcher, dispatch};
-use super::super::testing_tests::Fixture;
 use super::*;
+use crate::fixture_tests::Fixture;
 use crate::request_context::Connection;
 use milena_metadata::Image;
 use milena_metadata::controller::{QuotaChange, Request};

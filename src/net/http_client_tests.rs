@@ -95,12 +95,8 @@ async fn requests_use_http_1_1_and_accept_every_body_framing() {
 
 #[tokio::test(start_paused = true)]
 async fn redirects_are_followed_and_credentials_stay_with_their_origin() {
-    let responses: Vec<&str> = ["/b/c", "d?x", "?y", "//other.test:81/e", "http://[::1]/f"]
-        .map(redirect)
-        .iter()
-        .map(String::as_str)
-        .chain([OK])
-        .collect();
+    let hops = ["/b/c", "d?x", "?y", "//other.test:81/e", "http://[::1]/f"].map(redirect);
+    let responses: Vec<&str> = hops.iter().map(String::as_str).chain([OK]).collect();
     let (body, requests) = get("http://me:p%40ss@issuer.test/a", &responses).await;
     assert_eq!(body.unwrap(), "{}");
     let seen: Vec<_> = requests

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use milena_actors::groups::messages::{AskGroup, ListGroups};
+use milena_actors::groups::messages::{GroupCall, ListGroups};
 use milena_actors::groups::router::{GroupRouter, partition_of};
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_actors::runtime::gather::{Gathered, gather};
@@ -71,12 +71,12 @@ impl Groups {
                     .lease
                     .suspends_named(&image, CONSUMER_OFFSETS, partition)
             {
-                let message = AskGroup {
+                let message = GroupCall {
                     group,
                     request,
                     slot,
                 };
-                self.router.ask(partition, message);
+                self.router.send(partition, message);
             }
         }
         gathered

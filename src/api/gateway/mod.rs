@@ -36,7 +36,7 @@ pub use listeners::{ListenerSettings, NoListenerSettings};
 pub use log_dirs::{Directories, LogDirClient, LogDirReplica, LogDirReport};
 pub use loggers::{Levels, Loggers};
 pub use quorum::{QuorumClient, QuorumState};
-pub use transactions::{TransactionCall, TransactionClient, Transactions};
+pub use transactions::{CoordinatorRequest, TransactionClient, Transactions};
 
 /// Everything that a request handler can access.
 #[derive(Clone)]

@@ -9,7 +9,7 @@ use milena_actors::coordinator::router::partition_of;
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
-use milena_actors::transactions::messages::{AskTransaction, ListTransactions};
+use milena_actors::transactions::messages::{ListTransactions, TransactionCall};
 use milena_actors::transactions::router::TransactionRouter;
 use milena_coordination::transaction::Filter;
 use milena_coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
@@ -22,7 +22,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request for the coordinator of a transactional id.
 #[derive(Debug, Clone)]
-pub struct TransactionCall {
+pub struct CoordinatorRequest {
     pub request: Request,
     /// How long the request may wait for the previous transaction to complete.
     pub wait: Duration,
@@ -37,7 +37,7 @@ pub struct TransactionCall {
 pub trait TransactionClient {
     /// Sends a request for one id. It is sent before this returns; the future only awaits the
     /// reply.
-    fn send(&self, id: &str, call: TransactionCall) -> LocalBoxFuture<'static, Reply>;
+    fn send(&self, id: &str, call: CoordinatorRequest) -> LocalBoxFuture<'static, Reply>;
 
     /// Lists the ids that match a filter. Fails if any shard fails.
     fn list(&self, filter: Filter) -> LocalBoxFuture<'_, Result<Vec<Summary>, TransactionError>>;
@@ -54,7 +54,7 @@ pub struct Transactions {
 }
 
 impl TransactionClient for Transactions {
-    fn send(&self, id: &str, call: TransactionCall) -> LocalBoxFuture<'static, Reply> {
+    fn send(&self, id: &str, call: CoordinatorRequest) -> LocalBoxFuture<'static, Reply> {
         let image = self.image.load();
         let partitions = image
             .topic(TRANSACTION_STATE)
@@ -66,14 +66,14 @@ impl TransactionClient for Transactions {
                 .lease
                 .suspends_named(&image, TRANSACTION_STATE, partition)
         {
-            let message = AskTransaction {
+            let message = TransactionCall {
                 id: Arc::from(id),
                 request: call.request,
                 until: self.clock.now() + call.wait,
                 fresh: call.fresh,
                 slot,
             };
-            self.router.ask(partition, message);
+            self.router.send(partition, message);
         }
         Box::pin(async move {
             let timeout = REPLY_TIMEOUT + call.wait;

@@ -113,7 +113,7 @@ async fn exchange(
     }
     let request =
         encode_request(0, version, Some(client_id), &request).map_err(|error| error.to_string())?;
-    let frame = round_trip::negotiate(transport, request).await?;
+    let frame = round_trip(transport, request).await?;
     let (_, body) =
         split_response(frame, api_key::API_VERSIONS, version).map_err(|error| error.to_string())?;
     let is_refused = body.starts_with(&UNSUPPORTED_VERSION.to_be_bytes());

@@ -299,7 +299,10 @@ mod tests {
                 &[("ssl.truststore.certificates", "c"), (TRUSTSTORE, "f")],
                 "remove one of them",
             ),
-            (&[("ssl.principal.mapping.rules", "RULE:x")], "is no rule"),
+            (
+                &[("ssl.principal.mapping.rules", "RULE:x")],
+                "is not a valid rule",
+            ),
             (
                 &[("ssl.endpoint.identification.algorithm", "LDAPS")],
                 "use https, or an empty value",

@@ -1,0 +1,192 @@
+//! Explain: Milena's own request behind `milena why`.
+//!
+//! It is served on the broker listeners but omitted from ApiVersions, so that clients see the same
+//! list as with Kafka. The connector infers support from a feature level. Groups and transactional
+//! ids are explained by their coordinator, partitions by any broker. Invariant: explaining a
+//! resource requires Describe permission on it.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+
+use crate::errors::{ApiError, transaction_code};
+use crate::gateway::{CoordinatorRequest, Gateway};
+use crate::groups::common::failure;
+use crate::handler::Row;
+use crate::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
+use crate::transactions::common::failure as failure_of_transaction;
+use milena_actors::quorum::metadata::TellChanges;
+use milena_coordination::messages::{Reply as GroupReply, Request as GroupRequest};
+use milena_coordination::transaction::messages::{
+    Reply as TransactionReply, Request as TransactionRequest,
+};
+use milena_metadata::{ConfigLayers, PartitionChanges, TopicSettings, partition_present};
+use milena_net::{LocalBoxFuture, Reply};
+use milena_wire::model::{ErrorCode, Explained, Explanation};
+use milena_wire::protocol::explanation::{VERSIONS, read_question, write_answer};
+use milena_wire::protocol::{ProtocolError, RequestHead, Response, Segment, api_key};
+
+/// The timeout for the partition's history. Without the history, the current state is still
+/// returned.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The table row of this request. It is not part of the table of Kafka's requests.
+pub(crate) static ROW: Row = Row {
+    key: api_key::EXPLAIN,
+    name: "ExplainRequest",
+    min: VERSIONS.0,
+    max: VERSIONS.1,
+    serve,
+};
+
+fn serve(
+    gateway: Rc<Gateway>,
+    context: RequestContext,
+    head: RequestHead,
+) -> LocalBoxFuture<'static, Reply> {
+    Box::pin(async move {
+        let id = head.correlation_id;
+        let explained = match read_question(head.body) {
+            Ok(explained) => explained,
+            Err(error) => return Reply::Close(error.to_string()),
+        };
+        let result = explain(&gateway, &context, &explained).await;
+        respond(id, result).unwrap_or_else(|error| Reply::Close(error.to_string()))
+    })
+}
+
+fn respond(id: i32, result: Result<Explanation, ApiError>) -> Result<Reply, ProtocolError> {
+    let result = result.map_err(|error| {
+        let message = error.message.map(|message| message.to_string());
+        (error.code, message.unwrap_or_default())
+    });
+    let body = write_answer(&result)?;
+    let mut head = BytesMut::with_capacity(8);
+    let size = i32::try_from(body.len() + 4);
+    let size = size.map_err(|error| ProtocolError::Unencodable(error.to_string()))?;
+    head.put_i32(size);
+    head.put_i32(id);
+    let body = vec![Segment::Bytes(body)];
+    Ok(Reply::Respond(Response::from_parts(head.freeze(), body)))
+}
+
+async fn explain(
+    gateway: &Gateway,
+    context: &RequestContext,
+    explained: &Explained,
+) -> Result<Explanation, ApiError> {
+    let may = |resource| authorize(context, Operation::Describe, resource);
+    match explained {
+        Explained::Group(group) => {
+            if !may(Resource::Group(group)) {
+                return Err(ErrorCode::GroupAuthorizationFailed.into());
+            }
+            match gateway.groups.send(group, GroupRequest::Explain).await {
+                GroupReply::Explain(Ok(explanation)) => Ok(explanation),
+                GroupReply::Explain(Err(error)) => Err((&error).into()),
+                other => Err((&failure(other)).into()),
+            }
+        }
+        Explained::Partition(topic, _) if !may(Resource::Topic(topic)) => {
+            Err(ErrorCode::TopicAuthorizationFailed.into())
+        }
+        Explained::Partition(topic, index) => explain_partition(gateway, topic, *index).await,
+        Explained::TransactionalId(id) if !may(Resource::TransactionalId(id)) => {
+            Err(ErrorCode::TransactionalIdAuthorizationFailed.into())
+        }
+        Explained::TransactionalId(id) => explain_transaction(gateway, context, id).await,
+    }
+}
+
+/// Names the transaction's partitions only if the client may describe all of their topics.
+async fn explain_transaction(
+    gateway: &Gateway,
+    context: &RequestContext,
+    id: &str,
+) -> Result<Explanation, ApiError> {
+    let send = |named| {
+        let request = TransactionRequest::Explain { named };
+        let call = CoordinatorRequest {
+            request,
+            wait: Duration::ZERO,
+            fresh: None,
+        };
+        gateway.transactions.send(id, call)
+    };
+    let mut reply = send(true).await;
+    let sees =
+        |topic: &Arc<str>| authorize_quietly(context, Operation::Describe, Resource::Topic(topic));
+    if let TransactionReply::Explain { topics, .. } = &reply
+        && !topics.iter().all(sees)
+    {
+        reply = send(false).await;
+    }
+    match reply {
+        TransactionReply::Explain { explanation, .. } => Ok(*explanation),
+        reply => {
+            let error = failure_of_transaction(reply);
+            Err(ApiError::new(transaction_code(error), error.to_string()))
+        }
+    }
+}
+
+/// Combines the partition's state in the metadata image with the history that this broker has
+/// observed.
+async fn explain_partition(
+    gateway: &Gateway,
+    name: &str,
+    index: i32,
+) -> Result<Explanation, ApiError> {
+    let image = gateway.image.load_full();
+    let unknown = |message: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, message);
+    let topic = image
+        .topic(name)
+        .ok_or_else(|| unknown(format!("there is no topic {name}")))?;
+    let static_config = &gateway.config;
+    let layers =
+        ConfigLayers::of_topic(&image, &static_config.tables, static_config.broker_id, name);
+    let settings = TopicSettings::from_layers(&layers, &static_config.tables);
+    let min_isr = usize::try_from(settings.min_insync_replicas).unwrap_or(1);
+    let present = partition_present::present(&image, topic, index, min_isr);
+    let (mut present, mut advice) = present.ok_or_else(|| {
+        let count = topic.partitions.len();
+        unknown(format!(
+            "the topic {name} has {count} partitions, numbered from 0"
+        ))
+    })?;
+    if gateway.quorum.status().await.leader.is_none() {
+        present = format!(
+            "unknown, because this broker cannot reach an active controller; last known state: {present}"
+        );
+        advice =
+            Some("start a majority of the voters, or repair the network between them".to_owned());
+    }
+    let query = TellChanges {
+        topic: topic.id,
+        partition: index,
+        broker: static_config.broker_id,
+    };
+    let history = async {
+        let reply = gateway.changes.as_ref()?.send(query);
+        tokio::time::timeout(HISTORY_TIMEOUT, reply)
+            .await
+            .ok()?
+            .ok()
+    };
+    let PartitionChanges {
+        known_since,
+        changes,
+    } = history.await.unwrap_or_default();
+    Ok(Explanation {
+        known_since,
+        decisions: changes,
+        present,
+        advice,
+    })
+}
+
+#[cfg(test)]
+#[path = "explain_tests.rs"]
+mod tests;

@@ -1,0 +1,231 @@
+//! Fetch: selects the partitions to read, waits for enough data, and responds.
+//!
+//! Follows Kafka's `KafkaApis.handleFetchRequest` and `DelayedFetch`, KIP-74 and KIP-227. The
+//! session selects the partitions (`fetch_session`). Each partition returns a read plan
+//! (`reader`), repeatedly until the fetch is complete (`limits`). The records are then
+//! copied into the response or sent with sendfile (`response`).
+
+mod limits;
+mod reader;
+mod response;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use self::limits::{apply_response_limit, bytes_awaited, is_due};
+use self::reader::{FetchReader, PartitionRead};
+use super::partition_queries::Target;
+use crate::errors::session_code;
+use crate::fetch_session::{FetchContext, FetchParams, PartitionKey, SessionRequest};
+use crate::gateway::Gateway;
+use crate::request_context::{Operation, RequestContext, Resource, authorize_quietly};
+use milena_actors::partition::delayed_fetch::DelayedFetch;
+use milena_actors::partition::messages::FetchingReplica;
+use milena_net::LocalBoxFuture;
+use milena_net::Reply;
+use milena_wire::model::{BrokerId, ErrorCode, Moment};
+use milena_wire::protocol::RequestHead;
+use milena_wire::protocol::fetch::FetchRequest;
+
+/// The first version that names topics by id.
+const TOPIC_IDS_FROM: i16 = 13;
+/// The first version with `rack_id`, whose consumers can fetch from followers.
+const RACKS_FROM: i16 = 11;
+/// `replica_id` of a consumer.
+const CONSUMER: BrokerId = BrokerId(-1);
+/// 0 is `read_uncommitted` and 1 is `read_committed`.
+const ISOLATION_LEVELS: std::ops::RangeInclusive<i8> = 0..=1;
+/// The cap on `max_wait_ms`. An unbounded wait could outlive the client.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+
+pub(crate) fn handle(
+    gateway: Rc<Gateway>,
+    context: RequestContext,
+    head: RequestHead,
+) -> LocalBoxFuture<'static, Reply> {
+    let correlation_id = head.correlation_id;
+    let api_version = head.api_version;
+    let request = FetchRequest::decode(head.body, api_version);
+    Box::pin(async move {
+        let request = match request {
+            Ok(request) => request,
+            Err(error) => return Reply::Close(format!("malformed Fetch request: {error}")),
+        };
+        let identity = response::Identity {
+            correlation_id,
+            api_version,
+        };
+        let is_follower = request.replica_id != CONSUMER;
+        context.connection.note_follower(is_follower);
+        // A denial is logged later, when the partitions are looked up.
+        if is_follower && authorize_quietly(&context, Operation::ClusterAction, Resource::Cluster) {
+            let lease = gateway.data.router.lease();
+            lease.record_fetch(request.replica_id, &gateway.image.load());
+        }
+        if !ISOLATION_LEVELS.contains(&request.isolation_level) {
+            let refused = response::refuse(&gateway, identity, ErrorCode::InvalidRequest);
+            return refused.unwrap_or_else(|error| Reply::Close(error.to_string()));
+        }
+        let now = gateway.data.clock.now();
+        let for_session = SessionRequest {
+            serves_consumers: gateway.config.selects_by_rack,
+            ..session_request(&request, api_version)
+        };
+        let begun = gateway.data.sessions.borrow_mut().begin(for_session, now);
+        let reply = match begun {
+            Ok(session) => fetch(&gateway, &context, &request, session, identity).await,
+            Err(error) => response::refuse(&gateway, identity, session_code(error)),
+        };
+        reply.unwrap_or_else(|error| {
+            Reply::Close(format!("cannot encode the Fetch response: {error}"))
+        })
+    })
+}
+
+fn session_request(request: &FetchRequest, api_version: i16) -> SessionRequest {
+    let partitions = request.topics().flat_map(|(topic, partitions)| {
+        partitions.iter().map(move |partition| {
+            let key = PartitionKey {
+                topic: topic.clone(),
+                partition: partition.index,
+            };
+            let params = FetchParams {
+                current_leader_epoch: partition.current_leader_epoch,
+                fetch_offset: partition.fetch_offset,
+                last_fetched_epoch: partition.last_fetched_epoch,
+                log_start_offset: partition.log_start_offset,
+                max_bytes: partition.max_bytes,
+            };
+            (key, params)
+        })
+    });
+    let forgotten = request.forgotten().iter().flat_map(|forgotten| {
+        forgotten.partitions.iter().map(|partition| PartitionKey {
+            topic: forgotten.topic.clone(),
+            partition: *partition,
+        })
+    });
+    SessionRequest {
+        session_id: request.session_id,
+        session_epoch: request.session_epoch,
+        uses_topic_ids: api_version >= TOPIC_IDS_FROM,
+        from_follower: request.replica_id.0 >= 0,
+        is_watching: request.replica_id.0 >= 0
+            && request.min_bytes <= 1
+            && api_version >= TOPIC_IDS_FROM,
+        serves_consumers: false,
+        partitions: partitions.collect(),
+        forgotten: forgotten.collect(),
+    }
+}
+
+async fn fetch(
+    gateway: &Gateway,
+    context: &RequestContext,
+    request: &FetchRequest,
+    mut session: FetchContext,
+    identity: response::Identity,
+) -> Result<Reply, milena_wire::protocol::ProtocolError> {
+    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0);
+    let quota = match request.replica_id {
+        CONSUMER => context.fetched_bytes_max(),
+        _ => usize::MAX,
+    };
+    let reader = FetchReader {
+        gateway,
+        context,
+        replica: (request.replica_id != CONSUMER).then_some(FetchingReplica {
+            id: request.replica_id,
+            broker_epoch: request.replica_epoch,
+        }),
+        committed_only: request.isolation_level == 1,
+        any_replica: request.replica_id == CONSUMER && identity.api_version >= RACKS_FROM,
+        rack: Some(request.rack_id.as_str()).filter(|rack| {
+            let is_consumer = request.replica_id == CONSUMER;
+            is_consumer && !rack.is_empty() && gateway.config.selects_by_rack
+        }),
+        bytes_max: bytes_max
+            .min(gateway.data.limits.fetch_bytes_max)
+            .min(quota),
+    };
+    let deadline = gateway.data.clock.now() + wait(request.max_wait_ms);
+    let mut found = if session.watch.is_some() {
+        read_for_follower(&reader, &mut session, deadline).await
+    } else if gateway.data.clock.now() < deadline {
+        let targets = reader.targets(&session);
+        let bytes_min = usize::try_from(request.min_bytes).unwrap_or(0);
+        let limits = session
+            .partitions
+            .iter()
+            .zip(&targets)
+            .filter(|(_, target)| target.is_ok())
+            .map(|((_, params), _)| reader.bytes_max_of(params));
+        let bytes = bytes_awaited(bytes_min, reader.bytes_max, limits);
+        read_when_due(&reader, &session, &targets, bytes, deadline).await
+    } else {
+        let targets = reader.targets(&session);
+        reader.read(&session, &targets, None).await
+    };
+    reader.mask_stale_high_watermark(&mut found);
+    // Applied in session order, which rotates so that no partition is starved.
+    apply_response_limit(&mut found, reader.bytes_max);
+    response::encode(&reader, &session, found, identity).await
+}
+
+fn wait(max_wait_ms: i32) -> Duration {
+    Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0)).min(WAIT_MAX)
+}
+
+/// Reads the partitions that have changed. If there is nothing to return, waits for a change, for
+/// the follower's next request, or for the deadline.
+async fn read_for_follower(
+    reader: &FetchReader<'_>,
+    context: &mut FetchContext,
+    deadline: Moment,
+) -> Vec<PartitionRead> {
+    let data = &reader.gateway.data;
+    let found = reader.read(context, &reader.targets(context), None).await;
+    let Some(watch) = context.watch.clone() else {
+        return found;
+    };
+    if is_due(&found, 1) && !found.is_empty() || data.clock.now() >= deadline {
+        return found;
+    }
+    drop(found);
+    tokio::select! {
+        biased;
+        () = watch.woken() => {}
+        () = reader.context.connection.request_blocked() => {}
+        () = data.alarm.at(deadline) => {}
+    }
+    data.sessions.borrow_mut().add_changed(context);
+    reader.read(context, &reader.targets(context), None).await
+}
+
+/// Reads every partition and registers a waiter with it, then reads again when the waiter is woken
+/// or the deadline passes. An unneeded waiter is cheaper than a second round of messages.
+async fn read_when_due(
+    reader: &FetchReader<'_>,
+    context: &FetchContext,
+    targets: &[Target],
+    bytes_awaited: usize,
+    deadline: Moment,
+) -> Vec<PartitionRead> {
+    let clock = reader.gateway.data.clock;
+    let alarm = &reader.gateway.data.alarm;
+    loop {
+        let waiter = DelayedFetch::new(bytes_awaited.max(1));
+        // A partition replies and registers the waker in one message, so no append is missed.
+        let found = reader.read(context, targets, Some(&waiter)).await;
+        if is_due(&found, bytes_awaited) || clock.now() >= deadline {
+            return found;
+        }
+        // The read plans keep files open, so release them before waiting.
+        drop(found);
+        tokio::select! {
+            biased;
+            () = waiter.woken() => {}
+            () = alarm.at(deadline) => return reader.read(context, targets, None).await,
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! Requests read plans from the partitions of a fetch, and collects their results.
+
+use std::sync::Arc;
+
+use crate::data::leader_hints::new_leader;
+use crate::data::partition_queries::{Target, find_permitted, send};
+use crate::data_path::find_topic;
+use crate::errors;
+use crate::fetch_session::{FetchContext, FetchParams, PartitionKey};
+use crate::gateway::Gateway;
+use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
+use milena_actors::partition::lookup::find;
+use milena_actors::partition::messages::{FetchingReplica, Read, ReadReply};
+use milena_actors::partition::replica_watch::{ReplicaWatch, WatchedBy};
+use milena_actors::partition::throttles::Throttles;
+use milena_actors::runtime::disk_threads::DiskThreads;
+use milena_actors::runtime::gather::Slot;
+use milena_metadata::Image;
+use milena_storage::ReadPlan;
+use milena_telemetry::topic_metrics::{TopicCount, TopicCounters};
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId};
+use milena_wire::protocol::CurrentLeader;
+use milena_wire::protocol::fetch::{AbortedTransaction, EpochEndOffset};
+
+/// The parameters of one fetch that apply to all of its partitions.
+pub(super) struct FetchReader<'a> {
+    pub(super) gateway: &'a Gateway,
+    pub(super) context: &'a RequestContext,
+    /// The fetching replica; `None` for a consumer.
+    pub(super) replica: Option<FetchingReplica>,
+    pub(super) committed_only: bool,
+    /// Whether a follower may serve the fetch.
+    pub(super) any_replica: bool,
+    /// The consumer's rack, if rack-aware replica selection is enabled.
+    pub(super) rack: Option<&'a str>,
+    /// The size limit of the whole response.
+    pub(super) bytes_max: usize,
+}
+
+/// The result of reading one partition.
+#[derive(Debug)]
+pub(super) struct PartitionRead {
+    pub(super) error: ErrorCode,
+    pub(super) high_watermark: Offset,
+    pub(super) last_stable_offset: Offset,
+    pub(super) log_start_offset: Offset,
+    pub(super) diverging: Option<EpochEndOffset>,
+    /// The preferred read replica.
+    pub(super) nearest: Option<BrokerId>,
+    pub(super) current_leader: Option<CurrentLeader>,
+    pub(super) aborted: Option<Vec<AbortedTransaction>>,
+    pub(super) plan: Option<ReadPlan>,
+    /// The bytes available up to the partition limit, regardless of the response limit.
+    pub(super) available: usize,
+    /// Whether later appends cannot increase `available`.
+    pub(super) is_complete: bool,
+    /// The part of the response limit that is left for this partition.
+    pub(super) bytes_max: usize,
+    /// The disk threads for cold reads.
+    pub(super) threads: Option<DiskThreads>,
+    /// The topic's metrics.
+    pub(super) counters: Option<Arc<TopicCounters>>,
+    /// The replication throttles, if the whole plan was charged to the leader throttle.
+    pub(super) throttles: Option<Arc<Throttles>>,
+    /// Whether the partition notifies the follower's session of changes.
+    pub(super) is_watched: bool,
+    /// Whether a new leader has not established its high watermark yet.
+    pub(super) has_stale_high_watermark: bool,
+    /// Whether the partition is in the metadata image and the client may read it.
+    pub(super) is_known: bool,
+}
+
+impl PartitionRead {
+    pub(super) fn failed(error: ErrorCode) -> PartitionRead {
+        PartitionRead {
+            error,
+            high_watermark: Offset::NONE,
+            last_stable_offset: Offset::NONE,
+            log_start_offset: Offset::NONE,
+            diverging: None,
+            nearest: None,
+            current_leader: None,
+            // Empty and not null, as Kafka returns for partitions that it did not read.
+            aborted: Some(Vec::new()),
+            plan: None,
+            available: 0,
+            is_complete: false,
+            bytes_max: usize::MAX,
+            threads: None,
+            counters: None,
+            throttles: None,
+            is_watched: false,
+            has_stale_high_watermark: false,
+            is_known: true,
+        }
+    }
+
+    /// Whether the client must truncate its log or switch to another replica.
+    pub(super) fn redirects(&self) -> bool {
+        self.diverging.is_some() || self.nearest.is_some()
+    }
+
+    /// Whether a consumer would mistake the result for the end of the log, although committed
+    /// records may follow.
+    fn only_looks_like_the_end(&self) -> bool {
+        self.has_stale_high_watermark && self.available == 0 && !self.redirects()
+    }
+
+    /// Adds the returned bytes to a topic metric.
+    pub(super) fn count(&self, given: TopicCount) {
+        let bytes = self.bytes();
+        if let (Some(counters), 1..) = (&self.counters, bytes) {
+            counters.add(given, bytes as u64);
+        }
+    }
+
+    /// The upper bound of the record bytes in the response.
+    pub(super) fn bytes(&self) -> usize {
+        self.plan
+            .as_ref()
+            .map_or(0, |plan| plan.length().min(self.bytes_max))
+    }
+}
+
+impl FetchReader<'_> {
+    /// Replaces empty results with OFFSET_NOT_AVAILABLE while a new leader's high watermark is
+    /// stale, as KIP-207 does for ListOffsets. Otherwise the consumer would see the high watermark
+    /// decrease.
+    pub(super) fn mask_stale_high_watermark(&self, found: &mut [PartitionRead]) {
+        // Clients that predate fetching from followers do not handle this error.
+        if !self.any_replica {
+            return;
+        }
+        for found in found.iter_mut().filter(|it| it.only_looks_like_the_end()) {
+            *found = PartitionRead::failed(ErrorCode::OffsetNotAvailable);
+        }
+    }
+
+    /// Resolves and authorizes the partitions. This is done once, so if a topic is deleted during
+    /// the wait, the error comes from its partitions.
+    pub(super) fn targets(&self, context: &FetchContext) -> Vec<Target> {
+        let image = self.gateway.image.load();
+        let may = match self.replica {
+            Some(_) => authorize(self.context, Operation::ClusterAction, Resource::Cluster),
+            None => true,
+        };
+        let target = |(key, _): &(PartitionKey, FetchParams)| {
+            if may {
+                self.target(&image, key)
+            } else {
+                Err(ErrorCode::TopicAuthorizationFailed)
+            }
+        };
+        context.partitions.iter().map(target).collect()
+    }
+
+    /// Reads all partitions concurrently. The results are in session order.
+    pub(super) async fn read(
+        &self,
+        context: &FetchContext,
+        targets: &[Target],
+        waiter: Option<&DelayedFetch>,
+    ) -> Vec<PartitionRead> {
+        let all_params = context.partitions.iter().map(|(_, params)| params);
+        let reads = targets
+            .iter()
+            .zip(all_params)
+            .filter_map(|(target, params)| target.ok().map(|key| (key, (key, params))));
+        let count = targets.iter().flatten().count();
+        let gathered = send(self.gateway, count, reads, |(key, params), slot| {
+            let waker = waiter.map(DelayedFetch::waker);
+            let watch = context.watch.as_ref().map(ReplicaWatch::partition);
+            Read {
+                nearer: self.nearer(&key),
+                ..self.read_message(params, waker, watch, slot)
+            }
+        });
+        let mut replies = gathered.all().await.into_iter();
+        let image = self.gateway.data.router.newest(&self.gateway.image);
+        targets
+            .iter()
+            .zip(&context.partitions)
+            .map(|(target, (key, _))| match target {
+                Err(error) => PartitionRead {
+                    // The error completes a follower's fetch. The follower retries when metadata
+                    // has caught up.
+                    is_known: self.replica.is_some(),
+                    ..PartitionRead::failed(*error)
+                },
+                Ok(_) => self.found(&image, key, replies.next().flatten()),
+            })
+            .collect()
+    }
+
+    /// Resolves a partition and authorizes a consumer. Followers are authorized by the caller.
+    fn target(&self, image: &Image, key: &PartitionKey) -> Target {
+        let topic = match self.replica {
+            Some(_) => find_topic(image, &key.topic)?,
+            None => find_permitted(image, self.context, Operation::Read, &key.topic)?,
+        };
+        topic
+            .partition(key.partition)
+            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        Ok((topic.id, key.partition))
+    }
+
+    /// The byte limit for one partition.
+    pub(super) fn bytes_max_of(&self, params: &FetchParams) -> usize {
+        let bytes_max = usize::try_from(params.max_bytes).unwrap_or(0);
+        bytes_max.min(self.bytes_max)
+    }
+
+    /// Returns the replicas in the consumer's rack, if the leader is not in it
+    /// (`RackAwareReplicaSelector`).
+    fn nearer(&self, key: &(TopicId, i32)) -> Vec<BrokerId> {
+        let Some(rack) = self.rack else {
+            return Vec::new();
+        };
+        let image = self.gateway.image.load();
+        let partition = find(&image, key).map(|(_, partition)| partition);
+        let is_near = |id: &BrokerId| {
+            let broker = image.brokers.get(id).filter(|broker| !broker.fenced);
+            let listener = &self.context.connection.listener;
+            broker.is_some_and(|broker| {
+                broker.rack.as_deref() == Some(rack) && broker.endpoint(listener).is_some()
+            })
+        };
+        match partition.filter(|partition| !is_near(&partition.leader)) {
+            Some(partition) => partition.replicas.iter().copied().filter(is_near).collect(),
+            None => Vec::new(),
+        }
+    }
+
+    fn read_message(
+        &self,
+        params: &FetchParams,
+        waker: Option<FetchWaker>,
+        watch: Option<WatchedBy>,
+        slot: Slot<ReadReply>,
+    ) -> Read {
+        let named = |epoch: LeaderEpoch| (epoch != LeaderEpoch::NONE).then_some(epoch);
+        Read {
+            offset: params.fetch_offset,
+            bytes_max: self.bytes_max_of(params),
+            whole_first_batch: true,
+            committed_only: self.committed_only,
+            any_replica: self.any_replica,
+            nearer: Vec::new(),
+            replica: self.replica,
+            replica_log_start: params.log_start_offset,
+            watch,
+            current_epoch: named(params.current_leader_epoch),
+            last_fetched_epoch: named(params.last_fetched_epoch),
+            waker,
+            slot,
+        }
+    }
+
+    fn found(&self, image: &Image, key: &PartitionKey, reply: Option<ReadReply>) -> PartitionRead {
+        let read = match reply {
+            Some(Ok(read)) => read,
+            Some(Err(failure)) => return refused(image, key, errors::read_code(&failure)),
+            None => {
+                let error = errors::absent_partition_code(image, &key.topic, key.partition);
+                return PartitionRead::failed(error);
+            }
+        };
+        let diverging = read
+            .diverging
+            .map(|(epoch, end_offset)| EpochEndOffset { epoch, end_offset });
+        let aborted = self.committed_only.then_some(read.aborted);
+        PartitionRead {
+            error: ErrorCode::None,
+            high_watermark: read.high_watermark,
+            last_stable_offset: read.last_stable_offset,
+            log_start_offset: read.log_start_offset,
+            diverging,
+            nearest: read.nearest,
+            current_leader: None,
+            aborted,
+            available: read.plan.available(),
+            is_complete: read.plan.is_complete(),
+            plan: Some(read.plan).filter(|plan| !plan.is_empty()),
+            bytes_max: usize::MAX,
+            threads: Some(read.threads),
+            counters: Some(read.counters),
+            throttles: read.throttles,
+            is_watched: read.is_watched,
+            has_stale_high_watermark: read.has_stale_high_watermark,
+            is_known: true,
+        }
+    }
+}
+
+/// Returns an error result, with a leader hint if the error calls for one.
+fn refused(image: &Image, key: &PartitionKey, error: ErrorCode) -> PartitionRead {
+    PartitionRead {
+        current_leader: new_leader(image, &key.topic, key.partition, error),
+        aborted: None,
+        ..PartitionRead::failed(error)
+    }
+}

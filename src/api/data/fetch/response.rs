@@ -1,0 +1,267 @@
+//! Encodes the Fetch response.
+//!
+//! Large ranges are left to sendfile. Small ones are read into the response buffer, so that it
+//! needs only one write. Ranges that may not be in the page cache are first loaded on a disk
+//! thread, because a cold read must not block the arbiter.
+
+use std::io;
+
+use bytes::BytesMut;
+use prometheus_client::metrics::counter::Counter;
+
+use super::reader::{FetchReader, PartitionRead};
+use crate::errors::read_storage_code;
+use crate::fetch_session::{FetchContext, PartitionOutcome};
+use crate::gateway::Gateway;
+use milena_net::Reply;
+use milena_storage::{ReadPlan, StorageError};
+use milena_telemetry::topic_metrics::TopicCount;
+use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::fetch::{FetchEncoder, PartitionHead};
+use milena_wire::protocol::{ProtocolError, TopicKey};
+use milena_wire::record::batches;
+
+/// The first version whose clients know KAFKA_STORAGE_ERROR (KIP-112).
+const STORAGE_ERROR_FROM: i16 = 6;
+
+/// The header fields of the request that the response depends on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Identity {
+    pub(super) correlation_id: i32,
+    pub(super) api_version: i16,
+}
+
+impl Identity {
+    /// Adapts an error to the client's version. Old clients treat KAFKA_STORAGE_ERROR as fatal, but
+    /// retry on NOT_LEADER_OR_FOLLOWER.
+    fn client_error(self, error: ErrorCode) -> ErrorCode {
+        match error {
+            ErrorCode::KafkaStorageError if self.api_version < STORAGE_ERROR_FROM => {
+                ErrorCode::NotLeaderOrFollower
+            }
+            other => other,
+        }
+    }
+}
+
+/// Encodes a response with only a top-level error.
+pub(super) fn refuse(
+    gateway: &Gateway,
+    identity: Identity,
+    error: ErrorCode,
+) -> Result<Reply, ProtocolError> {
+    let mut scratch = gateway.data.scratch.borrow_mut();
+    let Identity {
+        correlation_id,
+        api_version,
+    } = identity;
+    let encoder = FetchEncoder::new(&mut scratch, correlation_id, api_version, (error, 0), 0, 0)?;
+    Ok(Reply::Respond(encoder.finish(&[])?))
+}
+
+/// Updates the session, metrics and quotas, and encodes the response for the partitions in `found`.
+pub(super) async fn encode(
+    reader: &FetchReader<'_>,
+    context: &FetchContext,
+    mut found: Vec<PartitionRead>,
+    identity: Identity,
+) -> Result<Reply, ProtocolError> {
+    warm_up(&mut found, &reader.gateway.records.cold_reads).await;
+    let outcomes: Vec<PartitionOutcome> = found.iter().map(outcome).collect();
+    let data = &reader.gateway.data;
+    let finished =
+        data.sessions
+            .borrow_mut()
+            .finish(context, &outcomes, data.clock.now(), &mut || {
+                data.random_u32()
+            });
+    if finished.error != ErrorCode::None {
+        return refuse(reader.gateway, identity, finished.error);
+    }
+    let included: Vec<(&TopicKey, i32, &PartitionRead)> = context
+        .partitions
+        .iter()
+        .zip(&found)
+        .zip(&finished.include)
+        .filter(|(_, include)| **include)
+        .map(|(((key, _), found), _)| (&key.topic, key.partition, found))
+        .collect();
+    let bytes: usize = included
+        .iter()
+        .filter_map(|(_, _, found)| found.plan.as_ref())
+        .map(ReadPlan::length)
+        .sum();
+    reader.gateway.records.fetched_bytes.inc_by(bytes as u64);
+    let given = match reader.replica {
+        Some(_) => TopicCount::ReplicationBytesOut,
+        None => TopicCount::BytesOut,
+    };
+    for (_, _, found) in &included {
+        found.count(given);
+    }
+    let leaders = included
+        .iter()
+        .filter_map(|(_, _, found)| found.current_leader);
+    let endpoints = crate::data::leader_hints::endpoints(
+        reader.gateway,
+        &reader.context.connection.listener,
+        leaders,
+    );
+    let throttle_time_ms = match reader.replica {
+        // Client quotas do not apply to followers, which have replication throttles.
+        Some(_) => {
+            reader.context.forget_work();
+            0
+        }
+        None => {
+            let bytes = included.iter().map(|(_, _, found)| found.bytes()).sum();
+            reader.context.charge_fetched(bytes, data.clock);
+            reader.context.throttle_time_ms(data.clock)
+        }
+    };
+    let topics = runs(&included);
+    let mut scratch = data.scratch.borrow_mut();
+    let mut encoder = FetchEncoder::new(
+        &mut scratch,
+        identity.correlation_id,
+        identity.api_version,
+        (ErrorCode::None, finished.session_id),
+        throttle_time_ms,
+        topics.len(),
+    )?;
+    for run in topics {
+        encoder.topic(run[0].0, run.len())?;
+        for (_, index, found) in run {
+            let sendfile_bytes_min = data.limits.sendfile_bytes_min;
+            write(&mut encoder, identity, *index, found, sendfile_bytes_min)?;
+        }
+    }
+    Ok(Reply::Respond(encoder.finish(&endpoints)?))
+}
+
+/// Loads ranges that may be cold into the page cache, on the disk threads of their log directories.
+async fn warm_up(found: &mut [PartitionRead], cold_reads: &Counter) {
+    for found in found {
+        let Some(plan) = found.plan.take() else {
+            continue;
+        };
+        if plan.is_in_memory() {
+            found.plan = Some(plan);
+            continue;
+        }
+        let Some(threads) = found.threads.take() else {
+            continue;
+        };
+        cold_reads.inc();
+        let warmed = threads.run(move || plan.warm_up().map(|()| plan)).await;
+        match warmed {
+            Ok(Ok(plan)) => found.plan = Some(plan),
+            Ok(Err(error)) => {
+                log::error!("cannot read records: {error}");
+                *found = PartitionRead::failed(read_storage_code(&error));
+            }
+            Err(_) => *found = PartitionRead::failed(ErrorCode::KafkaStorageError),
+        }
+    }
+}
+
+fn outcome(found: &PartitionRead) -> PartitionOutcome {
+    PartitionOutcome {
+        records_bytes: found.bytes(),
+        high_watermark: found.high_watermark,
+        log_start_offset: found.log_start_offset,
+        error: found.error,
+        redirects: found.redirects(),
+        is_watched: found.is_watched,
+    }
+}
+
+/// Groups adjacent partitions of the same topic.
+fn runs<'a, 'b>(
+    included: &'b [(&'a TopicKey, i32, &'a PartitionRead)],
+) -> Vec<&'b [(&'a TopicKey, i32, &'a PartitionRead)]> {
+    included.chunk_by(|a, b| a.0 == b.0).collect()
+}
+
+fn write(
+    encoder: &mut FetchEncoder<'_>,
+    identity: Identity,
+    index: i32,
+    found: &PartitionRead,
+    sendfile_bytes_min: usize,
+) -> Result<(), ProtocolError> {
+    let head = PartitionHead {
+        index,
+        error_code: identity.client_error(found.error),
+        high_watermark: found.high_watermark,
+        last_stable_offset: found.last_stable_offset,
+        log_start_offset: found.log_start_offset,
+        diverging_epoch: found.diverging,
+        current_leader: found.current_leader,
+        snapshot_id: None,
+        aborted_transactions: found.aborted.as_deref(),
+        preferred_read_replica: found.nearest.unwrap_or(BrokerId::NONE),
+    };
+    let Some(plan) = &found.plan else {
+        return encoder.partition_empty(&head);
+    };
+    let length = found.bytes();
+    let cut = length < plan.length();
+    if length >= sendfile_bytes_min
+        && !cut
+        && let Some(range) = plan.file_range()
+    {
+        return encoder.partition_files(&head, [range]);
+    }
+    encoder.partition_read(
+        &head,
+        length,
+        |buffer| read(plan, length, cut, buffer).map_err(io::Error::other),
+        |error| {
+            log::error!("cannot read records: {error}");
+            PartitionHead::failed(index, identity.client_error(ErrorCode::KafkaStorageError))
+        },
+    )
+}
+
+/// Reads the first `length` bytes of a plan. If `cut` is set, a trailing partial batch is dropped.
+fn read(
+    plan: &ReadPlan,
+    length: usize,
+    cut: bool,
+    buffer: &mut BytesMut,
+) -> Result<(), StorageError> {
+    let start = buffer.len();
+    buffer.resize(start + length, 0);
+    plan.read_into(&mut buffer[start..])?;
+    if cut {
+        let whole: usize = batches(&buffer[start..])
+            .map_while(Result::ok)
+            .map(|(_, batch)| batch.len())
+            .sum();
+        buffer.truncate(start + whole);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_clients_get_not_leader_in_place_of_a_storage_error() {
+        let code = |api_version, error| {
+            let correlation_id = 1;
+            let identity = Identity {
+                correlation_id,
+                api_version,
+            };
+            identity.client_error(error)
+        };
+        let disk = ErrorCode::KafkaStorageError;
+        let moved = ErrorCode::NotLeaderOrFollower;
+        assert_eq!([5, 6].map(|version| code(version, disk)), [moved, disk]);
+        let other = ErrorCode::OffsetOutOfRange;
+        assert_eq!(code(5, other), other);
+    }
+}

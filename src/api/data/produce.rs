@@ -1,0 +1,380 @@
+//! Produce: validates batches, sends them to their partitions and responds in request order.
+//!
+//! Follows Kafka's `KafkaApis.handleProduceRequest` and `ReplicaManager.appendRecords`. Version 8
+//! adds record errors, 10 the current leader, 11 TRANSACTION_ABORTABLE, 12 implicit
+//! AddPartitionsToTxn (KIP-890) and 13 topic ids. The handler does not yield before the batches are
+//! sent, so the requests of a connection take effect in order.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::leader_hints::{endpoints, new_leader};
+use super::partition_queries::{find_permitted, send};
+use crate::data_path::{DataPath, find_led_partition};
+use crate::errors;
+use crate::gateway::Gateway;
+use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_actors::partition::messages::Transaction;
+use milena_actors::partition::messages::{Append, AppendReply, PartitionKey, WriteError};
+use milena_actors::runtime::gather::Gathered;
+use milena_coordination::transaction::messages::TransactionError;
+use milena_metadata::{Image, TopicImage};
+use milena_net::LocalBoxFuture;
+use milena_net::Reply;
+use milena_replication::Acks;
+use milena_wire::model::{BrokerId, ErrorCode, Moment};
+use milena_wire::protocol::produce::{
+    PartitionAnswer, PartitionData, ProduceEncoder, ProduceRequest, RecordError,
+};
+use milena_wire::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
+use milena_wire::record::{InvalidBatch, ProduceRules, ValidBatch, validate_produce_within};
+
+/// The first version that adds partitions to the transaction implicitly, and the first with
+/// TRANSACTION_ABORTABLE.
+const FIRST_TO_ADD_PARTITIONS: i16 = 12;
+const FIRST_WITH_ABORTABLE: i16 = 11;
+
+/// Clients that may write to internal topics (Kafka's `AdminUtils.ADMIN_CLIENT_ID`).
+const ADMIN_CLIENT_ID: &str = "__admin_client";
+
+/// A request whose batches have been sent to the partitions.
+struct PendingProduce {
+    request: ProduceRequest,
+    /// For each partition in request order: its validation error, or `None` if the batch was sent.
+    rejections: Vec<Option<PartitionAnswer>>,
+    gathered: Gathered<AppendReply>,
+}
+
+/// Validates and sends the batches before returning. The future only awaits the replies.
+pub(crate) fn handle(
+    gateway: Rc<Gateway>,
+    context: RequestContext,
+    head: RequestHead,
+) -> LocalBoxFuture<'static, Reply> {
+    let correlation_id = head.correlation_id;
+    let api_version = head.api_version;
+    let begun = ProduceRequest::decode(head.body, api_version)
+        .map(|request| begin(&gateway, &context, request, api_version));
+    Box::pin(async move {
+        let begun = match begun {
+            Ok(begun) => begun,
+            Err(error) => return Reply::Close(format!("malformed Produce request: {error}")),
+        };
+        let acks = begun.request.acks;
+        let request = begun.request;
+        let replies = begun.gathered.all().await;
+        let results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
+        if acks == 0 {
+            return complete_without_response(&results);
+        }
+        let leaders = results.iter().filter_map(|result| result.current_leader);
+        let endpoints = endpoints(&gateway, &context.connection.listener, leaders);
+        encode(
+            &gateway.data,
+            correlation_id,
+            api_version,
+            &request,
+            &results,
+            &endpoints,
+            context.throttle_time_ms(gateway.data.clock),
+        )
+        .unwrap_or_else(|error| {
+            Reply::Close(format!("cannot encode the Produce response: {error}"))
+        })
+    })
+}
+
+fn begin(
+    gateway: &Gateway,
+    context: &RequestContext,
+    mut request: ProduceRequest,
+    api_version: i16,
+) -> PendingProduce {
+    let image = gateway.image.load();
+    let records: Vec<_> = request.take_records().collect();
+    let transaction = transaction_of(&request, context, api_version);
+    let validation = Validation {
+        gateway,
+        image: &image,
+        context,
+        acks: acks(request.acks),
+        api_version,
+        in_transaction: transaction
+            .as_ref()
+            .map(Option::is_some)
+            .map_err(|error| *error),
+        deadline: deadline(&gateway.data, request.timeout_ms),
+    };
+    let mut rejections = Vec::with_capacity(records.len());
+    let mut valid: Vec<(PartitionKey, ValidBatch)> = Vec::with_capacity(records.len());
+    let mut records = records.into_iter();
+    for (key, partitions) in request.topics() {
+        let topic = validation.topic(key);
+        for partition in partitions {
+            let batch = records.next().flatten();
+            let validated = topic
+                .as_ref()
+                .map_err(|error| PartitionAnswer::failed(partition.index, *error, None))
+                .and_then(|topic| topic.validate(&validation, partition, batch));
+            match validated {
+                Ok(batch) => {
+                    valid.push(batch);
+                    rejections.push(None);
+                }
+                Err(refused) => rejections.push(Some(refused)),
+            }
+        }
+    }
+    let acks = validation.acks.unwrap_or(Acks::Leader);
+    let deadline = validation.deadline;
+    let transaction = transaction.ok().flatten();
+    let append = |batch: ValidBatch, slot| Append {
+        transaction: transaction
+            .clone()
+            .filter(|_| batch.header.is_transactional()),
+        batch,
+        acks,
+        current_epoch: None,
+        deadline,
+        slot,
+    };
+    let gathered = send(gateway, valid.len(), valid.into_iter(), append);
+    PendingProduce {
+        request,
+        rejections,
+        gathered,
+    }
+}
+
+/// Returns the request's transaction, if it has a transactional id, after authorizing that id.
+fn transaction_of(
+    request: &ProduceRequest,
+    context: &RequestContext,
+    api_version: i16,
+) -> Result<Option<Arc<Transaction>>, ErrorCode> {
+    let Some(id) = request.transactional_id.as_deref() else {
+        return Ok(None);
+    };
+    if !authorize(context, Operation::Write, Resource::TransactionalId(id)) {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    Ok(Some(Arc::new(Transaction {
+        id: Arc::from(id),
+        adds: api_version >= FIRST_TO_ADD_PARTITIONS,
+    })))
+}
+
+fn acks(acks: i16) -> Option<Acks> {
+    match acks {
+        0 => Some(Acks::None),
+        1 => Some(Acks::Leader),
+        -1 => Some(Acks::All),
+        _ => None,
+    }
+}
+
+fn deadline(data: &DataPath, timeout_ms: i32) -> Moment {
+    data.clock.now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
+}
+
+/// The context for validating the batches of one request.
+struct Validation<'a> {
+    gateway: &'a Gateway,
+    image: &'a Image,
+    context: &'a RequestContext,
+    acks: Option<Acks>,
+    api_version: i16,
+    /// Whether the request has a transactional id, or the error from authorizing it.
+    in_transaction: Result<bool, ErrorCode>,
+    deadline: Moment,
+}
+
+/// A topic that the client may write to, and its validation rules.
+struct OpenTopic<'a> {
+    topic: &'a TopicImage,
+    rules: ProduceRules,
+    record_bytes_max: usize,
+}
+
+impl<'a> Validation<'a> {
+    fn topic(&self, key: &TopicKey) -> Result<OpenTopic<'a>, ErrorCode> {
+        self.in_transaction?;
+        let topic = find_permitted(self.image, self.context, Operation::Write, key)?;
+        let admin = self.context.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
+        if topic.is_internal() && !admin {
+            return Err(ErrorCode::InvalidTopicException);
+        }
+        if self.acks.is_none() {
+            return Err(ErrorCode::InvalidRequiredAcks);
+        }
+        let settings = self.gateway.data.settings(self.image, topic);
+        let rules = self.gateway.data.produce_rules(&settings, self.api_version);
+        Ok(OpenTopic {
+            topic,
+            rules,
+            record_bytes_max: settings.record_bytes_max(),
+        })
+    }
+
+    fn broker(&self) -> BrokerId {
+        self.gateway.config.broker_id
+    }
+}
+
+impl OpenTopic<'_> {
+    fn validate(
+        &self,
+        validation: &Validation<'_>,
+        partition: &PartitionData,
+        batch: Option<bytes::Bytes>,
+    ) -> Result<(PartitionKey, ValidBatch), PartitionAnswer> {
+        let index = partition.index;
+        find_led_partition(self.topic, index, validation.broker()).map_err(|(error, leader)| {
+            PartitionAnswer {
+                current_leader: leader,
+                ..PartitionAnswer::failed(index, error, None)
+            }
+        })?;
+        let mut scratch = validation.gateway.data.codec_scratch.borrow_mut();
+        let batch = batch.unwrap_or_default();
+        let limit = self.record_bytes_max;
+        let batch = validate_produce_within(batch, &self.rules, limit, &mut scratch)
+            .map_err(|invalid| refuse(index, &invalid))?;
+        if batch.header.is_transactional() && validation.in_transaction != Ok(true) {
+            let error = ErrorCode::TransactionalIdAuthorizationFailed;
+            return Err(PartitionAnswer::failed(index, error, None));
+        }
+        Ok(((self.topic.id, index), batch))
+    }
+}
+
+fn refuse(index: i32, invalid: &InvalidBatch) -> PartitionAnswer {
+    let record_errors = invalid.record_errors().iter().map(|error| RecordError {
+        batch_index: error.index,
+        message: Some(error.message.clone()),
+    });
+    PartitionAnswer {
+        record_errors: record_errors.collect(),
+        ..PartitionAnswer::failed(
+            index,
+            errors::batch_code(invalid),
+            Some(invalid.to_string()),
+        )
+    }
+}
+
+/// Merges the partitions' replies with the validation errors, in request order.
+fn merge_results(
+    gateway: &Gateway,
+    request: &ProduceRequest,
+    api_version: i16,
+    rejections: Vec<Option<PartitionAnswer>>,
+    replies: Vec<Option<AppendReply>>,
+) -> Vec<PartitionAnswer> {
+    let image = gateway.data.router.newest(&gateway.image);
+    let partitions = request.topics().flat_map(|(key, partitions)| {
+        partitions
+            .iter()
+            .map(move |partition| (key, partition.index))
+    });
+    let mut replies = replies.into_iter();
+    partitions
+        .zip(rejections)
+        .map(|((key, index), rejection)| {
+            let mut reply = || replies.next().flatten();
+            rejection.unwrap_or_else(|| partition_result(&image, key, index, api_version, reply()))
+        })
+        .collect()
+}
+
+fn partition_result(
+    image: &Image,
+    key: &TopicKey,
+    index: i32,
+    api_version: i16,
+    reply: Option<AppendReply>,
+) -> PartitionAnswer {
+    let error = match reply {
+        Some(Ok(stored)) => {
+            return PartitionAnswer {
+                base_offset: stored.base_offset,
+                log_append_time: stored.log_append_time,
+                log_start_offset: stored.log_start_offset,
+                ..PartitionAnswer::failed(index, ErrorCode::None, None)
+            };
+        }
+        Some(Err(error)) => error,
+        None => {
+            let error = errors::absent_partition_code(image, key, index);
+            return PartitionAnswer::failed(index, error, None);
+        }
+    };
+    let code = match &error {
+        WriteError::NotInTransaction(error) => unverified_code(error, api_version),
+        error => errors::write_code(error),
+    };
+    PartitionAnswer {
+        current_leader: new_leader(image, key, index, code),
+        ..PartitionAnswer::failed(index, code, Some(error.to_string()))
+    }
+}
+
+/// Maps a failed transaction verification to a code that this Produce version supports
+/// (`ReplicaManager.handleProduceAppend`).
+fn unverified_code(error: &TransactionError, api_version: i16) -> ErrorCode {
+    match error {
+        TransactionError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        TransactionError::TransactionAbortable if api_version < FIRST_WITH_ABORTABLE => {
+            ErrorCode::InvalidTxnState
+        }
+        TransactionError::ConcurrentTransactions if api_version >= FIRST_TO_ADD_PARTITIONS => {
+            ErrorCode::ConcurrentTransactions
+        }
+        // Clients retry this code without refreshing their metadata.
+        TransactionError::ConcurrentTransactions
+        | TransactionError::NotCoordinator
+        | TransactionError::LoadInProgress
+        | TransactionError::CoordinatorNotAvailable => ErrorCode::NotEnoughReplicas,
+        error => errors::transaction_code(*error),
+    }
+}
+
+/// Completes a request with acks=0. As in Kafka, an error is signalled by closing the connection.
+fn complete_without_response(results: &[PartitionAnswer]) -> Reply {
+    match results.iter().find(|result| result.error_code.is_error()) {
+        Some(failed) => Reply::Close(format!(
+            "a Produce request with acks=0 failed for partition {}: {}",
+            failed.index, failed.error_code
+        )),
+        None => Reply::Silent,
+    }
+}
+
+fn encode(
+    data: &DataPath,
+    correlation_id: i32,
+    api_version: i16,
+    request: &ProduceRequest,
+    results: &[PartitionAnswer],
+    endpoints: &[NodeEndpoint],
+    throttle_time_ms: i32,
+) -> Result<Reply, ProtocolError> {
+    let mut scratch = data.scratch.borrow_mut();
+    // As in Kafka, a topic without partitions is omitted from the response.
+    let topics = || {
+        request
+            .topics()
+            .filter(|(_, partitions)| !partitions.is_empty())
+    };
+    let count = topics().count();
+    let mut encoder = ProduceEncoder::new(&mut scratch, correlation_id, api_version, count)?;
+    let mut results = results.iter();
+    for (key, partitions) in topics() {
+        encoder.topic(key, partitions.len())?;
+        for result in results.by_ref().take(partitions.len()) {
+            encoder.partition(result)?;
+        }
+    }
+    Ok(Reply::Respond(encoder.finish(throttle_time_ms, endpoints)?))
+}

@@ -1,0 +1,170 @@
+//! FindCoordinator: returns the coordinator of a group or transactional id
+//! (`KafkaApis.getCoordinator`).
+//!
+//! As in Kafka, the first request creates `__consumer_offsets` or `__transaction_state`. Unlike in
+//! Kafka, it waits for the topic, so the client need not retry. There is no share coordinator, and
+//! Kafka has no error code for that. Clients would retry codes 15 and 16 forever, so share groups
+//! get INVALID_REQUEST (42), which no client retries, with a message.
+
+use super::common::bounded;
+use crate::cluster_view::ClusterView;
+use crate::errors::ApiError;
+use crate::gateway::Gateway;
+use crate::internal_topics::ensure_exists;
+use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_actors::coordinator::router::partition_of;
+use milena_actors::partition::leader_lease::LeaderLease;
+use milena_metadata::{Endpoint, Image};
+use milena_wire::message;
+use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, TRANSACTION_STATE, shown};
+use milena_wire::protocol::messages::find_coordinator_response::Coordinator;
+use milena_wire::protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
+
+/// The first version with batched keys (KIP-699).
+const FIRST_WITH_MANY_KEYS: i16 = 4;
+/// The first version with an error message.
+const FIRST_WITH_MESSAGE: i16 = 1;
+const NO_NODE: i32 = -1;
+
+pub(crate) async fn handle(
+    gateway: &Gateway,
+    request: FindCoordinatorRequest,
+    version: i16,
+    context: &RequestContext,
+) -> FindCoordinatorResponse {
+    let keys = if version < FIRST_WITH_MANY_KEYS {
+        vec![request.key]
+    } else {
+        bounded(gateway, request.coordinator_keys)
+    };
+    let kind = kind(request.key_type);
+    let check = |key: &StrBytes| {
+        let kind = kind.clone()?;
+        kind.allow(context, key)?;
+        Ok(kind)
+    };
+    let checked: Vec<Result<Kind, ApiError>> = keys.iter().map(check).collect();
+    match &kind {
+        Err(error) => log_rejection(gateway, context, error),
+        Ok(kind) if checked.iter().any(Result::is_ok) => ensure_exists(gateway, kind.topic()).await,
+        Ok(_) => {}
+    }
+    let image = gateway.image.load_full();
+    let listener = &*context.connection.listener;
+    let lease = gateway.data.router.lease();
+    let coordinators: Vec<Coordinator> = keys
+        .into_iter()
+        .zip(checked)
+        .map(|(key, kind)| {
+            let found = kind.and_then(|kind| find(&image, lease, kind, &key, listener));
+            coordinator(key, found)
+        })
+        .collect();
+    build_response(coordinators, version)
+}
+
+/// The coordinator type.
+#[derive(Debug, Clone, Copy)]
+enum Kind {
+    Group,
+    Transaction,
+}
+
+impl Kind {
+    /// The topic whose leaders are the coordinators.
+    fn topic(self) -> &'static str {
+        match self {
+            Kind::Group => CONSUMER_OFFSETS,
+            Kind::Transaction => TRANSACTION_STATE,
+        }
+    }
+
+    /// Checks Describe permission on the group or transactional id.
+    fn allow(self, context: &RequestContext, id: &str) -> Result<(), ErrorCode> {
+        let (resource, error) = match self {
+            Kind::Group => (Resource::Group(id), ErrorCode::GroupAuthorizationFailed),
+            Kind::Transaction => (
+                Resource::TransactionalId(id),
+                ErrorCode::TransactionalIdAuthorizationFailed,
+            ),
+        };
+        let may = authorize(context, Operation::Describe, resource);
+        may.then_some(()).ok_or(error)
+    }
+}
+
+fn kind(key_type: i8) -> Result<Kind, ApiError> {
+    let message = match key_type {
+        0 => return Ok(Kind::Group),
+        1 => return Ok(Kind::Transaction),
+        2 => "Milena has no share coordinator yet: share groups cannot be used.",
+        _ => "Unknown coordinator type.",
+    };
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
+}
+
+/// Logs the rejection. Most clients replace our message with their own, which refers users to the
+/// broker log.
+fn log_rejection(gateway: &Gateway, context: &RequestContext, error: &ApiError) {
+    let message = error.message.as_deref().unwrap_or_default();
+    let client = shown(context.client_id.as_deref().unwrap_or("without a name"));
+    let warnings = &gateway.data.coordinator_warnings;
+    warnings.warn(format_args!(
+        "rejected FindCoordinator from client {client}: {message}"
+    ));
+}
+
+fn find<'a>(
+    image: &'a Image,
+    lease: &LeaderLease,
+    kind: Kind,
+    id: &str,
+    listener: &'a str,
+) -> Result<(BrokerId, &'a Endpoint), ApiError> {
+    let leader = image.topic(kind.topic()).and_then(|topic| {
+        let count = i32::try_from(topic.partitions.len()).ok()?;
+        let partition = topic.partition(partition_of(id, count)?)?;
+        (!lease.suspends(partition)).then_some(partition.leader)
+    });
+    let mut brokers = ClusterView::new(image, listener).brokers();
+    let found = brokers.find(|(broker, _)| Some(broker.id) == leader);
+    let (broker, endpoint) = found.ok_or(ApiError::from(ErrorCode::CoordinatorNotAvailable))?;
+    Ok((broker.id, endpoint))
+}
+
+fn coordinator(key: StrBytes, found: Result<(BrokerId, &Endpoint), ApiError>) -> Coordinator {
+    match found {
+        Ok((broker, endpoint)) => message!(Coordinator {
+            key: key,
+            node_id: broker.0,
+            host: endpoint.host.as_str().into(),
+            port: i32::from(endpoint.port),
+            error_message: None,
+        }),
+        Err(error) => message!(Coordinator {
+            key: key,
+            node_id: NO_NODE,
+            port: NO_NODE,
+            error_code: error.code.code(),
+            error_message: error.message.or_else(|| Some(error.code.message().into())),
+        }),
+    }
+}
+
+fn build_response(mut coordinators: Vec<Coordinator>, version: i16) -> FindCoordinatorResponse {
+    if version >= FIRST_WITH_MANY_KEYS {
+        return message!(FindCoordinatorResponse {
+            coordinators: coordinators
+        });
+    }
+    let found = coordinators.pop().unwrap_or_default();
+    message!(FindCoordinatorResponse {
+        error_code: found.error_code,
+        error_message: found
+            .error_message
+            .filter(|_| version >= FIRST_WITH_MESSAGE),
+        node_id: found.node_id,
+        host: found.host,
+        port: found.port,
+    })
+}

@@ -1,0 +1,53 @@
+//! EndTxn: commits or aborts a transaction.
+//!
+//! The response is sent once the decision is committed to the transaction log; markers are written
+//! afterwards. From version 5 on, transaction version 2 applies and the response carries the
+//! producer's bumped epoch (KIP-890).
+
+use super::common::{CLIENT_WAIT, code_for, failure, send_to_coordinator};
+use crate::gateway::Gateway;
+use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_coordination::transaction::messages::{ClientVersion, End, Reply, Request};
+use milena_wire::message;
+use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
+use milena_wire::protocol::messages::{EndTxnRequest, EndTxnResponse};
+
+const FIRST_FENCED: i16 = 2;
+const FIRST_WITH_EPOCHS: i16 = 5;
+
+pub(crate) async fn handle(
+    gateway: &Gateway,
+    request: EndTxnRequest,
+    version: i16,
+    context: &RequestContext,
+) -> EndTxnResponse {
+    let id = &*request.transactional_id;
+    if !authorize(context, Operation::Write, Resource::TransactionalId(id)) {
+        return refuse(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    let end = Request::End(End {
+        producer_id: ProducerId(request.producer_id),
+        producer_epoch: ProducerEpoch(request.producer_epoch),
+        committed: request.committed,
+        version: if version >= FIRST_WITH_EPOCHS {
+            ClientVersion::V2
+        } else {
+            ClientVersion::V1
+        },
+    });
+    match send_to_coordinator(gateway, id, end, CLIENT_WAIT).await {
+        Reply::End(producer_id, producer_epoch) => message!(EndTxnResponse {
+            producer_id: producer_id.0,
+            producer_epoch: producer_epoch.0,
+        }),
+        reply => refuse(code_for(failure(reply), version, FIRST_FENCED)),
+    }
+}
+
+fn refuse(error: ErrorCode) -> EndTxnResponse {
+    message!(EndTxnResponse {
+        error_code: error.code(),
+        producer_id: -1,
+        producer_epoch: -1,
+    })
+}
