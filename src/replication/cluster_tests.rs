@@ -281,9 +281,7 @@ impl Cluster {
         let known = fetch.last_epoch.map(|epoch| (epoch, node.end_of(epoch)));
         let diverging = match known {
             None => None,
-            Some((epoch, Some((known, end)))) => {
-                (known != epoch || end < fetch.offset).then_some((known, end))
-            }
+            Some((epoch, Some(found))) => diverging_epoch(epoch, fetch.offset, found),
             Some((_, None)) => return,
         };
         let mut effects = Vec::new();

@@ -45,9 +45,9 @@ fn failure(error: ErrorCode) -> PartitionResponse {
 fn ready(count: i32) -> Fetcher {
     let mut fetcher = Fetcher::new(LIMITS);
     for index in 0..count {
-        let look = fetcher.follow(key(index), LeaderEpoch(1), Moment(0));
-        assert_eq!(look.step, Step::ReadPosition);
-        fetcher.handle_done(&look, Some(at(0)), Moment(0));
+        let read = fetcher.follow(key(index), LeaderEpoch(1), Moment(0));
+        assert_eq!(read.step, Step::ReadPosition);
+        fetcher.handle_done(&read, Some(at(0)), Moment(0));
     }
     fetcher
 }
@@ -155,8 +155,8 @@ fn busy_and_unfollowed_partitions_are_removed_from_the_session() {
 fn a_partition_with_a_new_epoch_leaves_the_session_before_it_is_added_again() {
     let mut fetcher = ready(2);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let look = fetcher.follow(key(0), LeaderEpoch(2), Moment(0));
-    fetcher.handle_done(&look, Some(at(0)), Moment(0));
+    let read = fetcher.follow(key(0), LeaderEpoch(2), Moment(0));
+    fetcher.handle_done(&read, Some(at(0)), Moment(0));
     fetcher.handle_fetched(RESPONDED, Moment(0));
     let fetch = fetcher.next_fetch(Moment(0)).unwrap();
     assert_eq!((fetch.forgotten, fetch.partitions), (vec![key(0)], vec![]));
@@ -285,8 +285,8 @@ fn the_position_is_read_again_after_a_failed_task() {
     let append = fetcher.handle_partition_response(key(0), &response(true, 3), Moment(0));
     fetcher.handle_done(&append.unwrap(), None, Moment(0));
     assert_eq!(fetcher.due(Moment(4)), []);
-    let looks: Vec<_> = fetcher.due(Moment(5));
-    assert_eq!((looks[0].key, looks[0].step), (key(0), Step::ReadPosition));
+    let reads: Vec<_> = fetcher.due(Moment(5));
+    assert_eq!((reads[0].key, reads[0].step), (key(0), Step::ReadPosition));
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn an_offset_outside_the_leaders_log_is_realigned() {
 fn results_from_before_a_leader_change_are_ignored() {
     let mut fetcher = ready(1);
     fetcher.next_fetch(Moment(0)).unwrap();
-    let look = fetcher.follow(key(0), LeaderEpoch(2), Moment(1));
+    let read = fetcher.follow(key(0), LeaderEpoch(2), Moment(1));
     assert_eq!(
         fetcher.handle_partition_response(key(0), &response(true, 1), Moment(2)),
         None
@@ -338,7 +338,7 @@ fn results_from_before_a_leader_change_are_ignored() {
     fetcher.handle_fetched(FetchOutcome::Response(0), Moment(2));
     // The same holds within one epoch, when the replica is removed and added again.
     let again = fetcher.follow(key(0), LeaderEpoch(2), Moment(3));
-    fetcher.handle_done(&look, Some(at(7)), Moment(3));
+    fetcher.handle_done(&read, Some(at(7)), Moment(3));
     assert_eq!(fetcher.next_fetch(Moment(50)), None);
     fetcher.handle_done(&again, Some(at(8)), Moment(50));
     let fetch = fetcher.next_fetch(Moment(50)).unwrap();

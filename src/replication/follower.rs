@@ -2,6 +2,8 @@
 //!
 //! Source: KIP-101, KIP-279, KIP-320, KIP-595.
 
+use std::ops::Range;
+
 use milena_wire::model::{LeaderEpoch, Offset};
 
 /// The offsets in the leader's most recent fetch response.
@@ -42,5 +44,26 @@ pub fn truncation_offset(
         Some((known, own_end)) if known != epoch => own_end.min(log_end),
         Some((_, own_end)) => own_end.min(end).min(log_end),
         None => end.min(log_end),
+    }
+}
+
+/// The extent of a truncation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Truncation {
+    /// Removes the batch that contains this offset and everything after it.
+    To(Offset),
+    /// Removes everything and restarts the log at this offset, which is the leader's log start.
+    RestartAt(Offset),
+}
+
+impl Truncation {
+    /// Returns the truncation of a follower whose log end offset is outside the leader's log, which
+    /// has the offsets `leader`.
+    pub fn for_out_of_range(log_end: Offset, leader: Range<Offset>) -> Truncation {
+        if log_end < leader.start {
+            Truncation::RestartAt(leader.start)
+        } else {
+            Truncation::To(leader.end)
+        }
     }
 }

@@ -101,3 +101,10 @@ fn a_follower_truncates_to_the_common_prefix() {
         assert_eq!(found, Offset(expected), "{leader:?} {own:?}");
     }
 }
+
+#[test]
+fn an_out_of_range_follower_restarts_if_it_is_behind_and_truncates_if_it_is_ahead() {
+    let realign = |log_end| Truncation::for_out_of_range(Offset(log_end), Offset(10)..Offset(20));
+    assert_eq!(realign(9), Truncation::RestartAt(Offset(10)));
+    assert_eq!(realign(21), Truncation::To(Offset(20)));
+}

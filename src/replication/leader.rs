@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::messages::{Assignment, FollowerFetch, IsrChange};
-use milena_wire::model::{BrokerId, Moment, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
 
 /// The backoff after the controller rejects an ISR change.
 const ISR_RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -335,4 +335,18 @@ impl Followers {
         });
         lags_from.min()
     }
+}
+
+/// Returns the diverging epoch and its end offset if a reader's log diverges from this one
+/// (KIP-595).
+///
+/// The reader's last record has `last_epoch`, and it fetches from `offset`. `found` is the result
+/// of looking up that epoch in the local epoch cache.
+pub fn diverging_epoch(
+    last_epoch: LeaderEpoch,
+    offset: Offset,
+    found: (LeaderEpoch, Offset),
+) -> Option<(LeaderEpoch, Offset)> {
+    let (epoch, end) = found;
+    (epoch != last_epoch || end < offset).then_some(found)
 }

@@ -239,3 +239,26 @@ fn a_follower_that_left_the_isr_is_ignored_until_it_reaches_the_new_log_end() {
     fetched(&mut leader, 3, 12, SECOND + 1);
     assert_eq!(leader.high_watermark(), Offset(12));
 }
+
+#[test]
+fn a_reader_diverges_if_its_epoch_is_unknown_or_ended_before_its_offset() {
+    let found = (LeaderEpoch(3), Offset(40));
+    let diverging = |epoch, offset| diverging_epoch(LeaderEpoch(epoch), Offset(offset), found);
+    assert_eq!(diverging(3, 40), None);
+    assert_eq!(diverging(3, 41), Some(found));
+    assert_eq!(diverging(4, 10), Some(found));
+}
+
+#[test]
+fn eligible_leaders_keep_the_isr_below_the_minimum() {
+    let config = PartitionConfig {
+        min_insync_replicas: 2,
+        replica_lag_time_max: Duration::ZERO,
+    };
+    let minimum = |isr, eligible| {
+        config
+            .protecting_eligible_leaders(isr, eligible)
+            .min_insync_replicas
+    };
+    assert_eq!([minimum(2, 0), minimum(2, 1), minimum(0, 1)], [2, 3, 2]);
+}

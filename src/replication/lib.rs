@@ -21,7 +21,8 @@ mod purgatory;
 mod transactions;
 pub mod txn_verification;
 
-pub use follower::truncation_offset;
+pub use follower::{Truncation, truncation_offset};
+pub use leader::diverging_epoch;
 pub use messages::{
     Acks, AppendRefusal, Assignment, Effect, FetchRefusal, FollowerFetch, IsrChange, Leadership,
     PartitionConfig, PartitionKey, Reader, Role, WaitingWrite, WriteOutcome,

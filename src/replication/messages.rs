@@ -45,6 +45,18 @@ pub struct PartitionConfig {
     pub replica_lag_time_max: Duration,
 }
 
+impl PartitionConfig {
+    /// Returns the settings of a partition with `isr` in-sync and `eligible` eligible leader
+    /// replicas (KIP-966). While it has any of the latter, the ISR counts as below the minimum
+    /// regardless of this node's configuration, so that nothing is committed that they lack.
+    pub fn protecting_eligible_leaders(mut self, isr: usize, eligible: usize) -> PartitionConfig {
+        if eligible > 0 {
+            self.min_insync_replicas = self.min_insync_replicas.max(isr + 1);
+        }
+        self
+    }
+}
+
 /// The kind of reader, which determines how far it may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reader {

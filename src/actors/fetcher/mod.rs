@@ -7,6 +7,7 @@
 //! opens no connection. A fetcher that panics is restarted.
 
 mod lags;
+mod parts;
 mod repairer;
 mod replica_fetcher;
 mod requests;
@@ -17,64 +18,23 @@ pub mod test_support;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use actix::prelude::*;
-use prometheus_client::metrics::gauge::Gauge;
 
+pub use self::parts::{FetcherCount, FetcherParts};
 pub use self::repairer::{Repairer, RepairerParts};
-use self::replica_fetcher::{Change, Follow, Leader, ReplicaFetcher, Stop};
-use super::partition::host::{PartitionRouter, Share};
+use self::replica_fetcher::{Address, Change, Follow, Leader, ReplicaFetcher, Stop};
+use super::partition::host::Share;
 use super::partition::lookup::find;
 use super::partition::messages::PartitionKey;
-use super::partition::throttles::{Rates, Throttles};
 use super::quorum::metadata::MetadataChanged;
-use super::runtime::clock::Clock;
-use super::runtime::panic_watch::{OnPanic, PanicWatch};
+use super::runtime::panic_watch::PanicWatch;
 use super::runtime::placement::Placement;
 use milena_metadata::{Delta, Image};
-use milena_net::Network;
-use milena_net::connector::Random;
-use milena_replication::fetcher::FetchLimits;
-use milena_telemetry::warnings::RateLimitedWarnings;
-use milena_wire::model::{BrokerId, ClusterId, LeaderEpoch};
-
-/// Returns `num.replica.fetchers` under a metadata image.
-pub type FetcherCount = Arc<dyn Fn(&Image) -> usize + Send + Sync>;
-
-/// The dependencies and settings of the replica fetchers.
-#[derive(Clone)]
-pub struct FetcherParts {
-    pub broker: BrokerId,
-    /// The cluster that other brokers must belong to.
-    pub cluster_id: ClusterId,
-    pub router: PartitionRouter,
-    pub clock: Clock,
-    pub network: Arc<dyn Network>,
-    /// Provides the jitter for the reconnect backoff.
-    pub random: Random,
-    pub limits: FetchLimits,
-    /// `num.replica.fetchers`.
-    pub fetchers_per_leader: FetcherCount,
-    /// `replica.socket.timeout.ms`: the request timeout.
-    pub timeout: Duration,
-    /// The name of the inter-broker listener.
-    pub listener: Arc<str>,
-    /// The arbiters over which fetchers are spread.
-    pub places: Vec<Placement>,
-    /// Rate-limits the warnings about failed fetches and appends.
-    pub warnings: Arc<RateLimitedWarnings>,
-    /// The replication throttles, and the source of their rates.
-    pub throttles: (Arc<Throttles>, Rates),
-    /// The gauge for the total replica lag.
-    pub lag_records: Gauge,
-    pub on_panic: OnPanic,
-}
+use milena_wire::model::{BrokerId, LeaderEpoch};
 
 /// A leader, and the index of one of its fetchers.
 type FetcherId = (BrokerId, usize);
-/// A leader's host and port.
-type Address = (String, u16);
 
 struct RunningFetcher {
     fetcher: Addr<ReplicaFetcher>,

@@ -14,9 +14,10 @@ use actix::prelude::*;
 use bytes::Bytes;
 
 use super::lags::Lags;
+use super::parts::FetcherParts;
+use super::requests;
 use super::requests::DecodedFetch;
 use super::tasks::{FollowedLog, task_result};
-use super::{Address, FetcherParts, requests};
 use crate::log::messages::Replicate;
 use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
 use crate::runtime::gather::Slot;
@@ -25,6 +26,9 @@ use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
 use milena_replication::fetcher::{Fetch, FetchOutcome, Fetcher, Position, Step, Task};
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment};
 use milena_wire::record::BatchHeader;
+
+/// A leader's host and port.
+pub(super) type Address = (String, u16);
 
 /// The leader of a fetcher.
 pub(super) struct Leader {
@@ -170,7 +174,7 @@ impl ReplicaFetcher {
         });
         actix_rt::spawn(async move {
             let response = connector.send_encoded(request, timeout).await;
-            slot.answer(requests::decode_fetch(response));
+            slot.reply(requests::decode_fetch(response));
         });
     }
 
@@ -190,7 +194,7 @@ impl ReplicaFetcher {
             let position = position.unwrap_or_else(|| Err(GONE.to_owned()));
             fetcher.do_send(Done { task, position });
         });
-        actix_rt::spawn(async move { slot.answer(copy.run(&task).await) });
+        actix_rt::spawn(async move { slot.reply(copy.run(&task).await) });
     }
 
     /// Builds the partition request for an append task, or returns `None` for other tasks. The

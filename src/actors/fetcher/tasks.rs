@@ -10,7 +10,7 @@ use actix::dev::ToEnvelope;
 use actix::prelude::*;
 
 use super::requests;
-use crate::log::messages::{FollowerReply, Truncate, Truncation};
+use crate::log::messages::{FollowerReply, Truncate};
 use crate::partition::PartitionActor;
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::PartitionRequest;
@@ -18,7 +18,7 @@ use crate::partition::messages::{FetchedBy, FetchingReplica, GetView, LogStartMo
 use crate::runtime::gather::{Slot, gather};
 use milena_net::connector::Connector;
 use milena_replication::fetcher::{Position, Step, Task};
-use milena_replication::truncation_offset;
+use milena_replication::{Truncation, truncation_offset};
 
 /// The context of a task: the local partition and the connection to its leader.
 pub(super) struct FollowedLog {
@@ -64,11 +64,7 @@ impl FollowedLog {
                     requests::bounds(&self.leader, self.replica, &self.topic, index, task.epoch);
                 let (start, end) = bounds.await?;
                 let log_end = self.fetch_view(task).await?.log.log_end_offset();
-                let to = if log_end < start {
-                    Truncation::RestartAt(start)
-                } else {
-                    Truncation::To(end)
-                };
+                let to = Truncation::for_out_of_range(log_end, start..end);
                 self.truncate(task, to).await
             }
         }

@@ -53,7 +53,7 @@ impl Handler<ReadCommits> for GroupShardActor {
             let room = Arc::clone(&room);
             group.do_send(ReadGroupCommits { room, slot });
         }
-        let reply = async move { slot.answer(commits.all().await.into_iter().flatten().collect()) };
+        let reply = async move { slot.reply(commits.all().await.into_iter().flatten().collect()) };
         ctx.spawn(reply.into_actor(self));
     }
 }
@@ -87,7 +87,7 @@ impl Handler<ReadGroupCommits> for GroupActor {
                 offset,
                 at,
             });
-        read.slot.answer(GroupCommits {
+        read.slot.reply(GroupCommits {
             group: Arc::clone(id),
             offsets: offsets.collect(),
             left_out: count - included,

@@ -14,12 +14,13 @@ use std::sync::Arc;
 use actix::prelude::*;
 use tokio::sync::oneshot;
 
-use super::context::{GroupContext, GroupPlace};
+use super::context::GroupContext;
 use super::messages::{
-    AppendRecords, Committed, Configure, Expire, FromGroup, Handle, NotStored, Retire, Stored,
-    TopicsChanged, TransactionEnded, Word,
+    AppendRecords, Appended, Committed, Configure, Expire, ForwardedRequest, FromGroup, GroupEvent,
+    StepError, StopGroup, TopicsChanged, TransactionEnded,
 };
 use super::router::partition_of;
+use crate::coordinator::quota::QuotaPermit;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_coordination::group::Group;
@@ -50,7 +51,7 @@ pub(super) struct GroupParts {
     /// The log end offset at the time of loading.
     pub(super) appended: Offset,
     pub(super) committed: Offset,
-    pub(super) place: GroupPlace,
+    pub(super) permit: QuotaPermit,
 }
 
 /// Runs one group and holds its pending replies.
@@ -71,7 +72,7 @@ pub(super) struct GroupActor {
     held: VecDeque<Held>,
     /// The actor's single timer, and when it fires.
     timer: Option<(Moment, SpawnHandle)>,
-    _place: GroupPlace,
+    _permit: QuotaPermit,
     _watch: PanicWatch,
 }
 
@@ -90,7 +91,7 @@ impl GroupActor {
             committed: parts.committed,
             held: VecDeque::new(),
             timer: None,
-            _place: parts.place,
+            _permit: parts.permit,
             _watch: PanicWatch::new("group", on_panic),
         }
     }
@@ -118,7 +119,7 @@ impl GroupActor {
             return self.after_step(ctx);
         }
         let (done, stored) = oneshot::channel();
-        self.notify_shard(Word::Append(AppendRecords {
+        self.notify_shard(GroupEvent::Append(AppendRecords {
             records,
             transaction,
             group: ctx.address().recipient(),
@@ -128,7 +129,7 @@ impl GroupActor {
         ctx.wait(stored.map(move |outcome, actor, ctx| match outcome {
             Ok(Ok(stored)) => actor.handle_appended(&stored, transaction, replies, ctx),
             // This broker is no longer the coordinator. Stopping drops all reply slots.
-            Ok(Err(NotStored::NotLeader)) | Err(_) => ctx.stop(),
+            Ok(Err(StepError::NotLeader)) | Err(_) => ctx.stop(),
             Ok(Err(why)) => actor.handle_append_failure(why, replies, ctx),
         }));
     }
@@ -148,14 +149,14 @@ impl GroupActor {
         Ok(explanation)
     }
 
-    fn notify_shard(&self, word: Word) {
+    fn notify_shard(&self, event: GroupEvent) {
         let load = self.load;
-        self.shard.do_send(FromGroup { load, word });
+        self.shard.do_send(FromGroup { load, event });
     }
 
     fn handle_appended(
         &mut self,
-        stored: &Stored,
+        stored: &Appended,
         transaction: Option<TransactionalProducer>,
         replies: Vec<(Ticket, Reply)>,
         ctx: &mut Context<Self>,
@@ -176,27 +177,27 @@ impl GroupActor {
     /// Handles a failed append: fails the step's replies and rolls back its soft state.
     fn handle_append_failure(
         &mut self,
-        why: NotStored,
+        why: StepError,
         replies: Vec<(Ticket, Reply)>,
         ctx: &mut Context<Self>,
     ) {
         let error = match why {
-            NotStored::TooLarge(bytes) => {
+            StepError::TooLarge(bytes) => {
                 self.context.warnings.warn(format_args!(
                     "group {}: its records of {bytes} bytes are larger than max.message.bytes of {CONSUMER_OFFSETS} and were not stored; raise it with kafka-configs --alter --topic {CONSUMER_OFFSETS} --add-config max.message.bytes=BYTES",
                     self.id
                 ));
                 GroupError::TooLarge
             }
-            NotStored::NameTooLong => {
+            StepError::NameTooLong => {
                 let sentence = "a name in the request is longer than 32767 bytes";
                 GroupError::InvalidRequest(sentence.to_owned())
             }
-            NotStored::Fenced => GroupError::InvalidProducerEpoch,
-            NotStored::TransactionEnded => {
+            StepError::Fenced => GroupError::InvalidProducerEpoch,
+            StepError::TransactionEnded => {
                 GroupError::NotInTransaction(TransactionError::InvalidTxnState)
             }
-            NotStored::Failed | NotStored::NotLeader => GroupError::CoordinatorNotAvailable,
+            StepError::Failed | StepError::NotLeader => GroupError::CoordinatorNotAvailable,
         };
         let failed = |(ticket, _)| (ticket, Reply::Failed(error.clone()));
         self.send_replies(replies.into_iter().map(failed).collect());
@@ -212,7 +213,7 @@ impl GroupActor {
             .into_iter()
             .filter_map(|(ticket, reply)| Some((self.callers.remove(&ticket)?, reply)));
         if self.committed >= self.appended {
-            return slots.for_each(|(slot, reply)| slot.answer(reply));
+            return slots.for_each(|(slot, reply)| slot.reply(reply));
         }
         let replies: Vec<_> = slots.collect();
         match self.held.back_mut() {
@@ -230,7 +231,7 @@ impl GroupActor {
     fn commit(&mut self, high_watermark: Offset) {
         self.committed = self.committed.max(high_watermark);
         for (slot, reply) in self.release(|held| held.until <= high_watermark) {
-            slot.answer(reply);
+            slot.reply(reply);
         }
     }
 
@@ -238,7 +239,7 @@ impl GroupActor {
     /// be committed later.
     fn expire_held_replies(&mut self, now: Moment) {
         for (slot, _) in self.release(|held| held.deadline <= now) {
-            slot.answer(Reply::Failed(GroupError::CoordinatorNotAvailable));
+            slot.reply(Reply::Failed(GroupError::CoordinatorNotAvailable));
         }
     }
 
@@ -258,7 +259,7 @@ impl GroupActor {
         // missing yet.
         let is_committed = self.committed >= self.appended;
         if self.callers.is_empty() && self.held.is_empty() && is_committed && self.group.is_gone() {
-            self.notify_shard(Word::Gone {
+            self.notify_shard(GroupEvent::Gone {
                 group: Arc::clone(&self.id),
                 handled: self.handled,
             });
@@ -311,14 +312,18 @@ impl Actor for GroupActor {
     }
 }
 
-impl Handler<Handle> for GroupActor {
+impl Handler<ForwardedRequest> for GroupActor {
     type Result = ();
 
-    fn handle(&mut self, Handle { request, slot }: Handle, ctx: &mut Context<Self>) {
+    fn handle(
+        &mut self,
+        ForwardedRequest { request, slot }: ForwardedRequest,
+        ctx: &mut Context<Self>,
+    ) {
         if request == Request::Explain {
             // Reply without waiting for a commit, because a stuck commit may be the thing to
             // explain.
-            slot.answer(Reply::Explain(self.explain()));
+            slot.reply(Reply::Explain(self.explain()));
             return self.after_step(ctx);
         }
         let ticket = Ticket(self.handled);
@@ -332,7 +337,7 @@ impl Handler<Handle> for GroupActor {
             && self.committed >= self.appended
             && let Some((_, reply)) = step.replies.pop_if(|(answered, _)| *answered == ticket)
         {
-            slot.answer(reply);
+            slot.reply(reply);
             return self.after_step(ctx);
         }
         self.callers.insert(ticket, slot);
@@ -391,10 +396,10 @@ impl Handler<Configure> for GroupActor {
     }
 }
 
-impl Handler<Retire> for GroupActor {
+impl Handler<StopGroup> for GroupActor {
     type Result = ();
 
-    fn handle(&mut self, _: Retire, ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: StopGroup, ctx: &mut Context<Self>) {
         ctx.stop();
     }
 }

@@ -38,7 +38,7 @@ impl UncommittedMarkers {
     /// Acknowledges the markers below the high watermark.
     pub(super) fn commit(&mut self, high_watermark: Offset) {
         for marker in self.take_while(|marker| marker.end <= high_watermark) {
-            marker.slot.answer(Ok(marker.answer));
+            marker.slot.reply(Ok(marker.answer));
         }
     }
 
@@ -46,7 +46,7 @@ impl UncommittedMarkers {
     pub(super) fn leave(&mut self) {
         for marker in self.waiting.drain(..) {
             let outcome = WriteError::Ended(WriteOutcome::LeaderChanged);
-            marker.slot.answer(Err(outcome));
+            marker.slot.reply(Err(outcome));
         }
     }
 
@@ -65,7 +65,7 @@ impl UncommittedMarkers {
     fn give_up(&mut self, now: Moment) {
         for marker in self.take_while(|marker| marker.deadline <= now) {
             let outcome = WriteError::Ended(WriteOutcome::TimedOut);
-            marker.slot.answer(Err(outcome));
+            marker.slot.reply(Err(outcome));
         }
     }
 }
@@ -77,7 +77,7 @@ impl Handler<WriteMarker> for GroupShardActor {
         if !self.is_serving() {
             return marker.refuse();
         }
-        self.close_gate(&marker.marker, ctx);
+        self.end_verification(&marker.marker, ctx);
         self.appends.push_marker(marker);
         self.append_next(ctx);
     }
@@ -85,7 +85,7 @@ impl Handler<WriteMarker> for GroupShardActor {
 
 impl GroupShardActor {
     /// Records which group must be notified when the step's transaction ends.
-    pub(super) fn note_transaction(&mut self, step: &AppendRecords) {
+    pub(super) fn track_transaction(&mut self, step: &AppendRecords) {
         if let (Some(producer), Some(record)) = (step.transaction, step.records.first()) {
             let groups = self.transactions.entry(producer.id).or_default();
             groups.insert(record.group().clone());
@@ -109,11 +109,11 @@ impl GroupShardActor {
             shard.appends.marker_settled();
             match replies.pop().flatten() {
                 Some(Ok(stored)) => shard.end_transaction(write, stored, ctx),
-                Some(Err(error)) => write.slot.answer(Err(error)),
+                Some(Err(error)) => write.slot.reply(Err(error)),
                 // The partition is offline. Drop the caller's slot too.
                 None => {}
             }
-            shard.go_on(ctx);
+            shard.after_append(ctx);
         }));
     }
 

@@ -17,15 +17,16 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use super::appends::{Appends, Next};
-use super::context::{GroupContext, GroupPlace};
+use super::context::GroupContext;
 use super::group::{GroupActor, GroupParts};
-use super::loading::{LoadError, Loaded, OpenTransactions, load};
+use super::loader::{LoadError, Loaded, OpenTransactions, load};
 use super::markers::UncommittedMarkers;
 use super::messages::{
-    AskGroup, Committed, Configure, Expire, FromGroup, Handle, ListGroups, NotStored, Retire,
-    TopicsChanged, Word,
+    Committed, Configure, Expire, ForwardedRequest, FromGroup, GroupCall, GroupEvent, ListGroups,
+    StepError, StopGroup, TopicsChanged,
 };
-use crate::coordinator::shards::{Led, Resign};
+use crate::coordinator::quota::QuotaPermit;
+use crate::coordinator::shards::{Leadership, Resign};
 use crate::partition::messages::{
     Append, AppendReply, ForwardMarkersTo, GetView, HighWatermarkMoved, Listen, PartitionKey,
     WriteError,
@@ -65,7 +66,7 @@ enum State {
 /// What a shard is made of.
 pub(super) struct ShardParts {
     /// Its partition, and the epoch in which this broker leads it.
-    pub(super) led: Led,
+    pub(super) led: Leadership,
     pub(super) context: Rc<GroupContext>,
     /// The end of the shard of an earlier epoch, before which nothing is loaded.
     pub(super) before: Option<Finished>,
@@ -93,7 +94,7 @@ pub struct GroupShardActor {
     /// The groups that may have pending offsets, by producer.
     pub(super) transactions: OpenTransactions,
     /// Transactional offset commits that wait for verification.
-    pub(super) gate: TxnVerification<AskGroup>,
+    pub(super) gate: TxnVerification<GroupCall>,
     pub(super) markers: UncommittedMarkers,
     pub(super) high_watermark: Offset,
     /// The log end offset at the time of loading.
@@ -112,7 +113,7 @@ pub struct GroupShardActor {
 
 impl GroupShardActor {
     pub(super) fn new(parts: ShardParts) -> GroupShardActor {
-        let (context, Led { key, epoch }) = (parts.context, parts.led);
+        let (context, Leadership { key, epoch }) = (parts.context, parts.led);
         let settings = &context.settings;
         let name = format!("shard of {CONSUMER_OFFSETS}-{}", key.1);
         GroupShardActor {
@@ -203,8 +204,8 @@ impl GroupShardActor {
         self.first_load = None;
         self.transactions = loaded.transactions;
         for (id, group) in in_order(loaded.groups.into_iter()) {
-            let place = self.context.settings.quota.place_loaded();
-            self.start_group(id, group, place, ctx);
+            let permit = self.context.settings.quota.acquire_loaded();
+            self.start_group(id, group, permit, ctx);
         }
     }
 
@@ -230,7 +231,13 @@ impl GroupShardActor {
         ctx.run_later(wait, GroupShardActor::load);
     }
 
-    fn start_group(&mut self, id: Arc<str>, group: Group, place: GroupPlace, ctx: &Context<Self>) {
+    fn start_group(
+        &mut self,
+        id: Arc<str>,
+        group: Group,
+        permit: QuotaPermit,
+        ctx: &Context<Self>,
+    ) {
         let actor = GroupActor::new(GroupParts {
             id: Arc::clone(&id),
             group,
@@ -239,7 +246,7 @@ impl GroupShardActor {
             load: self.loads,
             appended: self.loaded_end,
             committed: self.high_watermark,
-            place,
+            permit,
         });
         let actor = actor.start();
         if self.high_watermark < self.loaded_end {
@@ -251,32 +258,32 @@ impl GroupShardActor {
     }
 
     /// Forwards a request to its group, creating the group if the request type allows that.
-    pub(super) fn ask(&mut self, question: AskGroup, ctx: &mut Context<Self>) {
-        let AskGroup {
+    pub(super) fn forward(&mut self, call: GroupCall, ctx: &mut Context<Self>) {
+        let GroupCall {
             group: id,
             request,
             slot,
-        } = question;
+        } = call;
         let hosted = self.groups.get(&id);
         if hosted.is_some_and(|hosted| !hosted.actor.connected()) {
             return self.reload(&id, ctx);
         }
         if hosted.is_none() {
             if id.len() > GROUP_ID_BYTES_MAX {
-                return slot.answer(Reply::Failed(GroupError::InvalidGroupId));
+                return slot.reply(Reply::Failed(GroupError::InvalidGroupId));
             }
             if !may_create(&request) {
-                return slot.answer(self.reply_for_missing_group(id, request));
+                return slot.reply(self.reply_for_missing_group(id, request));
             }
-            let Some(place) = self.context.settings.quota.place() else {
-                return slot.answer(Reply::Failed(GroupError::TooManyGroups));
+            let Some(permit) = self.context.settings.quota.try_acquire() else {
+                return slot.reply(Reply::Failed(GroupError::TooManyGroups));
             };
             let group = Group::new(Arc::clone(&id), self.context.group_config(&id));
-            self.start_group(Arc::clone(&id), group, place, ctx);
+            self.start_group(Arc::clone(&id), group, permit, ctx);
         }
         if let Some(hosted) = self.groups.get_mut(&id) {
             hosted.forwarded += 1;
-            hosted.actor.do_send(Handle { request, slot });
+            hosted.actor.do_send(ForwardedRequest { request, slot });
         }
     }
 
@@ -290,7 +297,7 @@ impl GroupShardActor {
         );
         self.state = State::Loading;
         self.loads = self.loads.wrapping_add(1);
-        self.broadcast(&Retire);
+        self.broadcast(&StopGroup);
         self.groups.clear();
         self.waiting.clear();
         self.appends.forget_waiting();
@@ -341,12 +348,12 @@ impl GroupShardActor {
         let appended = appended.all().into_actor(self);
         ctx.spawn(appended.map(|mut replies, shard, ctx| {
             shard.settle(replies.pop().flatten());
-            shard.go_on(ctx);
+            shard.after_append(ctx);
         }));
     }
 
     /// Continues after the append in flight has finished, successfully or not.
-    pub(super) fn go_on(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn after_append(&mut self, ctx: &mut Context<Self>) {
         if matches!(self.state, State::Resigned) {
             return ctx.stop();
         }
@@ -365,19 +372,19 @@ impl GroupShardActor {
             Some(Err(
                 WriteError::Refused(_) | WriteError::Ended(_) | WriteError::NotInTransaction(_),
             )) => {
-                self.appends.failed(NotStored::NotLeader);
+                self.appends.failed(StepError::NotLeader);
             }
             Some(Err(WriteError::Log(AppendError::Sequence(SequenceError::StaleEpoch {
                 ..
-            })))) => self.appends.failed(NotStored::Fenced),
+            })))) => self.appends.failed(StepError::Fenced),
             Some(Err(error @ WriteError::Log(_))) => {
                 log::warn!(
                     "{CONSUMER_OFFSETS}-{}: what groups decided cannot be stored: {error}",
                     self.key.1
                 );
-                self.appends.failed(NotStored::Failed);
+                self.appends.failed(StepError::Failed);
             }
-            None => self.appends.failed(NotStored::Failed),
+            None => self.appends.failed(StepError::Failed),
         }
     }
 
@@ -403,7 +410,7 @@ impl GroupShardActor {
         if self.groups.get(id).is_some_and(idle)
             && let Some(hosted) = self.groups.remove(id)
         {
-            hosted.actor.do_send(Retire);
+            hosted.actor.do_send(StopGroup);
         }
     }
 
@@ -421,7 +428,7 @@ impl GroupShardActor {
         let (slots, replies) = gather(self.groups.len());
         for ((_, hosted), slot) in in_order(self.groups.iter_mut()).zip(slots) {
             hosted.forwarded += 1;
-            hosted.actor.do_send(Handle {
+            hosted.actor.do_send(ForwardedRequest {
                 request: Request::Summarize,
                 slot,
             });
@@ -430,7 +437,7 @@ impl GroupShardActor {
             let replies = tokio::time::timeout(LIST_TIMEOUT, replies.all()).await;
             let Ok(replies) = replies else {
                 // Fail, because the client could not recognize an incomplete list.
-                return slot.answer(Err(GroupError::CoordinatorNotAvailable));
+                return slot.reply(Err(GroupError::CoordinatorNotAvailable));
             };
             let summaries = replies
                 .into_iter()
@@ -439,7 +446,7 @@ impl GroupShardActor {
                     Reply::Summarize(summary) => summary,
                     _ => None,
                 });
-            slot.answer(Ok(summaries.collect()));
+            slot.reply(Ok(summaries.collect()));
         };
         ctx.spawn(work.into_actor(self));
     }
@@ -486,18 +493,18 @@ impl Actor for GroupShardActor {
     }
 }
 
-impl Handler<AskGroup> for GroupShardActor {
+impl Handler<GroupCall> for GroupShardActor {
     type Result = ();
 
-    fn handle(&mut self, question: AskGroup, ctx: &mut Context<Self>) {
+    fn handle(&mut self, call: GroupCall, ctx: &mut Context<Self>) {
         let refusal = match self.state {
-            State::Serving => return self.verify(question, ctx),
+            State::Serving => return self.verify(call, ctx),
             // Drop the reply slot: this broker may no longer be the coordinator.
             State::Resigned => return,
             State::Loading => GroupError::LoadInProgress,
             State::Unavailable => GroupError::CoordinatorNotAvailable,
         };
-        question.slot.answer(Reply::Failed(refusal));
+        call.slot.reply(Reply::Failed(refusal));
     }
 }
 
@@ -508,8 +515,8 @@ impl Handler<ListGroups> for GroupShardActor {
         match self.state {
             State::Serving => self.list(slot, ctx),
             State::Resigned => {}
-            State::Loading => slot.answer(Err(GroupError::LoadInProgress)),
-            State::Unavailable => slot.answer(Err(GroupError::CoordinatorNotAvailable)),
+            State::Loading => slot.reply(Err(GroupError::LoadInProgress)),
+            State::Unavailable => slot.reply(Err(GroupError::CoordinatorNotAvailable)),
         }
     }
 }
@@ -521,15 +528,15 @@ impl Handler<FromGroup> for GroupShardActor {
         if message.load != self.loads || matches!(self.state, State::Resigned) {
             return;
         }
-        match message.word {
-            Word::Append(step) => {
+        match message.event {
+            GroupEvent::Append(step) => {
                 if let Some(step) = self.admit(step) {
-                    self.note_transaction(&step);
+                    self.track_transaction(&step);
                     self.appends.push(step, self.context.clock.wall());
                     self.append_next(ctx);
                 }
             }
-            Word::Gone { group, handled } => self.forget(&group, handled),
+            GroupEvent::Gone { group, handled } => self.forget(&group, handled),
         }
     }
 }
@@ -590,7 +597,7 @@ impl Handler<Resign> for GroupShardActor {
     fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
         self.state = State::Resigned;
         self.first_load = None;
-        self.broadcast(&Retire);
+        self.broadcast(&StopGroup);
         self.groups.clear();
         self.waiting.clear();
         self.markers.leave();
@@ -615,7 +622,7 @@ impl Handler<LoseGroup> for GroupShardActor {
 
     fn handle(&mut self, LoseGroup(id): LoseGroup, _: &mut Context<Self>) {
         if let Some(hosted) = self.groups.get(id) {
-            hosted.actor.do_send(Retire);
+            hosted.actor.do_send(StopGroup);
         }
     }
 }

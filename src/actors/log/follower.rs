@@ -9,13 +9,12 @@ use actix::prelude::*;
 
 use super::lifecycle::unlink_later;
 use super::messages::{
-    FollowerReply, FromLog, NotFollowed, Replicate, Replicated, Truncate, Truncation,
-    transactions_of,
+    FollowerReply, FromLog, NotFollowed, Replicate, Replicated, Truncate, transactions_of,
 };
 use super::{Done, LogActor, Ownership, Queued, Written, publish_gauges};
 use crate::runtime::gather::Slot;
 
-use milena_replication::{Leadership, Role, Transactions};
+use milena_replication::{Leadership, Role, Transactions, Truncation};
 use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{LeaderEpoch, Offset};
@@ -75,7 +74,7 @@ impl LogActor {
                 ..
             } => {
                 self.handle_append_error(&error);
-                replicated.slot.answer(Err(error.into()));
+                replicated.slot.reply(Err(error.into()));
             }
             StepResult::Replicated {
                 result: Ok(stored),
@@ -101,7 +100,7 @@ impl LogActor {
             } => {
                 let error = AppendError::Storage(error);
                 self.handle_append_error(&error);
-                slot.answer(Err(error.into()));
+                slot.reply(Err(error.into()));
             }
             StepResult::Truncated {
                 result: Ok(deleted),
@@ -130,7 +129,7 @@ impl Handler<Replicate> for LogActor {
             bytes, epoch, slot, ..
         } = replicate;
         if !self.follows_in(epoch) {
-            return slot.answer(Err(NotFollowed::OtherEpoch));
+            return slot.reply(Err(NotFollowed::OtherEpoch));
         }
         let now = self.clock.wall();
         let gauges = Arc::clone(&self.gauges);
@@ -176,7 +175,7 @@ impl Handler<Truncate> for LogActor {
     fn handle(&mut self, truncate: Truncate, ctx: &mut Context<Self>) {
         let Truncate { to, epoch, slot } = truncate;
         if !self.follows_in(epoch) {
-            return slot.answer(Err(NotFollowed::OtherEpoch));
+            return slot.reply(Err(NotFollowed::OtherEpoch));
         }
         let now = self.clock.wall();
         let gauges = Arc::clone(&self.gauges);

@@ -28,7 +28,7 @@ impl HangingTransaction {
 
     /// Checks for a transaction that has been idle for more than `idle_ms`, which is `None` on a
     /// follower.
-    pub(super) fn look(&self, log: &Log, idle_ms: Option<i64>, now: Timestamp) {
+    pub(super) fn check(&self, log: &Log, idle_ms: Option<i64>, now: Timestamp) {
         let producers = log.producers();
         let found = idle_ms.and_then(|idle_ms| producers.hanging_transaction(now, idle_ms));
         let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);

@@ -89,7 +89,7 @@ impl Handler<ApplyRetention> for LogActor {
         let idle_ms = leads.then_some(self.config.hanging_transaction_ms);
         self.on_disk_thread(
             move |log| {
-                hanging.look(log, idle_ms, now);
+                hanging.check(log, idle_ms, now);
                 log.advance_high_watermark(high_watermark);
                 log.expire_producers(now);
                 let deleted = log.delete_retained(now, high_watermark);

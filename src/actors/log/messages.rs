@@ -12,7 +12,7 @@ use super::requests::{Append, AppendInfo, AppendReply, DeleteRecordsError};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use milena_replication::fetcher::Position;
-use milena_replication::{Acks, EndedTransaction, Leadership, Transactions};
+use milena_replication::{Acks, EndedTransaction, Leadership, Transactions, Truncation};
 use milena_storage::producer_state::SequenceError;
 use milena_storage::{AppendError, Log, LogConfig, LogReader};
 use milena_wire::model::{LeaderEpoch, Moment, Offset};
@@ -98,15 +98,6 @@ pub struct Truncate {
     /// The leader epoch in which the truncation was decided.
     pub epoch: LeaderEpoch,
     pub slot: Slot<FollowerReply>,
-}
-
-/// The extent of a truncation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Truncation {
-    /// Removes the batch that contains this offset and everything after it.
-    To(Offset),
-    /// Removes everything and restarts the log at this offset, which is the leader's log start.
-    RestartAt(Offset),
 }
 
 /// The log's position after a follower operation.

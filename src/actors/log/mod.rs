@@ -322,7 +322,7 @@ impl LogActor {
             let topic = self.gauges.topic();
             topic.add(TopicCount::FailedProduceRequests, 1);
         }
-        append.slot.answer(Err(WriteError::Log(error)));
+        append.slot.reply(Err(WriteError::Log(error)));
     }
 
     fn handle_append_error(&mut self, error: &AppendError) {
@@ -524,7 +524,7 @@ impl LogActor {
             return Some(append);
         }
         let refusal = AppendRefusal::NotLeader;
-        append.append.slot.answer(Err(refusal.into()));
+        append.append.slot.reply(Err(refusal.into()));
         None
     }
 
@@ -569,7 +569,7 @@ impl Handler<ListProducers> for LogActor {
     type Result = ();
 
     fn handle(&mut self, ListProducers { slot }: ListProducers, _: &mut Context<Self>) {
-        self.with_log(move |log| slot.answer(Ok(describe(log))));
+        self.with_log(move |log| slot.reply(Ok(describe(log))));
     }
 }
 

@@ -1,7 +1,7 @@
 //! The log directories of a running broker.
 //!
 //! [`LogDir`] is one opened directory, shared by all its users. It consists of its storage
-//! (`device`), its logs (`open_logs`, `checkpoints`) and the state from the previous run
+//! ([`Device`]), its logs (`open_logs`, `checkpoints`) and the state from the previous run
 //! (`startup`). [`LogDirActor`] runs its periodic tasks. [`assignment::LogDirs`] maps partitions to
 //! directories, and `reporter` sends that mapping to the controller.
 

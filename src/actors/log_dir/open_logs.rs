@@ -100,12 +100,12 @@ impl OpenLogs {
         open_logs.get(partition).map(|log| log.reader.clone())
     }
 
-    /// Visits up to `at_most` logs after `partition`, in name order, until `look` returns a value.
+    /// Visits up to `at_most` logs after `partition`, in name order, until `visit` returns a value.
     pub fn find_after<T>(
         &self,
         partition: Option<&TopicPartition>,
         at_most: usize,
-        mut look: impl FnMut(&LogReader) -> Option<T>,
+        mut visit: impl FnMut(&LogReader) -> Option<T>,
     ) -> SearchResult<T> {
         let open_logs = self.by_name();
         let from = partition.map_or(Bound::Unbounded, Bound::Excluded);
@@ -114,7 +114,7 @@ impl OpenLogs {
             .range::<TopicPartition, _>((from, Bound::Unbounded))
             .take(at_most)
         {
-            if let Some(found) = look(&log.reader) {
+            if let Some(found) = visit(&log.reader) {
                 return SearchResult {
                     last: last.cloned(),
                     found: Some((name.clone(), found)),

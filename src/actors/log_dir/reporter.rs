@@ -1,7 +1,7 @@
 //! Handles log directory failures, and reports directory state to the controller.
 //!
 //! It reports replica placements and failed directories (KIP-858) and cordoned directories
-//! (KIP-1066). Failures come from `device`, placements from [`LogDirs`] and from moves, and
+//! (KIP-1066). Failures come from the devices, placements from [`LogDirs`] and from moves, and
 //! `cordoned.log.dirs` from the metadata. Requests start after the broker has registered, run one
 //! at a time and are retried until the controller responds.
 //!

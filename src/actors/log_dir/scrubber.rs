@@ -193,11 +193,11 @@ impl Scrubber {
             round.progress.done_with = Some(name);
         }
         let behind = round.progress.done_with.as_ref();
-        let looked = self.dir.logs.find_after(behind, LOGS_A_TURN, |log| {
+        let search = self.dir.logs.find_after(behind, LOGS_A_TURN, |log| {
             log.rolled_segment_behind(None)
                 .map(|segment| (log.clone(), segment))
         });
-        match (looked.found, looked.last) {
+        match (search.found, search.last) {
             (Some((name, (log, segment))), last) => {
                 round.progress.done_with = last.or(round.progress.done_with.take());
                 round.segment = Some((name, segment));
@@ -225,7 +225,7 @@ impl Scrubber {
     ) -> Result<(), DiskThreadsEnded> {
         let now = self.clock.now();
         self.recent
-            .retain(|(_, looked)| now.since(*looked) < SUSPECT_AGAIN);
+            .retain(|(_, inspected_at)| now.since(*inspected_at) < SUSPECT_AGAIN);
         let known = self.recent.iter().any(|(other, _)| other.is(&suspect));
         let Some((log, segment)) = suspect.upgrade().filter(|_| again || !known) else {
             return Ok(());

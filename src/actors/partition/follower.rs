@@ -138,7 +138,7 @@ impl PartitionActor {
                 None => Ok(()),
             };
             let kept = kept.map_err(|error| AppendError::Storage(error).into());
-            slot.answer(kept.map(|()| position));
+            slot.reply(kept.map(|()| position));
         });
     }
 
@@ -154,7 +154,7 @@ impl PartitionActor {
                 moved if moved.log_start > self.checkpointed_start => {
                     self.reply_after_checkpoint(moved, slot)
                 }
-                position => slot.answer(Ok(position)),
+                position => slot.reply(Ok(position)),
             }
         }
     }

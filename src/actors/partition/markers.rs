@@ -115,7 +115,7 @@ impl PartitionActor {
                     self.handle(append, ctx);
                 }
             }
-            Err(refusal) => append.slot.answer(Err(refusal.into())),
+            Err(refusal) => append.slot.reply(Err(refusal.into())),
         }
     }
 }

@@ -232,7 +232,7 @@ impl PartitionRequest for Append {
     }
 
     fn refuse(self) {
-        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
+        self.slot.reply(Err(AppendRefusal::NotLeader.into()));
     }
 }
 
@@ -242,13 +242,13 @@ impl PartitionRequest for Read {
     }
 
     fn refuse(self) {
-        self.slot.answer(Err(FetchRefusal::NotLeader.into()));
+        self.slot.reply(Err(FetchRefusal::NotLeader.into()));
     }
 }
 
 impl PartitionRequest for GetView {
     fn refuse(self) {
-        self.slot.answer(Err(FetchRefusal::NotLeader));
+        self.slot.reply(Err(FetchRefusal::NotLeader));
     }
 }
 
@@ -258,13 +258,13 @@ impl PartitionRequest for DeleteRecords {
     }
 
     fn refuse(self) {
-        self.slot.answer(Err(FetchRefusal::NotLeader.into()));
+        self.slot.reply(Err(FetchRefusal::NotLeader.into()));
     }
 }
 
 impl PartitionRequest for ListProducers {
     fn refuse(self) {
-        self.slot.answer(Err(FetchRefusal::NotLeader));
+        self.slot.reply(Err(FetchRefusal::NotLeader));
     }
 }
 
@@ -274,13 +274,13 @@ impl PartitionRequest for Listen {
 
 impl PartitionRequest for Replicate {
     fn refuse(self) {
-        self.slot.answer(Err(NotFollowed::OtherEpoch));
+        self.slot.reply(Err(NotFollowed::OtherEpoch));
     }
 }
 
 impl PartitionRequest for Truncate {
     fn refuse(self) {
-        self.slot.answer(Err(NotFollowed::OtherEpoch));
+        self.slot.reply(Err(NotFollowed::OtherEpoch));
     }
 }
 
@@ -290,7 +290,7 @@ impl PartitionRequest for FetchedBy {
 
 impl PartitionRequest for WriteMarker {
     fn refuse(self) {
-        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
+        self.slot.reply(Err(AppendRefusal::NotLeader.into()));
     }
 }
 
@@ -300,6 +300,6 @@ impl PartitionRequest for ForwardMarkersTo {
 
 impl PartitionRequest for WriteForwardedMarker {
     fn refuse(self) {
-        self.slot.answer(Err(AppendRefusal::NotLeader.into()));
+        self.slot.reply(Err(AppendRefusal::NotLeader.into()));
     }
 }

@@ -276,18 +276,18 @@ impl PartitionActor {
 
     fn complete(&mut self, ticket: Ticket, outcome: WriteOutcome) {
         match (self.callers.remove(&ticket), outcome) {
-            (Some(Caller::Writer(slot, info)), WriteOutcome::Done) => slot.answer(Ok(info)),
-            (Some(Caller::Writer(slot, _)), other) => slot.answer(Err(WriteError::Ended(other))),
+            (Some(Caller::Writer(slot, info)), WriteOutcome::Done) => slot.reply(Ok(info)),
+            (Some(Caller::Writer(slot, _)), other) => slot.reply(Err(WriteError::Ended(other))),
             (Some(Caller::PendingDelete(slot, start)), WriteOutcome::Done) => {
                 if let Some(dir) = self.dirs.directory_of(&self.name) {
                     actix_rt::spawn(reply_after_log_start_checkpoint(dir, start, slot));
                 }
             }
             (Some(Caller::PendingDelete(slot, _)), WriteOutcome::LeaderChanged) => {
-                slot.answer(Err(FetchRefusal::NotLeader.into()));
+                slot.reply(Err(FetchRefusal::NotLeader.into()));
             }
             (Some(Caller::PendingDelete(slot, _)), _) => {
-                slot.answer(Err(DeleteRecordsError::TimedOut))
+                slot.reply(Err(DeleteRecordsError::TimedOut))
             }
             (None, _) => {}
         }
@@ -357,7 +357,7 @@ impl PartitionActor {
                 append,
                 epoch,
             }),
-            Err(refusal) => append.slot.answer(Err(refusal.into())),
+            Err(refusal) => append.slot.reply(Err(refusal.into())),
         }
     }
 }
@@ -412,7 +412,7 @@ impl Handler<FromLog> for PartitionActor {
             FromLog::Failed => {
                 for caller in std::mem::take(&mut self.callers).into_values() {
                     if let Caller::Writer(slot, _) = caller {
-                        slot.answer(Err(WriteError::Ended(WriteOutcome::LogFailed)));
+                        slot.reply(Err(WriteError::Ended(WriteOutcome::LogFailed)));
                     }
                 }
                 self.pending_views.clear();
@@ -439,7 +439,7 @@ async fn reply_after_log_start_checkpoint(
         // Reply anyway, as Kafka does. The next periodic checkpoint writes it.
         log::warn!("could not checkpoint the new log start offset: {error}");
     }
-    slot.answer(Ok(start));
+    slot.reply(Ok(start));
 }
 
 impl PartitionActor {
@@ -470,9 +470,9 @@ impl PartitionActor {
             .handle_appended(start, end, flush_owed, caller, &mut self.effects);
         // Fast path: a write that completes immediately never enters the map.
         match self.effects.last() {
-            Some(Effect::Respond(answered, WriteOutcome::Done)) if *answered == ticket => {
+            Some(Effect::Respond(completed, WriteOutcome::Done)) if *completed == ticket => {
                 self.effects.pop();
-                slot.answer(Ok(info));
+                slot.reply(Ok(info));
             }
             _ => {
                 self.callers.insert(ticket, Caller::Writer(slot, info));
@@ -486,8 +486,8 @@ impl PartitionActor {
 impl PartitionActor {
     /// Retries the view requests that were waiting for the log.
     fn retry_pending_views(&mut self, ctx: &mut Context<Self>) {
-        for look in std::mem::take(&mut self.pending_views) {
-            self.handle(look, ctx);
+        for request in std::mem::take(&mut self.pending_views) {
+            self.handle(request, ctx);
         }
     }
 }
@@ -495,21 +495,21 @@ impl PartitionActor {
 impl Handler<GetView> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, look: GetView, _: &mut Context<Self>) {
-        let allowed = if look.any_replica {
-            self.partition.check_epoch(look.current_epoch)
+    fn handle(&mut self, request: GetView, _: &mut Context<Self>) {
+        let allowed = if request.any_replica {
+            self.partition.check_epoch(request.current_epoch)
         } else {
-            self.partition.check_leader(look.current_epoch)
+            self.partition.check_leader(request.current_epoch)
         };
         // Batches from the previous leader may still be queued for the log.
-        if !look.any_replica && allowed.is_ok() && !self.partition.is_led() {
+        if !request.any_replica && allowed.is_ok() && !self.partition.is_led() {
             // Over the limit the disk is probably stalled. Drop the request.
             if self.pending_views.len() < PENDING_VIEWS_MAX {
-                self.pending_views.push(look);
+                self.pending_views.push(request);
             }
             return;
         }
-        look.slot.answer(allowed.map(|()| View {
+        request.slot.reply(allowed.map(|()| View {
             log: self.reader.clone(),
             high_watermark: self.partition.high_watermark(),
             last_stable_offset: self.last_stable_offset(),
@@ -548,7 +548,7 @@ impl Handler<DeleteRecords> for PartitionActor {
             Ok(()) => None,
         };
         match refusal {
-            Some(refusal) => delete.slot.answer(Err(refusal)),
+            Some(refusal) => delete.slot.reply(Err(refusal)),
             None => self.log.do_send(MoveLogStart {
                 before,
                 caller: Some(PendingDelete {

@@ -22,9 +22,9 @@ use crate::log::LogActor;
 use crate::log::gauges::PartitionGauges;
 use crate::log::lifecycle::{Abandon, Close, Delete};
 use crate::log::messages::{FromLog, Reconfigure, ReportTo};
-use crate::log::opener::LogLoader;
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::{Location, LogDirs, NotLocated};
+use crate::log_dir::loader::LogLoader;
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::{OnPanic, PanicWatch};
@@ -474,16 +474,12 @@ fn opened_together(dir: &LogDir, count: usize) -> usize {
     (count / JOBS_AT_LEAST).clamp(1, together)
 }
 
-/// Returns the replication settings of one partition. While it has eligible leader replicas, the
-/// ISR counts as below the minimum regardless of this node's configuration, so that nothing is
-/// committed that they lack.
+/// Returns the replication settings of one partition.
 fn config(rules: &TopicConfig, partition: &PartitionImage) -> PartitionConfig {
-    let mut config = rules.partition;
-    if !partition.special().eligible.is_empty() {
-        let more = partition.isr.len() + 1;
-        config.min_insync_replicas = config.min_insync_replicas.max(more);
-    }
-    config
+    let eligible = partition.special().eligible.len();
+    rules
+        .partition
+        .protecting_eligible_leaders(partition.isr.len(), eligible)
 }
 
 fn assignment(partition: &PartitionImage) -> Assignment {

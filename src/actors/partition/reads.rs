@@ -11,7 +11,7 @@ use super::PartitionActor;
 use super::messages::{FetchingReplica, PlannedRead, Read, ReadFailure, ReadReply};
 use super::replica_watch::WatchedBy;
 use milena_metadata::BrokerImage;
-use milena_replication::{FollowerFetch, Reader};
+use milena_replication::{FollowerFetch, Reader, diverging_epoch};
 use milena_storage::{ReadError, ReadPlan};
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
@@ -36,7 +36,7 @@ impl Handler<Read> for PartitionActor {
         {
             planned.is_watched = self.watch(replica.id, read.offset, session);
         }
-        read.slot.answer(reply);
+        read.slot.reply(reply);
         if read.replica.is_some() {
             // The follower's progress may have advanced the high watermark.
             self.apply_effects(ctx);
@@ -199,8 +199,8 @@ impl PartitionActor {
         let known = self.reader.end_offset_for_epoch(last_epoch);
         let log_start_offset = self.reader.log_start_offset();
         match known.filter(|(epoch, _)| *epoch != LeaderEpoch::NONE) {
-            Some((epoch, end)) if offset >= log_start_offset => {
-                Ok((epoch != last_epoch || end < offset).then_some((epoch, end)))
+            Some(found) if offset >= log_start_offset => {
+                Ok(diverging_epoch(last_epoch, offset, found))
             }
             _ => Err(ReadError::OffsetOutOfRange {
                 offset,

@@ -79,7 +79,7 @@ impl Verification {
     /// Rejects all queued batches after a change of the leader epoch.
     pub(super) fn leave(&mut self) {
         for append in self.gate.clear() {
-            append.slot.answer(Err(AppendRefusal::NotLeader.into()));
+            append.slot.reply(Err(AppendRefusal::NotLeader.into()));
         }
     }
 }
@@ -102,7 +102,7 @@ impl PartitionActor {
             return self.send_to_log(append);
         };
         if self.partition.check_leader(append.current_epoch).is_err() {
-            return append.slot.answer(Err(AppendRefusal::NotLeader.into()));
+            return append.slot.reply(Err(AppendRefusal::NotLeader.into()));
         }
         match self.verifying.gate.enter(producer, append) {
             Admission::Admitted(append) => self.send_to_log(append),
@@ -163,5 +163,5 @@ fn is_retriable(error: TransactionError) -> bool {
 }
 
 fn refuse(append: Append, error: TransactionError) {
-    append.slot.answer(Err(WriteError::NotInTransaction(error)));
+    append.slot.reply(Err(WriteError::NotInTransaction(error)));
 }

@@ -16,10 +16,10 @@ struct Gathering<T> {
 }
 
 impl<T> Gathering<T> {
-    fn complete(&self, index: usize, answer: Option<T>) {
-        if let Some(answer) = answer {
+    fn complete(&self, index: usize, reply: Option<T>) {
+        if let Some(reply) = reply {
             let mut replies = self.replies.lock().unwrap_or_else(PoisonError::into_inner);
-            replies[index] = Some(answer);
+            replies[index] = Some(reply);
         }
         // The last slot to complete sees the writes of all others.
         if self.missing.fetch_sub(1, Ordering::AcqRel) > 1 {
@@ -56,18 +56,18 @@ impl<T> Slot<T> {
     }
 
     /// Sends the reply.
-    pub fn answer(mut self, answer: T) {
-        self.complete(Some(answer));
+    pub fn reply(mut self, reply: T) {
+        self.complete(Some(reply));
     }
 
-    fn complete(&mut self, answer: Option<T>) {
+    fn complete(&mut self, reply: Option<T>) {
         match self.0.take() {
-            Some(Target::Call(callback)) => callback(answer),
+            Some(Target::Call(callback)) => callback(reply),
             Some(Target::One(done)) => {
                 // The caller may have stopped waiting.
-                let _ = done.send(vec![answer]);
+                let _ = done.send(vec![reply]);
             }
-            Some(Target::Many(gathering, index)) => gathering.complete(index, answer),
+            Some(Target::Many(gathering, index)) => gathering.complete(index, reply),
             None => {}
         }
     }
@@ -118,9 +118,9 @@ mod tests {
     #[tokio::test]
     async fn replies_are_in_slot_order_and_a_dropped_slot_is_none() {
         let (mut slots, gathered) = gather::<u8>(3);
-        slots.pop().unwrap().answer(3);
+        slots.pop().unwrap().reply(3);
         drop(slots.pop());
-        slots.pop().unwrap().answer(1);
+        slots.pop().unwrap().reply(1);
         assert_eq!(gathered.all().await, [Some(1), None, Some(3)]);
     }
 
@@ -129,9 +129,9 @@ mod tests {
         let (sender, receiver) = std::sync::mpsc::channel();
         let slot = || {
             let sender = sender.clone();
-            Slot::calling(move |answer: Option<u8>| sender.send(answer).unwrap())
+            Slot::calling(move |reply: Option<u8>| sender.send(reply).unwrap())
         };
-        slot().answer(1);
+        slot().reply(1);
         drop(slot());
         assert_eq!([receiver.recv(), receiver.recv()], [Ok(Some(1)), Ok(None)]);
     }
@@ -139,7 +139,7 @@ mod tests {
     #[tokio::test]
     async fn one_slot_and_zero_slots_complete() {
         let (mut slots, gathered) = gather::<u8>(1);
-        slots.pop().unwrap().answer(9);
+        slots.pop().unwrap().reply(9);
         assert_eq!(gathered.all().await, [Some(9)]);
         assert_eq!(gather::<u8>(0).1.all().await, []);
     }

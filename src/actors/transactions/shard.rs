@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use self::hosted::{HostedId, Next, Step, Then};
+use self::entry::{Next, Step, Then, TransactionEntry};
 use super::appends::{Appends, append};
 use super::context::TransactionContext;
-use super::loading::{Loaded, load};
+use super::loader::{Loaded, load};
 use super::markers::Job;
-use super::messages::{AskTransaction, ListTransactions, MarkersWritten};
-use crate::coordinator::reading::{LoadError, view};
-use crate::coordinator::shards::{Beginning, Led, Resign, after};
+use super::messages::{ListTransactions, MarkersWritten, TransactionCall};
+use crate::coordinator::log_replay::{LoadError, view};
+use crate::coordinator::shards::{Leadership, Resign, ShardArgs, after};
 use crate::partition::messages::{AppendReply, HighWatermarkMoved, WriteError};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
@@ -34,7 +34,7 @@ use milena_wire::model::{Moment, Offset, TRANSACTION_STATE, Timestamp, shown};
 use milena_wire::protocol::transaction_state::{Record, TransactionState, encode};
 use milena_wire::record::Codec;
 
-mod hosted;
+mod entry;
 
 /// How long a shard whose partition is offline waits before it looks again.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ enum State {
 
 /// An action that waits for records to be committed. Replies have a deadline.
 enum Held {
-    Answer(Moment, Slot<Reply>, Reply),
+    Reply(Moment, Slot<Reply>, Reply),
     List(
         Moment,
         Slot<Result<Vec<Summary>, TransactionError>>,
@@ -72,11 +72,11 @@ enum Held {
 
 /// The coordinator for the transactional ids of one partition.
 pub struct TransactionShardActor {
-    led: Led,
+    led: Leadership,
     before: Option<Finished>,
     context: Rc<TransactionContext>,
     state: State,
-    ids: BTreeMap<Arc<str>, HostedId>,
+    ids: BTreeMap<Arc<str>, TransactionEntry>,
     appends: Appends<Step>,
     committed: Offset,
     /// The offset after the last appended or loaded record.
@@ -89,22 +89,19 @@ pub struct TransactionShardActor {
 }
 
 impl TransactionShardActor {
-    pub(super) fn new(
-        beginning: Beginning,
-        context: Rc<TransactionContext>,
-    ) -> TransactionShardActor {
-        let name = format!("shard of {TRANSACTION_STATE}-{}", beginning.led.key.1);
+    pub(super) fn new(args: ShardArgs, context: Rc<TransactionContext>) -> TransactionShardActor {
+        let name = format!("shard of {TRANSACTION_STATE}-{}", args.led.key.1);
         TransactionShardActor {
-            led: beginning.led,
-            before: beginning.before,
+            led: args.led,
+            before: args.before,
             state: State::Loading,
             ids: BTreeMap::new(),
             appends: Appends::new(Codec::None, context.bytes_max()),
             committed: Offset::ZERO,
             appended: Offset::ZERO,
             held: BTreeMap::new(),
-            first_load: Some(beginning.first_load),
-            alive: beginning.alive,
+            first_load: Some(args.first_load),
+            alive: args.alive,
             _watch: PanicWatch::new(name, Arc::clone(&context.settings.on_panic)),
             context,
         }
@@ -148,16 +145,16 @@ impl TransactionShardActor {
         self.state = State::Serving;
         self.first_load = None;
         let wall = self.context.clock.wall();
-        let places = self.context.settings.places.clone();
-        let decisions = places.decisions().clone();
+        let quota = self.context.settings.quota.clone();
+        let decisions = quota.decisions().clone();
         for (id, mut transaction) in loaded.transactions {
             transaction.handle_loaded(wall);
-            let is_ending = transaction.ending().is_some();
-            let place = places.place_loaded();
-            let hosted = HostedId::new(transaction, loaded.end, place, &decisions);
-            self.ids.insert(Arc::clone(&id), hosted);
+            let is_completing = transaction.pending_markers().is_some();
+            let permit = quota.acquire_loaded();
+            let entry = TransactionEntry::new(transaction, loaded.end, permit, &decisions);
+            self.ids.insert(Arc::clone(&id), entry);
             // The previous coordinator may not have written all markers.
-            if is_ending {
+            if is_completing {
                 self.hold(loaded.end, Held::Markers(id), ctx);
             }
         }
@@ -187,53 +184,53 @@ impl TransactionShardActor {
     }
 
     /// Queues a request for its transactional id. InitProducerId creates the id if necessary.
-    fn ask(&mut self, question: AskTransaction, ctx: &mut Context<Self>) {
-        let id = Arc::clone(&question.id);
+    fn enqueue(&mut self, call: TransactionCall, ctx: &mut Context<Self>) {
+        let id = Arc::clone(&call.id);
         if id.is_empty() || id.len() > ID_BYTES_MAX {
             let error = TransactionError::InvalidTransactionalId;
-            return question.slot.answer(Reply::Failed(error));
+            return call.slot.reply(Reply::Failed(error));
         }
         if !self.ids.contains_key(&id) {
-            let begins =
-                matches!(question.request, Request::InitProducerId(_)) && question.fresh.is_some();
+            let begins = matches!(call.request, Request::InitProducerId(_)) && call.fresh.is_some();
             if !begins {
-                let reply = hosted::answer_of_nobody(&question);
-                return question.slot.answer(reply);
+                let reply = entry::reply_for_unknown_id(&call);
+                return call.slot.reply(reply);
             }
-            let Some(place) = self.context.settings.places.place() else {
+            let Some(permit) = self.context.settings.quota.try_acquire() else {
                 let error = TransactionError::TooManyIds;
-                return question.slot.answer(Reply::Failed(error));
+                return call.slot.reply(Reply::Failed(error));
             };
-            let decisions = self.context.settings.places.decisions();
-            let hosted = HostedId::new(Transaction::default(), Offset::ZERO, place, decisions);
-            self.ids.insert(Arc::clone(&id), hosted);
+            let decisions = self.context.settings.quota.decisions();
+            let entry =
+                TransactionEntry::new(Transaction::default(), Offset::ZERO, permit, decisions);
+            self.ids.insert(Arc::clone(&id), entry);
         }
-        if let Request::Explain { named } = question.request {
+        if let Request::Explain { named } = call.request {
             // Reply without waiting for a commit, because a stuck commit may be the thing to
             // explain.
-            return question.slot.answer(self.explain(&id, named));
+            return call.slot.reply(self.explain(&id, named));
         }
-        let until = question.until;
-        if let Some(hosted) = self.ids.get_mut(&id) {
-            hosted.waiting.push_back(question);
+        let until = call.until;
+        if let Some(entry) = self.ids.get_mut(&id) {
+            entry.waiting.push_back(call);
         }
-        self.go_on(&id, ctx);
+        self.process_queue(&id, ctx);
         self.schedule_wait_timeout(&id, until, ctx);
     }
 
     fn explain(&self, id: &str, named: bool) -> Reply {
-        let Some(hosted) = self.ids.get(id) else {
+        let Some(entry) = self.ids.get(id) else {
             return Reply::Failed(TransactionError::TransactionalIdNotFound);
         };
         let wall = self.context.clock.wall();
         let missing = self.context.markers.missing(id);
-        match hosted.transaction.explain(id, wall, &missing, named) {
+        match entry.transaction.explain(id, wall, &missing, named) {
             Ok(mut explanation) => {
-                if self.committed < hosted.appended {
+                if self.committed < entry.appended {
                     let partition = format!("{TRANSACTION_STATE}-{}", self.led.key.1);
                     explanation.wait_for_replicas_of(&partition);
                 }
-                let partitions = hosted.transaction.value().map(|known| &known.partitions);
+                let partitions = entry.transaction.value().map(|known| &known.partitions);
                 Reply::Explain {
                     explanation: Box::new(explanation),
                     topics: partitions
@@ -247,20 +244,20 @@ impl TransactionShardActor {
     }
 
     /// Processes the queued requests of a transactional id as far as possible.
-    fn go_on(&mut self, id: &Arc<str>, ctx: &mut Context<Self>) {
+    fn process_queue(&mut self, id: &Arc<str>, ctx: &mut Context<Self>) {
         let wall = self.context.clock.wall();
-        let Some(hosted) = self.ids.get_mut(id) else {
+        let Some(entry) = self.ids.get_mut(id) else {
             return;
         };
-        let Next { answers, step } = hosted.go_on(id, wall);
-        let until = hosted.appended;
+        let Next { replies, step } = entry.process_queue(id, wall);
+        let until = entry.appended;
         let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
-        for (slot, reply) in answers {
-            self.hold(until, Held::Answer(deadline, slot, reply), ctx);
+        for (slot, reply) in replies {
+            self.hold(until, Held::Reply(deadline, slot, reply), ctx);
         }
         if let Some(step) = step {
             self.store(step, ctx);
-        } else if self.ids.get(id).is_some_and(HostedId::is_over) {
+        } else if self.ids.get(id).is_some_and(TransactionEntry::is_over) {
             self.ids.remove(id);
         }
     }
@@ -270,7 +267,7 @@ impl TransactionShardActor {
         if self
             .ids
             .get(id)
-            .is_none_or(|hosted| hosted.waiting.is_empty())
+            .is_none_or(|entry| entry.waiting.is_empty())
         {
             return;
         }
@@ -278,8 +275,8 @@ impl TransactionShardActor {
         let wait = self.context.clock.until(until);
         ctx.run_later(wait, move |shard, _| {
             let now = shard.context.clock.now();
-            if let Some(hosted) = shard.ids.get_mut(&id) {
-                hosted.give_up_waiting(now);
+            if let Some(entry) = shard.ids.get_mut(&id) {
+                entry.expire_queued(now);
             }
         });
     }
@@ -293,12 +290,12 @@ impl TransactionShardActor {
                     "transactional id {}: cannot encode its state: {error}",
                     shown(&*step.record.id)
                 );
-                return self.refuse(step, TransactionError::TooLarge, ctx);
+                return self.reject(step, TransactionError::TooLarge, ctx);
             }
         };
         // Fail fast, instead of appending a record that may be committed much later.
         if !self.context.has_enough_replicas(self.led.key.1) {
-            return self.refuse(step, TransactionError::CoordinatorNotAvailable, ctx);
+            return self.reject(step, TransactionError::CoordinatorNotAvailable, ctx);
         }
         let is_open = |state| state == TransactionState::Ongoing;
         let value = step.record.value.as_ref();
@@ -307,7 +304,7 @@ impl TransactionShardActor {
         if value.is_some_and(|value| is_open(value.state))
             && alone + ENDING_BYTES > self.appends.bytes_max
         {
-            return self.refuse(step, TransactionError::TooLarge, ctx);
+            return self.reject(step, TransactionError::TooLarge, ctx);
         }
         let wall = self.context.clock.wall();
         self.appends.push(step, &encoded, wall);
@@ -317,7 +314,7 @@ impl TransactionShardActor {
     fn append_next(&mut self, ctx: &mut Context<Self>) {
         let (batch, broken) = self.appends.next();
         for step in broken {
-            self.refuse(step, TransactionError::CoordinatorNotAvailable, ctx);
+            self.reject(step, TransactionError::CoordinatorNotAvailable, ctx);
         }
         let Some(batch) = batch else {
             return;
@@ -354,7 +351,7 @@ impl TransactionShardActor {
             None => {}
         }
         for step in self.appends.failed() {
-            self.refuse(step, TransactionError::CoordinatorNotAvailable, ctx);
+            self.reject(step, TransactionError::CoordinatorNotAvailable, ctx);
         }
     }
 
@@ -363,33 +360,33 @@ impl TransactionShardActor {
         let Step { record, then } = step;
         let Record { id, value } = record;
         self.appended = end;
-        let Some(hosted) = self.ids.get_mut(&id) else {
+        let Some(entry) = self.ids.get_mut(&id) else {
             return;
         };
-        hosted.replay(value, end);
-        if hosted.transaction.ending().is_some() {
+        entry.replay(value, end);
+        if entry.transaction.pending_markers().is_some() {
             self.hold(end, Held::Markers(Arc::clone(&id)), ctx);
         }
         match then {
-            Then::Nothing => self.go_on(&id, ctx),
-            Then::Answer(slot, reply) => {
+            Then::Nothing => self.process_queue(&id, ctx),
+            Then::Reply(slot, reply) => {
                 let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
-                self.hold(end, Held::Answer(deadline, slot, reply), ctx);
-                self.go_on(&id, ctx);
+                self.hold(end, Held::Reply(deadline, slot, reply), ctx);
+                self.process_queue(&id, ctx);
             }
-            Then::AskAgain(question) => {
-                let until = question.until;
-                if let Some(hosted) = self.ids.get_mut(&id) {
-                    hosted.waiting.push_front(question);
+            Then::Retry(call) => {
+                let until = call.until;
+                if let Some(entry) = self.ids.get_mut(&id) {
+                    entry.waiting.push_front(call);
                 }
-                self.go_on(&id, ctx);
+                self.process_queue(&id, ctx);
                 self.schedule_wait_timeout(&id, until, ctx);
             }
         }
     }
 
     /// Handles a record that was not appended. The state is unchanged.
-    fn refuse(&mut self, step: Step, error: TransactionError, ctx: &mut Context<Self>) {
+    fn reject(&mut self, step: Step, error: TransactionError, ctx: &mut Context<Self>) {
         let Step { record, then } = step;
         let id = record.id;
         let state = record.value.map(|value| value.state);
@@ -397,12 +394,12 @@ impl TransactionShardActor {
             state,
             Some(TransactionState::CompleteCommit | TransactionState::CompleteAbort)
         );
-        if let Some(hosted) = self.ids.get_mut(&id) {
-            hosted.is_storing = false;
+        if let Some(entry) = self.ids.get_mut(&id) {
+            entry.is_storing = false;
         }
         match then {
-            Then::Answer(slot, _) => slot.answer(Reply::Failed(error)),
-            Then::AskAgain(question) => question.slot.answer(Reply::Failed(error)),
+            Then::Reply(slot, _) => slot.reply(Reply::Failed(error)),
+            Then::Retry(call) => call.slot.reply(Reply::Failed(error)),
             // No client retries the completion of a transaction, so retry it here.
             Then::Nothing if completes => {
                 let id = Arc::clone(&id);
@@ -413,7 +410,7 @@ impl TransactionShardActor {
             // A timeout or an expiration, which the next sweep finds again.
             Then::Nothing => {}
         }
-        self.go_on(&id, ctx);
+        self.process_queue(&id, ctx);
     }
 
     /// Runs an action once the high watermark reaches `until`, immediately if it already has.
@@ -436,8 +433,8 @@ impl TransactionShardActor {
 
     fn act(&mut self, held: Held, ctx: &mut Context<Self>) {
         match held {
-            Held::Answer(_, slot, reply) => slot.answer(reply),
-            Held::List(_, slot, list) => slot.answer(Ok(list)),
+            Held::Reply(_, slot, reply) => slot.reply(reply),
+            Held::List(_, slot, list) => slot.reply(Ok(list)),
             Held::Markers(id) => self.write_markers(&id, ctx),
         }
     }
@@ -447,7 +444,7 @@ impl TransactionShardActor {
         let Some(ending) = self
             .ids
             .get(id)
-            .and_then(|hosted| hosted.transaction.ending())
+            .and_then(|entry| entry.transaction.pending_markers())
         else {
             return;
         };
@@ -464,7 +461,7 @@ impl TransactionShardActor {
         if let Some(step) = self
             .ids
             .get_mut(id)
-            .and_then(|hosted| hosted.complete(id, wall))
+            .and_then(|entry| entry.complete(id, wall))
         {
             self.store(step, ctx);
         }
@@ -474,7 +471,7 @@ impl TransactionShardActor {
     fn sweep(
         &mut self,
         ctx: &mut Context<Self>,
-        step: impl Fn(&mut HostedId, &Arc<str>, Timestamp) -> Option<Step>,
+        step: impl Fn(&mut TransactionEntry, &Arc<str>, Timestamp) -> Option<Step>,
     ) {
         if !matches!(self.state, State::Serving) {
             return;
@@ -483,7 +480,7 @@ impl TransactionShardActor {
         let steps: Vec<Step> = self
             .ids
             .iter_mut()
-            .filter_map(|(id, hosted)| step(hosted, id, wall))
+            .filter_map(|(id, entry)| step(entry, id, wall))
             .collect();
         for step in steps {
             self.store(step, ctx);
@@ -494,15 +491,15 @@ impl TransactionShardActor {
     fn expire_held_replies(&mut self) {
         let now = self.context.clock.now();
         let is_over = |held: &mut Held| match held {
-            Held::Answer(due, ..) | Held::List(due, ..) => *due <= now,
+            Held::Reply(due, ..) | Held::List(due, ..) => *due <= now,
             Held::Markers(_) => false,
         };
         let error = TransactionError::CoordinatorNotAvailable;
         for held in self.held.values_mut() {
             for over in held.extract_if(.., is_over) {
                 match over {
-                    Held::Answer(_, slot, _) => slot.answer(Reply::Failed(error)),
-                    Held::List(_, slot, _) => slot.answer(Err(error)),
+                    Held::Reply(_, slot, _) => slot.reply(Reply::Failed(error)),
+                    Held::List(_, slot, _) => slot.reply(Err(error)),
                     Held::Markers(_) => {}
                 }
             }
@@ -528,24 +525,24 @@ impl Actor for TransactionShardActor {
         let settings = &self.context.settings;
         ctx.run_interval(settings.time_out_interval, |shard, ctx| {
             shard.expire_held_replies();
-            shard.sweep(ctx, HostedId::time_out);
+            shard.sweep(ctx, TransactionEntry::time_out);
         });
         let expiration = settings.expiration;
         ctx.run_interval(settings.expiry_interval, move |shard, ctx| {
-            shard.sweep(ctx, |hosted, id, now| hosted.expire(id, now, expiration));
+            shard.sweep(ctx, |entry, id, now| entry.expire(id, now, expiration));
         });
     }
 }
 
-impl Handler<AskTransaction> for TransactionShardActor {
+impl Handler<TransactionCall> for TransactionShardActor {
     type Result = ();
 
-    fn handle(&mut self, question: AskTransaction, ctx: &mut Context<Self>) {
+    fn handle(&mut self, call: TransactionCall, ctx: &mut Context<Self>) {
         match self.unavailable_error() {
-            Some(error) => question.slot.answer(Reply::Failed(error)),
+            Some(error) => call.slot.reply(Reply::Failed(error)),
             // Drop the reply slot: this broker may no longer be the coordinator.
             None if matches!(self.state, State::Resigned) => {}
-            None => self.ask(question, ctx),
+            None => self.enqueue(call, ctx),
         }
     }
 }
@@ -553,17 +550,17 @@ impl Handler<AskTransaction> for TransactionShardActor {
 impl Handler<ListTransactions> for TransactionShardActor {
     type Result = ();
 
-    fn handle(&mut self, question: ListTransactions, ctx: &mut Context<Self>) {
-        let ListTransactions { filter, slot } = question;
+    fn handle(&mut self, call: ListTransactions, ctx: &mut Context<Self>) {
+        let ListTransactions { filter, slot } = call;
         match self.unavailable_error() {
-            Some(error) => slot.answer(Err(error)),
+            Some(error) => slot.reply(Err(error)),
             None if matches!(self.state, State::Resigned) => {}
             None => {
                 let wall = self.context.clock.wall();
                 let list = self
                     .ids
                     .iter()
-                    .filter_map(|(id, hosted)| filter.summary(id, &hosted.transaction, wall))
+                    .filter_map(|(id, entry)| filter.summary(id, &entry.transaction, wall))
                     .collect();
                 let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
                 self.hold(self.appended, Held::List(deadline, slot, list), ctx);

@@ -30,7 +30,7 @@ pub struct VerifierParts {
     /// The cluster that other brokers must belong to.
     pub cluster_id: ClusterId,
     /// The latest metadata image that was delivered to the hosts.
-    pub told: Arc<ArcSwap<Image>>,
+    pub image: Arc<ArcSwap<Image>>,
     /// The transaction shards on this broker.
     pub router: TransactionRouter,
     pub clock: Clock,
@@ -68,22 +68,22 @@ impl Verifier {
     }
 
     /// Sends one request for all queued verifications of `id` that are compatible with the oldest.
-    fn ask(&mut self, id: Arc<str>, ctx: &mut Context<Self>) {
+    fn send(&mut self, id: Arc<str>, ctx: &mut Context<Self>) {
         let waiting = self.waiting.remove(&id).unwrap_or_default();
         let Some(first) = waiting.first() else {
             return;
         };
         let kind = kind_of(first);
-        let (asked, later): (Vec<Verify>, Vec<Verify>) = waiting
+        let (batch, later): (Vec<Verify>, Vec<Verify>) = waiting
             .into_iter()
             .partition(|verify| kind_of(verify) == kind);
         self.waiting.insert(Arc::clone(&id), later);
         let (adds, producer_id, producer_epoch) = kind;
-        let partitions = asked.iter().map(|verify| {
+        let partitions = batch.iter().map(|verify| {
             let partition = &verify.partition;
             (Arc::clone(&partition.topic), partition.partition)
         });
-        let question = AddPartitions {
+        let request = AddPartitions {
             producer_id,
             producer_epoch,
             partitions: partitions.collect(),
@@ -94,14 +94,14 @@ impl Verifier {
                 ClientVersion::V1
             },
         };
-        let answer = self.coordinators.ask(Arc::clone(&id), question);
+        let answer = self.coordinators.ask(Arc::clone(&id), request);
         ctx.spawn(answer.into_actor(self).map(move |answers, verifier, ctx| {
             let mut answers = answers.into_iter();
-            for verify in asked {
+            for verify in batch {
                 let missing = Err(TransactionError::CoordinatorNotAvailable);
-                verify.slot.answer(answers.next().unwrap_or(missing));
+                verify.slot.reply(answers.next().unwrap_or(missing));
             }
-            verifier.ask(id, ctx);
+            verifier.send(id, ctx);
         }));
     }
 }
@@ -121,7 +121,7 @@ impl Handler<Verify> for Verifier {
 
     fn handle(&mut self, verify: Verify, ctx: &mut Context<Self>) {
         if !verify.transaction.adds && !(self.verifies)() {
-            return verify.slot.answer(Ok(()));
+            return verify.slot.reply(Ok(()));
         }
         let id = Arc::clone(&verify.transaction.id);
         if let Some(waiting) = self.waiting.get_mut(&id) {
@@ -131,6 +131,6 @@ impl Handler<Verify> for Verifier {
         // Spawned futures run after the mailbox is drained, which batches the partitions of one
         // Produce request.
         let turn = actix::fut::ready::<_>(());
-        ctx.spawn(turn.map(|(), verifier: &mut Verifier, ctx| verifier.ask(id, ctx)));
+        ctx.spawn(turn.map(|(), verifier: &mut Verifier, ctx| verifier.send(id, ctx)));
     }
 }

@@ -1,9 +1,9 @@
 //! Chooses the authoritative log of a partition that was found in several log directories.
 //!
 //! This happens after a crash in the last step of a move, or when an operator copied a directory.
-//! During that step neither log is written until one has been renamed (see `switch`), so the log
-//! with the higher last leader epoch, or else the higher end offset, has all records. Invariant:
-//! the other logs are renamed to `-stray`, never deleted.
+//! During that step neither log is written until one has been renamed (see `mover::switch`), so the
+//! log with the higher last leader epoch, or else the higher end offset, has all records.
+//! Invariant: the other logs are renamed to `-stray`, never deleted.
 
 use std::path::PathBuf;
 use std::sync::Arc;

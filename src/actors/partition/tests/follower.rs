@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::leader::{elect, epochs};
-use crate::log::messages::{FollowerReply, Replicate, Truncate, Truncation};
+use crate::log::messages::{FollowerReply, Replicate, Truncate};
 use crate::partition::host::tests::fixture::*;
 use crate::partition::messages::{GetView, ListProducers, View};
 use crate::runtime::gather::{Gathered, gather};
+use milena_replication::Truncation;
 use milena_storage::checkpoint::{RECOVERY_POINT_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, MemoryDisk};
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -83,12 +84,12 @@ async fn end(reply: Gathered<FollowerReply>) -> Result<i64, String> {
 
 async fn view(fixture: &Fixture) -> View {
     let (mut slots, gathered) = gather(1);
-    let look = GetView {
+    let request = GetView {
         current_epoch: None,
         any_replica: true,
         slot: slots.pop().unwrap(),
     };
-    fixture.ask(1, look);
+    fixture.ask(1, request);
     gathered.all().await.pop().flatten().unwrap().unwrap()
 }
 
@@ -161,12 +162,12 @@ async fn a_view_of_a_new_leader_waits_for_queued_follower_appends() {
     let led = fixture.send_change(&[elect(NODE)]);
     fixture.settle().await;
     let (mut slots, pending_view) = gather(1);
-    let look = GetView {
+    let request = GetView {
         current_epoch: Some(LeaderEpoch(2)),
         any_replica: false,
         slot: slots.pop().unwrap(),
     };
-    fixture.ask(1, look);
+    fixture.ask(1, request);
     let mut pending_view = Box::pin(pending_view.all());
     let timed_out = tokio::time::timeout(Duration::from_secs(1), &mut pending_view).await;
     assert!(timed_out.is_err());

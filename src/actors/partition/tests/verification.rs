@@ -42,7 +42,7 @@ async fn send(fixture: &Fixture, version: i8, sequence: i32) -> Gathered<AppendR
 /// Responds to all pending verifications as the coordinator.
 async fn respond(fixture: &Fixture, response: Result<(), TransactionError>) {
     for request in fixture.verifications.take() {
-        request.slot.answer(response);
+        request.slot.reply(response);
     }
     fixture.settle().await;
 }
@@ -106,13 +106,13 @@ async fn a_batch_does_not_overtake_one_that_a_new_leader_epoch_rejected() {
 }
 
 #[actix::test]
-async fn a_repeated_marker_makes_a_waiting_batch_ask_the_coordinator_again() {
+async fn a_repeated_marker_makes_a_waiting_batch_verify_again() {
     let fixture = start().await;
     let reply = send(&fixture, 1, 0).await;
     end(&fixture, ends(1, 0, 0)).await.unwrap();
     // The response to the request from before the marker must not admit the batch.
     let stale = fixture.verifications.borrow_mut().remove(0);
-    stale.slot.answer(Ok(()));
+    stale.slot.reply(Ok(()));
     fixture.settle().await;
     assert_eq!(fixture.read(1, 0, None).await.unwrap().high_watermark.0, 1);
     respond(&fixture, Ok(())).await;

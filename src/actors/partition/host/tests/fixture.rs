@@ -15,7 +15,7 @@ use crate::cleaner::settings::CleanerSettings;
 use crate::cleaner::{CleanerActor, CleanerParts};
 use crate::log::device::{DeviceParts, LogDirLimits};
 use crate::log_dir::assignment::LogDirs;
-use crate::log_dir::opener::{ConfiguredDirectories, open_directories};
+use crate::log_dir::setup::{ConfiguredDirectories, open_directories};
 use crate::log_dir::startup::LastRun;
 use crate::log_dir::{LogDir, LogDirActor, LogDirIntervals};
 use crate::partition::delayed_fetch::FetchWaker;
@@ -90,7 +90,7 @@ pub(crate) struct Fixture {
     pub(crate) metrics: Metrics,
     /// How often topic settings were resolved.
     pub(crate) settings_read: Arc<AtomicUsize>,
-    /// Requests to the transaction coordinator that a test has not answered yet.
+    /// Requests to the transaction coordinator that a test has not responded to yet.
     pub(crate) verifications: Verifications,
     image: Arc<Image>,
     jobs: Option<ManualJobs>,
@@ -389,12 +389,12 @@ impl Fixture {
         let mut scratch = Scratch::new();
         let mut from = self.log_start(topic).await;
         loop {
-            let answer = self.read(topic, from, None).await.unwrap();
-            if answer.plan.is_empty() {
+            let reply = self.read(topic, from, None).await.unwrap();
+            if reply.plan.is_empty() {
                 return found;
             }
             let mut bytes = BytesMut::new();
-            answer.plan.read(&mut bytes).unwrap();
+            reply.plan.read(&mut bytes).unwrap();
             for each in batches(&bytes) {
                 let (header, each) = each.unwrap();
                 let mut reader = records(&header, each, 1 << 20, &mut scratch).unwrap();
@@ -463,9 +463,9 @@ impl Fixture {
 }
 
 /// Returns the offset of an append, the error text, or "gone" if the request was dropped.
-pub(crate) async fn outcome(answer: Gathered<AppendReply>) -> Result<i64, String> {
-    match answer.all().await.pop().flatten() {
-        Some(Ok(answer)) => Ok(answer.base_offset.0),
+pub(crate) async fn outcome(reply: Gathered<AppendReply>) -> Result<i64, String> {
+    match reply.all().await.pop().flatten() {
+        Some(Ok(reply)) => Ok(reply.base_offset.0),
         Some(Err(error)) => Err(error.to_string()),
         None => Err("gone".to_owned()),
     }

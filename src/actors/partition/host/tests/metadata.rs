@@ -201,15 +201,15 @@ async fn a_thousand_leader_changes_resolve_the_topic_settings_once() {
     fixture.change(&changes).await;
     assert_eq!(fixture.settings_read.load(Ordering::Relaxed), 1);
     let (slots, replies) = gather(1000);
-    let looks = slots.into_iter().zip(0..).map(|(slot, partition)| {
-        let look = GetView {
+    let requests = slots.into_iter().zip(0..).map(|(slot, partition)| {
+        let request = GetView {
             current_epoch: None,
             any_replica: false,
             slot,
         };
-        ((topic_id(1), partition), look)
+        ((topic_id(1), partition), request)
     });
-    fixture.router.send(looks.collect());
+    fixture.router.send(requests.collect());
     let replies = replies.all().await;
     let refused = |reply: &Option<_>| matches!(reply, Some(Err(FetchRefusal::NotLeader)));
     assert_eq!(replies.iter().filter(|reply| refused(reply)).count(), 1000);

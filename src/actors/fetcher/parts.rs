@@ -1,0 +1,50 @@
+//! The dependencies and settings that the broker passes to its replica fetchers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus_client::metrics::gauge::Gauge;
+
+use crate::partition::host::PartitionRouter;
+use crate::partition::throttles::{Rates, Throttles};
+use crate::runtime::clock::Clock;
+use crate::runtime::panic_watch::OnPanic;
+use crate::runtime::placement::Placement;
+use milena_metadata::Image;
+use milena_net::Network;
+use milena_net::connector::Random;
+use milena_replication::fetcher::FetchLimits;
+use milena_telemetry::warnings::RateLimitedWarnings;
+use milena_wire::model::{BrokerId, ClusterId};
+
+/// Returns `num.replica.fetchers` under a metadata image.
+pub type FetcherCount = Arc<dyn Fn(&Image) -> usize + Send + Sync>;
+
+/// The dependencies and settings of the replica fetchers.
+#[derive(Clone)]
+pub struct FetcherParts {
+    pub broker: BrokerId,
+    /// The cluster that other brokers must belong to.
+    pub cluster_id: ClusterId,
+    pub router: PartitionRouter,
+    pub clock: Clock,
+    pub network: Arc<dyn Network>,
+    /// Provides the jitter for the reconnect backoff.
+    pub random: Random,
+    pub limits: FetchLimits,
+    /// `num.replica.fetchers`.
+    pub fetchers_per_leader: FetcherCount,
+    /// `replica.socket.timeout.ms`: the request timeout.
+    pub timeout: Duration,
+    /// The name of the inter-broker listener.
+    pub listener: Arc<str>,
+    /// The arbiters over which fetchers are spread.
+    pub places: Vec<Placement>,
+    /// Rate-limits the warnings about failed fetches and appends.
+    pub warnings: Arc<RateLimitedWarnings>,
+    /// The replication throttles, and the source of their rates.
+    pub throttles: (Arc<Throttles>, Rates),
+    /// The gauge for the total replica lag.
+    pub lag_records: Gauge,
+    pub on_panic: OnPanic,
+}
