@@ -1,26 +1,28 @@
-//! The composition root: starts a broker in order, stops it in order.
+//! Starts and stops a broker, and embeds one in another program.
 //!
-//! `cli` runs one; a host program starts as many as it likes, each with a disk, metrics and threads of
-//! its own. Nothing here is global: disk, randomness, metrics and log levels come with
-//! the [`Environment`], no signal is caught, and nothing is written but through the `log` crate.
+//! This is the composition root: it creates a broker's components in order and stops them in order.
+//! The `milena` command runs one broker; a host program can start any number, each with its own
+//! disk, metrics and threads. Nothing is global: the disk, randomness, metrics and log levels come
+//! from the [`Environment`], no signal handler is installed, and all output goes through the `log`
+//! crate.
 //!
-//! | the host has | it calls | the broker's actors live |
+//! | host program | call | where the actors run |
 //! |---|---|---|
-//! | an actix `System` | [`Broker::start`], on a thread of the `System` | there, and on threads of their own for data |
-//! | another runtime, such as `#[tokio::main]` | [`Broker::spawn`] | on a thread that the broker starts, and as above |
-//! | the same, and wants several brokers | [`EmbeddedCluster::spawn`] | each as above |
+//! | has an actix `System` | [`Broker::start`], on a thread of the `System` | on that thread, and on dedicated data threads |
+//! | has another runtime, such as `#[tokio::main]` | [`Broker::spawn`] | on a new thread, and on dedicated data threads |
+//! | needs several brokers | [`EmbeddedCluster::spawn`] | as for `spawn`, for each broker |
 //!
-//! The [`BrokerHandle`] is the same for both and may be used on any thread. Invariant: a broker that
-//! is ready has opened every partition it holds, and one that has stopped has given back every
-//! thread, socket, file and lock.
+//! Both calls return a [`BrokerHandle`], which can be used from any thread. A started broker has
+//! opened all of its partitions, and a stopped one has released all of its threads, sockets, files
+//! and locks.
 //!
-//! | it wants to | it calls |
+//! | task | methods |
 //! |---|---|
-//! | make, list, describe, alter, delete topics | [`BrokerHandle::create_topic`] and the methods beside it |
+//! | create, list, describe, alter and delete topics | [`BrokerHandle::create_topic`] and its siblings |
 //! | write records | [`PartitionHandle::send`], [`PartitionHandle::send_all`] |
-//! | read them | [`PartitionHandle::stream`], [`PartitionHandle::read`] |
-//! | be reached by Kafka's clients | [`BrokerHandle::add_listener`], [`BrokerHandle::connect`] |
-//! | end it | [`BrokerHandle::stop`], [`BrokerHandle::shutdown`] |
+//! | read records | [`PartitionHandle::stream`], [`PartitionHandle::read`] |
+//! | serve Kafka clients | [`BrokerHandle::add_listener`], [`BrokerHandle::connect`] |
+//! | stop the broker | [`BrokerHandle::stop`], [`BrokerHandle::shutdown`] |
 //!
 //! ```
 //! use milena::broker::{Broker, Environment, ProducerRecord};
@@ -37,10 +39,10 @@
 //! letters.send(ProducerRecord::new("dear Milena").key("prague")).await?;
 //!
 //! let mut received = letters.stream(Offset::ZERO);
-//! let record = received.next().await.ok_or("it has stopped")??;
+//! let record = received.next().await.ok_or("the broker stopped")??;
 //! assert_eq!(record.value, Some("dear Milena".into()));
 //!
-//! // Other programs reach it once it listens somewhere.
+//! // Other programs can connect once the broker has a listener.
 //! let address = broker.add_listener("127.0.0.1:0").await?;
 //! assert_ne!(address.port(), 0);
 //!
@@ -146,8 +148,8 @@ pub(crate) use world::World;
 /// Starts brokers.
 pub struct Broker;
 
-/// A broker that runs, and what lies between it and its owner.
-struct Begun {
+/// A started broker, with its handle and the channels that connect the two.
+struct Started {
     handle: BrokerHandle,
     running: Running,
     orders: mpsc::UnboundedReceiver<Order>,
@@ -156,8 +158,8 @@ struct Begun {
 }
 
 impl Broker {
-    /// Starts a broker inside the actix `System` of this thread; returns when it serves. If the
-    /// `System` ends before the broker was stopped, the broker ends as in a crash.
+    /// Starts a broker in the current thread's actix `System`, and returns once it serves requests.
+    /// If the `System` ends before the broker is stopped, the effect is that of a crash.
     ///
     /// ```
     /// use milena::broker::{Broker, Environment};
@@ -175,8 +177,8 @@ impl Broker {
     /// ```
     ///
     /// # Errors
-    /// When listeners, directories or the metadata log cannot be used. What was started has been
-    /// given back then, but for threads that are ending.
+    /// Fails if a listener, a log directory or the metadata log cannot be used. All resources are
+    /// released by then, except for threads that are still exiting.
     pub async fn start(
         config: ServerConfig,
         environment: Environment,
@@ -184,19 +186,19 @@ impl Broker {
         if System::try_current().is_none() {
             return Err(StartError::NoSystem);
         }
-        let begun = Broker::begin(World::system(), config, environment).await?;
+        let started = Broker::begin(World::system(), config, environment).await?;
         actix_rt::spawn(async move {
-            let outcome = keep(begun.running, begun.orders, begun.fatal).await;
-            begun.tell_end.tell(outcome);
+            let outcome = keep(started.running, started.orders, started.fatal).await;
+            started.tell_end.tell(outcome);
         });
-        Ok(begun.handle)
+        Ok(started.handle)
     }
 
-    /// Starts a broker with an actix `System` of its own, on a thread of its own; returns when it
-    /// serves. For every host that has no `System`, whatever its runtime.
+    /// Starts a broker on a new thread with its own actix `System`, and returns once it serves
+    /// requests. Works with any async runtime.
     ///
     /// # Errors
-    /// As [`Broker::start`].
+    /// The same as for [`Broker::start`].
     pub async fn spawn(
         config: ServerConfig,
         environment: Environment,
@@ -208,7 +210,7 @@ impl Broker {
         world: World,
         config: ServerConfig,
         environment: Environment,
-    ) -> Result<Begun, StartError> {
+    ) -> Result<Started, StartError> {
         let (tls, bound, monitoring) = open(&config, &environment, &world)?;
         let image = Arc::new(ArcSwap::from_pointee(Image::default()));
         let authorization = authorization(&config, &environment, &image);
@@ -242,11 +244,11 @@ impl Broker {
             fatal_panic,
         )
         .await;
-        // Its timer keeps it, whoever has forgotten it.
+        // The cleaner's timer would keep it alive after a failed start.
         let quorum = quorum.inspect_err(|_| followers.cleaner.do_send(StopCleaning))?;
         quorum.begin_with(&world.first_records).await?;
         services.meet(&quorum, &followers.router);
-        ask_for_isrs(&quorum, &followers.opening, followers.isr_wanted);
+        forward_isr_changes(&quorum, &followers.opening, followers.isr_wanted);
         let registration = starting::registration(&config, followers.incarnation, &disks, &bound);
         let mut running = Running {
             image,
@@ -274,18 +276,20 @@ impl Broker {
         };
         let settings = only_settings(followers.opening);
         running.show(&config, &environment, &world);
-        let entered = running.enter(&metadata, fatal.clone(), &config, &environment);
-        let running = entered.await?;
+        let running = running
+            .enter(&metadata, fatal.clone(), &config, &environment)
+            .await?;
         Ok(running.serve(&config, &environment, world, bound, settings, fatal))
     }
 }
 
-/// The settings, and nothing else of it: whoever has the rest keeps log directories from being given back.
+/// Keeps the settings and drops the rest, which would prevent the log directories from being
+/// released.
 fn only_settings(opening: PartitionOpener) -> SettingsSource {
     opening.settings
 }
 
-/// Opens the ports of clients and of those who watch, once the certificates for them were read.
+/// Loads the TLS certificates, then binds the client listeners and the monitoring port.
 fn open(
     config: &ServerConfig,
     environment: &Environment,
@@ -296,7 +300,7 @@ fn open(
     Ok((tls, bound, Monitoring::open(config, environment, world)))
 }
 
-/// Who says what clients may do, if anybody does.
+/// Returns the host program's authorizer, else the configured one, if any.
 fn authorization(
     config: &ServerConfig,
     environment: &Environment,
@@ -309,7 +313,8 @@ fn authorization(
         .map(Arc::new)
 }
 
-/// Starts the metadata actor; that of a broker publishes nothing before this run is registered.
+/// Starts the metadata actor. On a broker, it publishes nothing until this incarnation is
+/// registered.
 fn start_metadata(
     image: &Arc<ArcSwap<Image>>,
     stages: Vec<Vec<Recipient<MetadataChanged>>>,
@@ -319,33 +324,40 @@ fn start_metadata(
 ) -> Addr<MetadataActor> {
     let watch = PanicWatch::new("metadata", Arc::clone(on_panic));
     let metadata = MetadataActor::new(Arc::clone(image), stages, watch);
-    let metadata = match config.is_broker() {
-        true => metadata
-            .after_registration(config.node.id, incarnation)
-            .remembering(clock),
-        false => metadata,
-    };
-    metadata.start()
+    if !config.is_broker() {
+        return metadata.start();
+    }
+    metadata
+        .after_registration(config.node.id, incarnation)
+        .remembering(clock)
+        .start()
 }
 
-/// Asks the controller, from now on, for the replicas in sync that leaders want.
-fn ask_for_isrs(quorum: &Quorum, opening: &PartitionOpener, wanted: mpsc::UnboundedReceiver<AlterIsr>) {
-    let (controller, told) = (quorum.controller.downgrade(), Arc::clone(&opening.latest_image));
+/// Spawns the task that sends the leaders' ISR changes to the controller.
+fn forward_isr_changes(
+    quorum: &Quorum,
+    opening: &PartitionOpener,
+    wanted: mpsc::UnboundedReceiver<AlterIsr>,
+) {
+    let controller = quorum.controller.downgrade();
+    let told = Arc::clone(&opening.latest_image);
     actix_rt::spawn(send_isr_changes(opening.broker, told, controller, wanted));
 }
 
-/// One acceptor of connections per place.
+/// Starts one connection acceptor per data thread.
 fn acceptors(threads: &[Placement], parts: &AcceptorParts) -> Arc<[Addr<ConnectionAcceptor>]> {
-    let acceptors = threads.iter().map(|place| {
-        let parts = parts.clone();
-        place.start(move |_| ConnectionAcceptor::new(parts))
-    });
-    acceptors.collect()
+    threads
+        .iter()
+        .map(|place| {
+            let parts = parts.clone();
+            place.start(move |_| ConnectionAcceptor::new(parts))
+        })
+        .collect()
 }
 
 impl Running {
-    /// Registers the broker, and opens its partitions with that. Where that fails, everything that was
-    /// begun has been ended.
+    /// Registers the broker, which also opens its partitions. On failure, stops everything that was
+    /// started.
     async fn enter(
         mut self,
         metadata: &Addr<MetadataActor>,
@@ -371,7 +383,7 @@ impl Running {
         }
     }
 
-    /// Accepts connections from now on, and makes the owner's end.
+    /// Starts accepting connections and creates the handle.
     fn serve(
         mut self,
         config: &ServerConfig,
@@ -380,14 +392,13 @@ impl Running {
         bound: Vec<Listener>,
         settings: SettingsSource,
         fatal: watch::Receiver<Option<Fatal>>,
-    ) -> Begun {
+    ) -> Started {
         let mut parts = self.acceptor_parts(config, environment, world.clock, settings.clone());
-        let (disk, network) = (&environment.disk, &world.outside);
         parts.token_keys = jwks::begin(
             &config.sasl,
             &config.listeners.open,
-            disk,
-            network,
+            &environment.disk,
+            &world.outside,
             &self.shutdown,
         );
         self.monitoring.require_token_keys(&parts.token_keys);
@@ -413,8 +424,10 @@ impl Running {
         bound: Vec<Listener>,
         acceptors: Arc<[Addr<ConnectionAcceptor>]>,
     ) {
-        let (quota, shutdown) = (self.quota.clone(), self.shutdown.clone());
-        let (tls, image) = (Arc::clone(&self.tls), Arc::clone(&self.image));
+        let quota = self.quota.clone();
+        let shutdown = self.shutdown.clone();
+        let tls = Arc::clone(&self.tls);
+        let image = Arc::clone(&self.image);
         // The dynamic settings may be stricter than the file, so they apply before the first handshake.
         tls.renew(&image.load());
         actix_rt::spawn(Arc::clone(&tls).follow(image, shutdown.clone()));
@@ -425,7 +438,6 @@ impl Running {
         self.listeners = Some(listeners);
     }
 
-    /// Makes the owner's end.
     fn with_handle(
         self,
         config: &ServerConfig,
@@ -433,8 +445,8 @@ impl Running {
         settings: SettingsSource,
         acceptors: Arc<[Addr<ConnectionAcceptor>]>,
         fatal: watch::Receiver<Option<Fatal>>,
-    ) -> Begun {
-        let (orders, to_come) = mpsc::unbounded_channel();
+    ) -> Started {
+        let (orders, receiver) = mpsc::unbounded_channel();
         let (tell_end, end) = ending::news();
         let context = PartitionContext {
             image: Arc::clone(&self.image),
@@ -471,10 +483,10 @@ impl Running {
             end,
             thread: Mutex::default(),
         };
-        Begun {
+        Started {
             handle,
             running: self,
-            orders: to_come,
+            orders: receiver,
             fatal,
             tell_end,
         }

@@ -1,4 +1,4 @@
-//! The cleaner, composed: its settings from keys and values, and its actor.
+//! Starts the log cleaner with its settings from the broker's configuration.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ pub(super) fn start(
     world: &World,
     tables: &ConfigTables,
 ) -> Addr<CleanerActor> {
-    let (node, tables) = (config.node.id, tables.clone());
+    let node = config.node.id;
+    let tables = tables.clone();
     let settings = CleanerSettings::resolve(&Image::default(), &tables, node);
     let parts = CleanerParts {
         dirs: Arc::clone(&disks.log_dirs),

@@ -34,7 +34,7 @@ struct MinIsrTask {
 
 /// Makes the first attempt, then keeps checking in the background until the node stops.
 pub(super) async fn start(running: &Running, tables: ConfigTables) {
-    // A broker that is always alone has one replica of each partition.
+    // A single-node broker has only one replica of each partition.
     if running.quorum.heartbeats.is_none() {
         return;
     }

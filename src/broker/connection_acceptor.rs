@@ -1,7 +1,9 @@
-//! One connection acceptor per data arbiter: takes accepted connections and gives each an actor.
+//! The connection acceptors, one per data arbiter, which start an actor for each accepted
+//! connection.
 //!
-//! It holds what the connections of its arbiter share: what their requests may ask, their limits and
-//! their credits. Invariant: a connection never leaves the arbiter of its acceptor.
+//! An acceptor holds what the connections of its arbiter share: the request handlers' gateway, the
+//! connection limits and the memory credits. Invariant: a connection stays on the arbiter of its
+//! acceptor.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,7 +34,7 @@ use milena_api::data_path::{DataLimits, DataPath};
 use milena_api::dispatch::Dispatcher;
 use milena_api::fetch_session::FetchSessions;
 use milena_api::gateway::{
-    StaticConfig, Controller, Directories, Gateway, Groups, Levels, QuorumState, Transactions,
+    Controller, Directories, Gateway, Groups, Levels, QuorumState, StaticConfig, Transactions,
 };
 use milena_api::request_context::{Connection, IN_PROCESS};
 use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, TokenKeys};
@@ -52,13 +54,13 @@ use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::metrics::Metrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 
-/// How long a question to a partition may take before its asker is told that it timed out.
+/// The timeout of a request to a partition actor.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many partitions all fetch sessions of an arbiter may name together.
+/// The maximum number of partitions in all fetch sessions of one arbiter.
 const SESSION_PARTITIONS_MAX: usize = 1_000_000;
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// What a connection acceptor is made of; sent to its arbiter.
+/// The dependencies of a connection acceptor, which are sent to its arbiter.
 #[derive(Clone)]
 pub(super) struct AcceptorParts {
     pub(super) image: Arc<ArcSwap<Image>>,
@@ -84,9 +86,9 @@ pub(super) struct AcceptorParts {
     pub(super) context: ConnectionContext,
     pub(super) metrics: Metrics,
     pub(super) on_panic: OnPanic,
-    /// How listeners let people in that ask for SASL.
+    /// The SASL rules of each listener that requires SASL.
     pub(super) sasl: BTreeMap<String, Arc<Rules>>,
-    /// The keys of OAUTHBEARER, for those that have it.
+    /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(super) token_keys: BTreeMap<String, Arc<TokenKeys>>,
 }
 
@@ -137,7 +139,7 @@ pub(super) fn context(
     }
 }
 
-/// `max.connections` and its kin.
+/// Creates the quota for `max.connections` and the per-address limits.
 pub(super) fn quota(config: &ServerConfig, metrics: &Metrics) -> ConnectionQuota {
     let limits = QuotaLimits {
         total: config.limits.connections_max,
@@ -152,7 +154,7 @@ pub(super) fn quota(config: &ServerConfig, metrics: &Metrics) -> ConnectionQuota
     ConnectionQuota::new(limits, metrics.connections.clone())
 }
 
-/// See the module.
+/// Starts the connection actors of one arbiter.
 pub(super) struct ConnectionAcceptor {
     gateway: Rc<Gateway>,
     authenticators: BTreeMap<String, Rc<Authenticator>>,
@@ -230,30 +232,36 @@ impl ConnectionAcceptor {
     }
 }
 
-/// Who lets people in at the listeners that ask for SASL.
+/// Creates an authenticator for each SASL listener.
 fn authenticators(parts: &AcceptorParts) -> BTreeMap<String, Rc<Authenticator>> {
-    let (facts, clock) = (&parts.facts, parts.clock);
+    let facts = &parts.facts;
+    let clock = parts.clock;
     let tokens = facts.tokens.as_ref().map(|rules| rules.secret.clone());
-    // The same on every broker.
-    let secret = tokens.as_ref().map(|secret| secret.hmac(&facts.cluster_id));
-    let secret = secret.unwrap_or_else(|| facts.cluster_id.clone().into_bytes());
-    let listeners = parts.sasl.iter().map(|(listener, rules)| {
-        let users = ClusterUsers {
-            image: Arc::clone(&parts.image),
-            tokens: tokens.clone(),
-            secret: secret.clone(),
-            bearers: parts.token_keys.get(listener).cloned(),
-            clock,
-        };
-        let authenticator = Authenticator {
-            rules: Arc::clone(rules),
-            users: Box::new(users),
-            clock,
-            random: Arc::clone(&parts.random),
-        };
-        (listener.clone(), Rc::new(authenticator))
-    });
-    listeners.collect()
+    // Derived from cluster-wide values, so that it is the same on every broker.
+    let secret = tokens.as_ref().map_or_else(
+        || facts.cluster_id.clone().into_bytes(),
+        |secret| secret.hmac(&facts.cluster_id),
+    );
+    parts
+        .sasl
+        .iter()
+        .map(|(listener, rules)| {
+            let users = ClusterUsers {
+                image: Arc::clone(&parts.image),
+                tokens: tokens.clone(),
+                secret: secret.clone(),
+                bearers: parts.token_keys.get(listener).cloned(),
+                clock,
+            };
+            let authenticator = Authenticator {
+                rules: Arc::clone(rules),
+                users: Box::new(users),
+                clock,
+                random: Arc::clone(&parts.random),
+            };
+            (listener.clone(), Rc::new(authenticator))
+        })
+        .collect()
 }
 
 impl Actor for ConnectionAcceptor {
@@ -263,26 +271,28 @@ impl Actor for ConnectionAcceptor {
 /// A connection was accepted on a listener.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct Arrived {
+pub(super) struct NewConnection {
     accepted: Accepted,
     listener: Arc<str>,
     tls: Option<Arc<TlsAcceptor>>,
 }
 
-impl Handler<Arrived> for ConnectionAcceptor {
+impl Handler<NewConnection> for ConnectionAcceptor {
     type Result = ();
 
-    fn handle(&mut self, arrived: Arrived, _: &mut Context<Self>) {
-        let Arrived { accepted, .. } = arrived;
+    fn handle(&mut self, message: NewConnection, _: &mut Context<Self>) {
+        let NewConnection { accepted, .. } = message;
         let transport = match accepted.stream.into_transport() {
             Ok(transport) => transport,
-            Err(error) => return log::debug!("{} was lost: {error}", accepted.peer),
+            Err(error) => {
+                return log::debug!("dropped the connection from {}: {error}", accepted.peer);
+            }
         };
         let host = accepted.peer.ip().to_string();
-        let connection = Rc::new(Connection::anonymous(arrived.listener, host));
+        let connection = Rc::new(Connection::anonymous(message.listener, host));
         let name = format!("connection of {}", accepted.peer);
         let opening = opening(
-            arrived.tls,
+            message.tls,
             transport,
             Rc::clone(&connection),
             &self.context,
@@ -291,13 +301,13 @@ impl Handler<Arrived> for ConnectionAcceptor {
     }
 }
 
-/// A connection without a socket begins.
+/// A new in-process connection.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Entered {
     pub(super) pipe: DuplexStream,
     pub(super) slot: ConnectionSlot,
-    /// For whom the host program lets it speak.
+    /// The principal that the host program chose for the connection.
     pub(super) principal: Principal,
 }
 
@@ -337,8 +347,8 @@ impl ConnectionAcceptor {
     }
 }
 
-/// A connection, which begins with a handshake where its listener has TLS. A client with a certificate is whom that
-/// names.
+/// Returns the opening phase of a connection: the TLS handshake, if the listener has TLS. A client
+/// certificate sets the connection's principal.
 pub(super) fn opening(
     tls: Option<Arc<TlsAcceptor>>,
     transport: Transport,
@@ -356,7 +366,7 @@ pub(super) fn opening(
     }))
 }
 
-/// Accepts connections and deals them out to the acceptors, one after the other.
+/// Accepts connections and distributes them to the acceptors round-robin.
 pub(super) async fn accept(
     listener: Listener,
     name: Arc<str>,
@@ -367,15 +377,14 @@ pub(super) async fn accept(
     warnings: Arc<RateLimitedWarnings>,
 ) {
     let mut turn = 0;
-    let hand_over = move |accepted| {
-        let (listener, tls) = (Arc::clone(&name), tls.clone());
-        let arrived = Arrived {
+    let dispatch = move |accepted| {
+        let message = NewConnection {
             accepted,
-            listener,
-            tls,
+            listener: Arc::clone(&name),
+            tls: tls.clone(),
         };
-        acceptors[turn % acceptors.len()].do_send(arrived);
+        acceptors[turn % acceptors.len()].do_send(message);
         turn = turn.wrapping_add(1);
     };
-    listener.run(quota, shutdown, warnings, hand_over).await;
+    listener.run(quota, shutdown, warnings, dispatch).await;
 }

@@ -42,7 +42,7 @@ pub(super) struct ConnectionLimitUpdater {
     initial: LimitsConfig,
     /// The values of the keys at startup. While a key has this value, its initial limit applies.
     initial_keys: QuotaLimits,
-    /// Lower case.
+    /// The listener names, in lower case.
     listeners: Vec<String>,
     inter_broker: String,
 }
@@ -51,13 +51,17 @@ impl ConnectionLimitUpdater {
     /// Creates the updater and applies the static configuration.
     pub(super) fn new(config: &ServerConfig, quota: ConnectionQuota) -> ConnectionLimitUpdater {
         let tables = config.tables();
-        let listeners = config.listeners.open.iter();
         let updater = ConnectionLimitUpdater {
             quota,
             broker: config.node.id,
             initial: config.limits.clone(),
             initial_keys: read_limits(&EffectiveConfig::of_file(&tables)),
-            listeners: listeners.map(|it| it.name.to_ascii_lowercase()).collect(),
+            listeners: config
+                .listeners
+                .open
+                .iter()
+                .map(|it| it.name.to_ascii_lowercase())
+                .collect(),
             inter_broker: config.listeners.inter_broker.to_ascii_lowercase(),
             tables,
         };

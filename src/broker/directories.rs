@@ -1,5 +1,5 @@
-//! The log directories as request handlers ask for them, and who looks after them: the reporter that
-//! tells the controller, the mover.
+//! Starts the actors that manage the log directories: the reporter, which informs the controller,
+//! and the mover, which moves replicas between directories.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::quorum::Quorum;
 use super::{Environment, Fatal, ending};
 use crate::config::ServerConfig;
 use milena_actors::log_dir::reporter::{
-    CordonedSource, Failures, LogDirReporter, SetHosts, StopReporting, SetController,
+    CordonedSource, Failures, LogDirReporter, SetController, SetHosts, StopReporting,
 };
 use milena_actors::mover::{Mover, MoverParts, RateSource};
 use milena_actors::partition::host::PartitionRouter;
@@ -24,20 +24,19 @@ use milena_metadata::config_check::CORDONED_LOG_DIRS;
 use milena_metadata::{ConfigTables, EffectiveConfig, Image};
 use milena_wire::model::BrokerId;
 
-/// What `cordoned.log.dirs` has to say for all of them.
+/// The value of `cordoned.log.dirs` that selects all directories.
 const ALL: &str = "*";
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-/// Who looks after the log directories of a running broker. They end with it, and they do when the
-/// broker did not come to run: reporter and directories know each other, so that nobody else ends
-/// them.
+/// The reporter and the mover of a broker. Dropping this stops the reporter, also after a failed
+/// start: the reporter and the directories refer to each other, so it would never stop by itself.
 pub(super) struct DirectoryServices {
     pub(super) reporter: Addr<LogDirReporter>,
     pub(super) mover: Addr<Mover>,
 }
 
 impl DirectoryServices {
-    /// Starts them; before any partition is opened.
+    /// Starts the actors. Must be called before any partition is opened.
     pub(super) fn start(
         config: &ServerConfig,
         environment: &Environment,
@@ -48,7 +47,8 @@ impl DirectoryServices {
         on_panic: &OnPanic,
     ) -> DirectoryServices {
         let dirs = Arc::clone(&disks.log_dirs);
-        let (tables, node) = (config.tables(), config.node.id);
+        let tables = config.tables();
+        let node = config.node.id;
         let watch = |what: &str| PanicWatch::new(what.to_owned(), Arc::clone(on_panic));
         let reporter = LogDirReporter::new(
             node,
@@ -56,8 +56,8 @@ impl DirectoryServices {
             cordoned(tables.clone(), node, config.log_dirs.absolute()),
             failures(config, &tables, tell_fatal),
             watch("log directories"),
-        );
-        let reporter = reporter.start();
+        )
+        .start();
         dirs.report_to(reporter.clone().recipient(), &reporter.clone().recipient());
         let threads = EffectiveConfig::of_file(&tables).get("num.replica.alter.log.dirs.threads");
         let mover = Mover::new(MoverParts {
@@ -74,19 +74,17 @@ impl DirectoryServices {
             mover: mover.start(),
         }
     }
-}
 
-impl DirectoryServices {
-    /// Who is told first of a change of the metadata.
+    /// Returns the first stage of metadata listeners.
     pub(super) fn stage(&self) -> Vec<Recipient<MetadataChanged>> {
         vec![self.reporter.clone().recipient()]
     }
 
-    /// Makes them known to those they tell.
+    /// Connects the reporter to the controller and to the partition hosts.
     pub(super) fn meet(&self, quorum: &Quorum, router: &PartitionRouter) {
-        self.reporter.do_send(SetController(quorum.controller.clone()));
-        let hosts = router.hosts().iter();
-        let hosts = hosts.map(|host| host.clone().recipient());
+        self.reporter
+            .do_send(SetController(quorum.controller.clone()));
+        let hosts = router.hosts().iter().map(|host| host.clone().recipient());
         self.reporter.do_send(SetHosts(hosts.collect()));
     }
 }

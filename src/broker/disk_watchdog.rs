@@ -16,13 +16,13 @@ use tokio::time::{sleep, timeout};
 
 use super::world::World;
 use crate::config::ServerConfig;
-use milena_actors::log_dir::LogDir;
 use milena_actors::log::device::Device;
+use milena_actors::log_dir::LogDir;
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_metadata::EffectiveConfig;
 use milena_storage::disk::{Disk, DiskFile};
 
-/// How many probes are made within the time that one may take.
+/// The number of probes per stall timeout.
 const PROBES_PER_TIMEOUT: u32 = 4;
 
 /// The directories that hang at the moment. Clones share the state.
@@ -33,12 +33,12 @@ pub(super) struct StalledDirectories {
 }
 
 impl StalledDirectories {
-    /// One of them, if there is any.
+    /// Returns one stalled directory, if any.
     pub(super) fn first(&self) -> Option<PathBuf> {
         self.paths().first().cloned()
     }
 
-    /// Whether the directory of the metadata log is among them.
+    /// Whether the directory of the metadata log is stalled.
     pub(super) fn includes_metadata(&self) -> bool {
         self.paths().contains(&self.metadata)
     }

@@ -1,4 +1,4 @@
-//! The broker's log directories, from taking them into use to the clean-shutdown file.
+//! Opens the broker's log directories at startup, and writes their clean-shutdown files at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -11,14 +11,16 @@ use super::disk_watchdog::DiskWatchdog;
 use super::world::World;
 use super::{Environment, StartError};
 use crate::config::ServerConfig;
-use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log::device::{Device, DeviceParts, LogDirLimits};
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_actors::log_dir::scrubber::{ScrubSettings, Scrubber};
 use milena_actors::log_dir::setup::{
     ConfiguredDirectories, FoundDirectories, OpenedDirectory, open_directories,
 };
-use milena_actors::log_dir::scrubber::{ScrubSettings, Scrubber};
 use milena_actors::log_dir::startup::LastRun;
-use milena_actors::log_dir::{StopMaintenance, LastCheckpoint, LogDir, LogDirActor, LogDirIntervals};
+use milena_actors::log_dir::{
+    LastCheckpoint, LogDir, LogDirActor, LogDirIntervals, StopMaintenance,
+};
 use milena_actors::mover::UnfinishedCopy;
 use milena_metadata::Image;
 use milena_storage::disk::{Disk, DiskFile};
@@ -28,45 +30,50 @@ use milena_wire::model::{
     BrokerId, ClusterId, DirectoryId, TopicId, TopicPartition, Uuid, shown_path,
 };
 
-/// How many bytes a log gathers before a disk thread begins to write them back.
+/// The bytes that a log accumulates before a disk thread starts writing them back.
 const WRITE_BACK_BYTES: u64 = 16 << 20;
 
-/// Files nobody used for this long, or up to twice as long, are closed.
+/// Files that were unused for this long, or up to twice as long, are closed.
 const FILES_CLOSED_AFTER: Duration = Duration::from_secs(30);
 
-/// Unknown partitions, and strange files, that are named in the log; the others are counted.
-const UNKNOWN_TOLD_MAX: usize = 10;
+/// How many unknown partitions or files are logged by name; the others are counted.
+const LOGGED_PATHS_MAX: usize = 10;
 
 /// All log directories of a running broker.
 pub(super) struct Disks {
     pub(super) cluster_id: ClusterId,
     pub(super) log_dirs: Arc<LogDirs>,
-    /// Whether some directory was in use when the last broker died, and may lack what that one wrote.
+    /// Whether a directory was not shut down cleanly, and may have lost records.
     pub(super) unclean: bool,
-    /// The oldest epoch that a broker left in a directory: one that was put back from a copy has an old one.
+    /// The oldest broker epoch stored in any directory. A directory restored from a copy has a
+    /// stale one.
     pub(super) last_epoch: Option<i64>,
-    /// Copies that moves of the last broker have left.
+    /// The partial copies left by interrupted replica moves.
     pub(super) copies: Vec<UnfinishedCopy>,
     pub(super) watchdog: DiskWatchdog,
     disk: Arc<dyn Disk>,
     random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
-    rounds: Vec<Addr<LogDirActor>>,
+    dir_actors: Vec<Addr<LogDirActor>>,
     /// Held until the broker has stopped.
     _locks: Vec<Arc<dyn DiskFile>>,
 }
 
-/// In which directory each partition was found, and in which others it is as well.
+/// The index of the directory in which each partition was first found, and of those that hold
+/// duplicates.
 #[derive(Default)]
 struct FoundPartitions {
     first: BTreeMap<TopicPartition, usize>,
-    again: BTreeMap<TopicPartition, Vec<usize>>,
+    duplicates: BTreeMap<TopicPartition, Vec<usize>>,
 }
 
 impl FoundPartitions {
     fn note(&mut self, directory: usize, partitions: &[TopicPartition]) {
         for name in partitions {
             if self.first.contains_key(name) {
-                self.again.entry(name.clone()).or_default().push(directory);
+                self.duplicates
+                    .entry(name.clone())
+                    .or_default()
+                    .push(directory);
             } else {
                 self.first.insert(name.clone(), directory);
             }
@@ -75,8 +82,8 @@ impl FoundPartitions {
 }
 
 impl Disks {
-    /// Takes every directory into use, and starts its threads and its rounds. New ones are of this
-    /// cluster; without one, of a new cluster.
+    /// Locks every directory and starts its threads and periodic tasks. New directories are
+    /// formatted for `cluster`, or for a new cluster if that is `None`.
     pub(super) fn take(
         config: &ServerConfig,
         environment: &Environment,
@@ -101,20 +108,22 @@ impl Disks {
             cluster.unwrap_or_else(|| Uuid::from_random(random()).to_string()),
             &|| random(),
         )?;
-        let unusable = tell_unusable(unusable);
+        let unusable = log_unusable(unusable);
         let unclean = taken.iter().any(OpenedDirectory::may_lack_records);
         let last_epoch = taken.iter().filter_map(OpenedDirectory::last_epoch).min();
         let open_files = Arc::new(OpenFiles::new(config.limits.open_files_max));
         let mut locks: Vec<_> = metadata_lock.into_iter().collect();
-        let (mut dirs, mut copies) = (Vec::new(), Vec::new());
+        let mut dirs = Vec::new();
+        let mut copies = Vec::new();
         let mut found = FoundPartitions::default();
         for (index, taken) in taken.into_iter().enumerate() {
             found.note(index, &taken.partitions);
-            tell_some(
+            warn_about_paths(
                 &taken.strange,
-                "is nothing of this broker's; it is left alone",
+                "is not a file of this broker and is ignored",
             );
-            let (dir, left) = (taken.path.clone(), taken.copies.clone());
+            let dir = taken.path.clone();
+            let left = taken.copies.clone();
             copies.extend(left.iter().cloned().map(|(name, path)| UnfinishedCopy {
                 name,
                 dir: dir.clone(),
@@ -126,12 +135,13 @@ impl Disks {
             dir.startup.set_previous_run(left, unclean);
             dirs.push(dir);
         }
-        let watchdog = DiskWatchdog::start(config, world, disk.as_ref(), &locks, &dirs);
-        let watchdog = watchdog.map_err(StartError::Threads)?;
+        let watchdog = DiskWatchdog::start(config, world, disk.as_ref(), &locks, &dirs)
+            .map_err(StartError::Threads)?;
         let metrics = &environment.metrics;
-        let start = |(index, dir)| start_rounds(config, dir, index == 0, metrics, world);
-        let rounds = dirs.iter().enumerate().map(start).collect();
-        let log_dirs = LogDirs::new(dirs, found.first).with_faults(unusable, found.again, gone);
+        let start = |(index, dir)| start_dir_actor(config, dir, index == 0, metrics, world);
+        let dir_actors = dirs.iter().enumerate().map(start).collect();
+        let log_dirs =
+            LogDirs::new(dirs, found.first).with_faults(unusable, found.duplicates, gone);
         Ok(Disks {
             cluster_id,
             log_dirs: Arc::new(log_dirs),
@@ -141,30 +151,32 @@ impl Disks {
             watchdog,
             disk,
             random: Arc::clone(random),
-            rounds,
+            dir_actors,
             _locks: locks,
         })
     }
 
-    /// Writes the last checkpoints and the clean-shutdown files. Every log has been closed.
+    /// Writes the final checkpoints and the clean-shutdown files. All logs must be closed.
     pub(super) async fn leave_cleanly(&self, broker_epoch: i64) -> Result<(), StorageError> {
         let mut left = Ok(());
-        for (dir, rounds) in self.log_dirs.all().iter().zip(&self.rounds) {
+        for (dir, actor) in self.log_dirs.all().iter().zip(&self.dir_actors) {
             if dir.device.is_offline() {
-                rounds.do_send(StopMaintenance);
+                actor.do_send(StopMaintenance);
                 log::warn!(
-                    "{} has failed and is left as it is",
+                    "log directory {} is offline and is not marked as cleanly shut down",
                     dir.device.path().display()
                 );
                 continue;
             }
-            // An actor that is gone has panicked; then this stop is not a clean one.
+            // A stopped actor has panicked, so the shutdown is not clean.
             let path = dir.device.path().clone();
-            let written = rounds.send(LastCheckpoint).await;
-            let written = written.unwrap_or(Err(StorageError::Poisoned { path }));
+            let written = actor
+                .send(LastCheckpoint)
+                .await
+                .unwrap_or(Err(StorageError::Poisoned { path }));
             if written.is_ok() && dir.device.is_unclean() {
                 log::warn!(
-                    "{} gets no clean-shutdown file: something in it failed, and is recovered at the next start",
+                    "log directory {} gets no clean-shutdown file because of an earlier failure; it will be recovered at the next start",
                     dir.device.path().display()
                 );
                 continue;
@@ -178,20 +190,25 @@ impl Disks {
         left
     }
 
-    /// The directories that can be used now.
+    /// Returns the ids of the online directories.
     pub(super) fn online(&self) -> Vec<DirectoryId> {
-        let all = self.log_dirs.all().iter();
-        let online = all.filter(|dir| !dir.device.is_offline());
-        online.map(|dir| dir.device.id()).collect()
+        self.log_dirs
+            .all()
+            .iter()
+            .filter(|dir| !dir.device.is_offline())
+            .map(|dir| dir.device.id())
+            .collect()
     }
 
-    /// The controller knows what this start found: from now on only a loss of power, or a disk that fails,
-    /// loses records.
+    /// Records the machine's boot id in each directory, once the controller knows the state found
+    /// at startup. From then on, only a power loss or a disk failure can lose records.
     pub(super) fn note_boot(&self, broker_epoch: i64) {
         for dir in self.log_dirs.all() {
-            let (logs, unclean) = (Arc::clone(&dir.logs), self.unclean);
+            let logs = Arc::clone(&dir.logs);
+            let unclean = self.unclean;
             dir.device.threads().run_unwatched(move || {
-                // Else the next start would miss the records that went with the power.
+                // Without current checkpoints, the next start would look for the records lost in
+                // the power failure.
                 if !unclean || logs.write_checkpoints(false).is_ok() {
                     logs.device().note_boot(broker_epoch);
                 }
@@ -199,7 +216,7 @@ impl Disks {
         }
     }
 
-    /// Ends the threads of every directory once they have done what was begun.
+    /// Stops the threads of every directory after their queued jobs.
     pub(super) async fn end_threads(&self) {
         self.watchdog.stop().await;
         for dir in self.log_dirs.all() {
@@ -207,14 +224,19 @@ impl Disks {
         }
     }
 
-    /// The directories, to be seen gone: whoever still has one has its open files.
+    /// Returns weak references that show when the directories, and so their open files, are
+    /// released.
     pub(super) fn watch_gone(&self) -> Vec<Weak<Device>> {
-        let devices = self.log_dirs.all().iter().map(|dir| &dir.device);
-        devices.map(Arc::downgrade).collect()
+        self.log_dirs
+            .all()
+            .iter()
+            .map(|dir| Arc::downgrade(&dir.device))
+            .collect()
     }
 
-    /// After all partitions were opened: sets those aside that are on other brokers now, removes those of
-    /// `deleted` topics, and tells of others that belong to no topic of the cluster. They are left alone.
+    /// Handles the partition directories that remain after all assigned partitions were opened.
+    /// Sets aside those reassigned to other brokers, deletes those of `deleted` topics, and only
+    /// logs those of unknown topics.
     pub(super) fn look_at_others(
         &self,
         image: Arc<Image>,
@@ -229,42 +251,41 @@ impl Disks {
         let unique = Uuid::from_random((self.random)());
         actix_rt::spawn(async move {
             dirs.delete_remains(&image, deleted, unique).await;
-            let what = "belongs to no topic of this cluster; it is left alone";
-            tell_some(&dirs.unknown(&image), what);
+            let what = "belongs to no topic of this cluster and is ignored";
+            warn_about_paths(&dirs.unknown(&image), what);
         });
     }
 }
 
-/// The directories that cannot be used, after saying why.
-fn tell_unusable(unusable: Vec<(PathBuf, StorageError)>) -> Vec<PathBuf> {
-    let told = unusable.into_iter().map(|(path, error)| {
+/// Logs why each directory is unusable, and returns their paths.
+fn log_unusable(unusable: Vec<(PathBuf, StorageError)>) -> Vec<PathBuf> {
+    for (path, error) in &unusable {
         log::error!(
             "the log directory {} is offline until the next start: {error}",
             path.display()
         );
-        path
-    });
-    told.collect()
+    }
+    unusable.into_iter().map(|(path, _)| path).collect()
 }
 
-/// Names the first few of some paths, and counts the others.
-fn tell_some(paths: &[String], what: &str) {
-    for path in paths.iter().take(UNKNOWN_TOLD_MAX) {
+/// Logs a warning for each of the first few paths, and one that counts the rest.
+fn warn_about_paths(paths: &[String], what: &str) {
+    for path in paths.iter().take(LOGGED_PATHS_MAX) {
         log::warn!("{} {what}", shown_path(path.as_ref()));
     }
-    if paths.len() > UNKNOWN_TOLD_MAX {
+    if paths.len() > LOGGED_PATHS_MAX {
         log::warn!(
-            "the same is true of {} more",
-            paths.len() - UNKNOWN_TOLD_MAX
+            "omitted the same warning for {} more paths",
+            paths.len() - LOGGED_PATHS_MAX
         );
     }
 }
 
 impl Drop for Disks {
-    /// Also when the broker did not come to run: rounds would go on for ever.
+    /// Stops the periodic tasks, which would otherwise outlive a failed start.
     fn drop(&mut self) {
-        for rounds in &self.rounds {
-            rounds.do_send(StopMaintenance);
+        for actor in &self.dir_actors {
+            actor.do_send(StopMaintenance);
         }
     }
 }
@@ -278,8 +299,10 @@ fn start_directory(
 ) -> Result<Arc<LogDir>, StartError> {
     let disk = Arc::clone(&environment.disk);
     let count = config.engine.disk_threads_per_log_dir;
-    let threads = world.threads.start(disk.as_ref(), "milena-disk", count);
-    let threads = threads.map_err(StartError::Threads)?;
+    let threads = world
+        .threads
+        .start(disk.as_ref(), "milena-disk", count)
+        .map_err(StartError::Threads)?;
     let deleted = taken.deleted;
     if !deleted.is_empty() {
         let disk = Arc::clone(&disk);
@@ -318,7 +341,7 @@ fn start_directory(
     Ok(Arc::new(dir))
 }
 
-fn start_rounds(
+fn start_dir_actor(
     config: &ServerConfig,
     dir: &Arc<LogDir>,
     is_first: bool,

@@ -1,7 +1,7 @@
-//! Several brokers in one program that are one cluster.
+//! A cluster of several brokers within one process.
 //!
-//! For host programs and, through `testing`, for their tests. Each broker has threads, an environment and
-//! two ports of its own. Invariant: a broker that is started again is reached where it was before.
+//! Used by host programs and, through `testing`, by their tests. Each broker has its own threads,
+//! environment and two ports. Invariant: a restarted broker keeps its ports.
 
 use std::future::poll_fn;
 use std::io;
@@ -13,16 +13,16 @@ use super::{BrokerHandle, Environment, StartError, StopError};
 use crate::config::{ConfigError, ServerConfig};
 use milena_net::ReservedPort;
 
-/// Replicas of each topic, where there are as many brokers.
+/// The default replication factor, if there are enough brokers.
 const REPLICAS: usize = 3;
 
-/// Why there is no cluster.
+/// Why an embedded cluster did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum EmbeddedClusterError {
-    /// A setting is refused.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The system gives no port.
+    /// No loopback port could be reserved.
     #[error("no port can be reserved: {0}")]
     Port(#[from] io::Error),
     /// A broker did not start.
@@ -30,15 +30,16 @@ pub enum EmbeddedClusterError {
     Start {
         /// Its `node.id`.
         broker: i32,
-        /// Why.
+        /// The cause.
         source: StartError,
     },
 }
 
-/// Brokers 1, 2, 3 … of one cluster; dropping it stops them, and nobody waits for that.
+/// A cluster of embedded brokers with the ids 1, 2, 3 and so on. Dropping it stops them in the
+/// background.
 ///
-/// Clients of Kafka on this machine reach it. Topics have three replicas unless something else is asked
-/// for, and an acknowledged record is on two of them.
+/// Kafka clients on the same machine can connect to it. With three or more brokers, topics default
+/// to three replicas and `min.insync.replicas=2`.
 ///
 /// ```
 /// use milena::broker::{EmbeddedCluster, Environment};
@@ -49,7 +50,7 @@ pub enum EmbeddedClusterError {
 /// // `Environment::system` keeps data in a directory for each broker inside `log.dirs`.
 /// let cluster = EmbeddedCluster::spawn(3, &[], Environment::in_memory).await?;
 /// println!("bootstrap.servers={}", cluster.bootstrap_servers());
-/// let broker = cluster.broker(2).ok_or("it runs")?;
+/// let broker = cluster.broker(2).ok_or("broker 2 is not running")?;
 /// broker.create_topic("letters", 1, &[]).await?;
 /// cluster.stop().await?;
 /// # Ok(())
@@ -61,7 +62,7 @@ pub struct EmbeddedCluster {
     bootstrap_servers: String,
 }
 
-/// One broker, whether it runs or not.
+/// One broker, running or stopped.
 struct Member {
     config: ServerConfig,
     environment: Environment,
@@ -75,7 +76,7 @@ impl std::fmt::Debug for Member {
     }
 }
 
-/// Where a broker is reached by clients, and by the others.
+/// The ports of a broker's client and controller listeners.
 struct Ports {
     clients: ReservedPort,
     controllers: ReservedPort,
@@ -91,11 +92,13 @@ impl Ports {
 }
 
 impl EmbeddedCluster {
-    /// Starts so many brokers with these keys of `server.properties`, each in an environment of its own,
-    /// for example [`Environment::in_memory`]; returns when all of them serve.
+    /// Starts `brokers` brokers with these `server.properties` settings, and returns once all of
+    /// them serve requests. `environment` is called once per broker, for example
+    /// [`Environment::in_memory`].
     ///
     /// # Errors
-    /// When a setting is refused or a broker does not start. Those that have started are stopped.
+    /// Fails if a setting is invalid or a broker does not start. Brokers that did start are
+    /// stopped.
     pub async fn spawn(
         brokers: usize,
         settings: &[(&str, &str)],
@@ -104,7 +107,8 @@ impl EmbeddedCluster {
         let ports: Vec<Ports> = (0..brokers.max(1))
             .map(|_| Ports::reserve())
             .collect::<io::Result<_>>()?;
-        let (mut voters, mut clients) = (Vec::new(), Vec::new());
+        let mut voters = Vec::new();
+        let mut clients = Vec::new();
         for (id, ports) in (1..).zip(&ports) {
             voters.push(format!("{id}@{}", ports.controllers.address()?));
             clients.push(ports.clients.address()?.to_string());
@@ -127,61 +131,66 @@ impl EmbeddedCluster {
         Ok(cluster)
     }
 
-    /// Each waits for the others, so that all are begun before any is waited for, and the first that fails
-    /// ends all.
+    /// Starts the brokers concurrently, because each waits for the others. The first failure stops
+    /// all of them.
     async fn start_all(&mut self) -> Result<(), EmbeddedClusterError> {
         let failed = |broker| move |source| EmbeddedClusterError::Start { broker, source };
-        let begun = (1..).zip(&self.members);
-        let begun = begun.map(|(broker, member)| member.begin().map_err(failed(broker)));
-        let mut begun = begun.collect::<Result<Vec<_>, _>>()?;
-        let starting = (1..).zip(&mut self.members).zip(&mut begun);
-        let starting = starting.map(|((broker, member), begun)| async move {
-            member.running = Some(begun.finish().await.map_err(failed(broker))?);
-            Ok(())
-        });
-        let outcome = all(starting.collect()).await;
+        let mut pending = (1..)
+            .zip(&self.members)
+            .map(|(broker, member)| member.begin().map_err(failed(broker)))
+            .collect::<Result<Vec<_>, _>>()?;
+        let starting = (1..)
+            .zip(&mut self.members)
+            .zip(&mut pending)
+            .map(|((broker, member), pending)| async move {
+                member.running = Some(pending.finish().await.map_err(failed(broker))?);
+                Ok(())
+            })
+            .collect();
+        let outcome = try_join_all(starting).await;
         if outcome.is_err() {
-            for begun in &mut begun {
-                begun.end().await;
+            for pending in &mut pending {
+                pending.end().await;
             }
-            // Why there is no cluster is known already.
+            // The start error is the one to report.
             let _ = self.stop_all().await;
         }
         outcome
     }
 
-    /// Where clients reach it, for their `bootstrap.servers`: all brokers, whether they run or not.
+    /// Returns the value for a client's `bootstrap.servers`. It lists all brokers, including
+    /// stopped ones.
     pub fn bootstrap_servers(&self) -> &str {
         &self.bootstrap_servers
     }
 
-    /// A broker by its `node.id`, which begins with 1; none while it does not run.
+    /// Returns the broker with this `node.id` (starting at 1), or `None` if it is not running.
     pub fn broker(&self, id: i32) -> Option<&BrokerHandle> {
-        self.place(id)
-            .and_then(|place| self.members[place].running.as_ref())
+        self.index_of(id)
+            .and_then(|index| self.members[index].running.as_ref())
     }
 
-    /// The brokers that run.
+    /// Returns the running brokers.
     pub fn running(&self) -> impl Iterator<Item = &BrokerHandle> {
         self.members
             .iter()
             .filter_map(|member| member.running.as_ref())
     }
 
-    fn place(&self, id: i32) -> Option<usize> {
-        let place = usize::try_from(id).ok()?.checked_sub(1)?;
-        (place < self.members.len()).then_some(place)
+    fn index_of(&self, id: i32) -> Option<usize> {
+        let index = usize::try_from(id).ok()?.checked_sub(1)?;
+        (index < self.members.len()).then_some(index)
     }
 
     fn take(&mut self, id: i32) -> Option<BrokerHandle> {
-        let place = self.place(id)?;
-        self.members[place].running.take()
+        let index = self.index_of(id)?;
+        self.members[index].running.take()
     }
 
-    /// Stops one broker as [`BrokerHandle::stop`] does; one that does not run has stopped.
+    /// Stops one broker, like [`BrokerHandle::stop`]. Does nothing if it is not running.
     ///
     /// # Errors
-    /// As [`BrokerHandle::stop`].
+    /// The same as for [`BrokerHandle::stop`].
     pub async fn stop_broker(&mut self, id: i32) -> Result<(), StopError> {
         match self.take(id) {
             Some(broker) => broker.stop().await,
@@ -189,37 +198,38 @@ impl EmbeddedCluster {
         }
     }
 
-    /// Ends one broker as `kill -9` does: it tells nobody, and its connections break.
+    /// Kills one broker, like `kill -9`: there is no controlled shutdown, and its connections
+    /// break.
     pub async fn kill_broker(&mut self, id: i32) {
         if let Some(broker) = self.take(id) {
             broker.kill().await;
         }
     }
 
-    /// Starts a broker again that was stopped or killed, with the data it had and on the same port.
+    /// Restarts a stopped or killed broker with its previous data and ports.
     ///
     /// # Errors
-    /// As [`Broker::start`](super::Broker::start).
+    /// The same as for [`Broker::start`](super::Broker::start).
     pub async fn start_broker(&mut self, id: i32) -> Result<(), StartError> {
-        let Some(place) = self.place(id) else {
+        let Some(index) = self.index_of(id) else {
             return Ok(());
         };
-        let member = &mut self.members[place];
+        let member = &mut self.members[index];
         if member.running.is_none() {
             member.running = Some(member.begin()?.finish().await?);
         }
         Ok(())
     }
 
-    /// Stops all of them.
+    /// Stops all brokers.
     ///
     /// # Errors
-    /// The first that [`BrokerHandle::stop`] gives.
+    /// Returns the first error of [`BrokerHandle::stop`].
     pub async fn stop(mut self) -> Result<(), StopError> {
         self.stop_all().await
     }
 
-    /// As [`EmbeddedCluster::stop`], for owners who are dropped.
+    /// Like [`EmbeddedCluster::stop`], but usable from `Drop`.
     pub(crate) async fn stop_all(&mut self) -> Result<(), StopError> {
         self.running().for_each(BrokerHandle::begin_stop);
         let mut outcome = Ok(());
@@ -232,8 +242,8 @@ impl EmbeddedCluster {
     }
 }
 
-/// Waits until all are done, or the first has failed.
-async fn all<E>(tasks: Vec<impl Future<Output = Result<(), E>>>) -> Result<(), E> {
+/// Waits until all tasks have succeeded or one has failed.
+async fn try_join_all<E>(tasks: Vec<impl Future<Output = Result<(), E>>>) -> Result<(), E> {
     let mut tasks: Vec<_> = tasks.into_iter().map(Box::pin).collect();
     poll_fn(|context| {
         let mut outcome = Ok(());
@@ -246,9 +256,10 @@ async fn all<E>(tasks: Vec<impl Future<Output = Result<(), E>>>) -> Result<(), E
                 false
             }
         });
-        match tasks.is_empty() || outcome.is_err() {
-            true => Poll::Ready(outcome),
-            false => Poll::Pending,
+        if tasks.is_empty() || outcome.is_err() {
+            Poll::Ready(outcome)
+        } else {
+            Poll::Pending
         }
     })
     .await
@@ -273,18 +284,23 @@ fn config(
         ports.controllers.address()?
     );
     let replicas = brokers.clamp(1, REPLICAS);
-    let in_sync = replicas.saturating_sub(1).max(1);
+    let min_isr = replicas.saturating_sub(1).max(1);
     let given = settings.iter().rev().find(|(name, _)| *name == "log.dirs");
     let directories = given.map_or("./milena-cluster", |(_, directories)| directories);
-    let of_broker = directories.split(',').map(|directory| {
-        let directory = Path::new(directory.trim()).join(format!("broker-{id}"));
-        directory.display().to_string()
-    });
-    let directories = of_broker.collect::<Vec<_>>().join(",");
-    let (id, replicas, in_sync) = (id.to_string(), replicas.to_string(), in_sync.to_string());
+    let directories = directories
+        .split(',')
+        .map(|directory| {
+            let directory = Path::new(directory.trim()).join(format!("broker-{id}"));
+            directory.display().to_string()
+        })
+        .collect::<Vec<_>>()
+        .join(",");
+    let id = id.to_string();
+    let replicas = replicas.to_string();
+    let min_isr = min_isr.to_string();
     let first = [
         ("default.replication.factor", replicas.as_str()),
-        ("min.insync.replicas", &in_sync),
+        ("min.insync.replicas", &min_isr),
     ];
     let last = [
         ("node.id", id.as_str()),
@@ -303,27 +319,28 @@ mod tests {
     use super::*;
     use milena_storage::disk::{Disk, MemoryDisk};
 
-    /// A disk whose directory for this broker is another one's.
-    fn disk_of_another(id: usize) -> Arc<dyn Disk> {
+    /// Returns a disk on which this broker's directory belongs to another node.
+    fn foreign_disk(id: usize) -> Arc<dyn Disk> {
         let disk = MemoryDisk::volatile();
         let directory = format!("/data/broker-{id}");
         let directory = Path::new(&directory);
         disk.create_dir_all(directory).unwrap();
         let text = b"version=1\ncluster.id=other\nnode.id=9\n";
-        let written = disk.write_file_atomically(&directory.join("meta.properties"), text);
-        written.unwrap();
+        disk.write_file_atomically(&directory.join("meta.properties"), text)
+            .unwrap();
         Arc::new(disk)
     }
 
     #[tokio::test]
-    async fn a_broker_that_cannot_start_ends_the_others_which_wait_for_it() {
+    async fn a_failed_start_stops_the_other_brokers() {
         for unusable in [1, 2] {
             let disks = RefCell::new(Vec::new());
             let environment = || {
                 let mut disks = disks.borrow_mut();
-                let disk = match disks.len() + 1 == unusable {
-                    true => disk_of_another(unusable),
-                    false => Arc::new(MemoryDisk::volatile()),
+                let disk = if disks.len() + 1 == unusable {
+                    foreign_disk(unusable)
+                } else {
+                    Arc::new(MemoryDisk::volatile())
                 };
                 disks.push(Arc::downgrade(&disk));
                 Environment {
@@ -338,7 +355,12 @@ mod tests {
                 error.starts_with(&format!("broker {unusable}: ")),
                 "{error}"
             );
-            assert!(disks.borrow().iter().all(|disk| disk.strong_count() == 0));
+            assert!(
+                disks
+                    .borrow()
+                    .iter()
+                    .try_join_all(|disk| disk.strong_count() == 0)
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What ends a broker that cannot go on, and how it ended, told to everybody who waits for it.
+//! Reports fatal errors and the result of a broker's shutdown to its owner.
 //!
-//! The end is told by whoever ran the broker to it, and heard by the broker's handle. Invariant: everybody hears
-//! of a stop that was not clean, however many ask and however late.
+//! The task that runs the broker sends the result, and the handle receives it. Invariant: every
+//! caller learns of an unclean shutdown, no matter how many there are or how late they call.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -13,26 +13,26 @@ use milena_actors::log::device::Device;
 use milena_actors::runtime::panic_watch::OnPanic;
 use milena_storage::StorageError;
 
-/// How long a disk may take to forget what it was trusted with.
+/// The timeout for removing the boot id from the log directories after a fatal error.
 const DISTRUST_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Outcome = Arc<Mutex<Result<(), StopError>>>;
 
-/// Where the end is told. Dropped without a word, it says that the `System` ended first.
+/// Sends the shutdown result. Dropping it unused means that the actix `System` ended first.
 pub(super) struct TellEnd(watch::Sender<Option<Outcome>>);
 
-/// Where the end is heard of.
+/// Receives the shutdown result.
 #[derive(Debug)]
 pub(super) struct End(watch::Receiver<Option<Outcome>>);
 
-/// Both ends of the news of a broker.
+/// Creates the channel for the shutdown result.
 pub(super) fn news() -> (TellEnd, End) {
-    let (tell, told) = watch::channel(None);
-    (TellEnd(tell), End(told))
+    let (sender, receiver) = watch::channel(None);
+    (TellEnd(sender), End(receiver))
 }
 
 impl TellEnd {
-    /// The broker has ended in this way, and everything it had is given back.
+    /// Reports the result, after all resources have been released.
     pub(super) fn tell(self, outcome: Result<(), StopError>) {
         match &outcome {
             Err(error) if self.0.is_closed() => log::warn!("{error}"),
@@ -42,20 +42,24 @@ impl TellEnd {
 }
 
 impl End {
-    /// Waits for the end.
+    /// Waits for the shutdown and returns its result.
     pub(super) async fn wait(&self) -> Result<(), StopError> {
-        let mut told = self.0.clone();
-        let outcome = told.wait_for(Option::is_some).await;
-        let outcome = outcome.ok().and_then(|outcome| outcome.clone());
-        let outcome = outcome.ok_or(StopError::SystemEnded)?;
+        let outcome = self
+            .0
+            .clone()
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|outcome| outcome.clone())
+            .ok_or(StopError::SystemEnded)?;
         let mut outcome = outcome.lock().unwrap_or_else(PoisonError::into_inner);
-        let for_the_next = outcome.as_ref().copied().map_err(again);
-        std::mem::replace(&mut *outcome, for_the_next)
+        let copy = outcome.as_ref().copied().map_err(duplicate);
+        std::mem::replace(&mut *outcome, copy)
     }
 }
 
-/// What is true for whoever asks later: errors of the system cannot be copied.
-fn again(error: &StopError) -> StopError {
+/// Returns an equivalent error for later callers, because I/O errors cannot be cloned.
+fn duplicate(error: &StopError) -> StopError {
     let StopError::NotFlushed(error) = error else {
         return StopError::SystemEnded;
     };
@@ -69,30 +73,29 @@ fn again(error: &StopError) -> StopError {
     StopError::NotFlushed(StorageError::Poisoned { path: path.clone() })
 }
 
-/// Ends the broker for this reason, unless it ends already: what fails next often follows from what
-/// failed first.
-pub(super) fn end(tell: &watch::Sender<Option<Fatal>>, reason: String) {
-    tell.send_if_modified(|told| {
-        let is_first = told.is_none();
+/// Reports a fatal error. Only the first one is kept, because later ones often follow from it.
+pub(super) fn end(sender: &watch::Sender<Option<Fatal>>, reason: String) {
+    sender.send_if_modified(|fatal| {
+        let is_first = fatal.is_none();
         if is_first {
-            *told = Some(Fatal(reason));
+            *fatal = Some(Fatal(reason));
         }
         is_first
     });
 }
 
-/// Where it is told that the broker cannot go on, and where its owner hears of it: after the next start was
-/// kept from trusting these directories, since a disk that failed may have dropped what was written.
+/// Creates the channel for fatal errors. An error reaches the receiver only after these directories
+/// are marked as untrusted for the next start, because a failed disk may have dropped writes.
 pub(super) fn fatal_news(
     devices: Vec<Weak<Device>>,
 ) -> (watch::Sender<Option<Fatal>>, watch::Receiver<Option<Fatal>>) {
-    let (tell, mut told) = watch::channel(None);
-    let (tell_owner, owner) = watch::channel(None);
+    let (sender, mut receiver) = watch::channel(None);
+    let (owner_tx, owner) = watch::channel(None);
     actix_rt::spawn(async move {
-        let Ok(fatal) = told
+        let Ok(fatal) = receiver
             .wait_for(Option::is_some)
             .await
-            .map(|told| told.clone())
+            .map(|fatal| fatal.clone())
         else {
             return;
         };
@@ -106,23 +109,23 @@ pub(super) fn fatal_news(
             .is_err()
         {
             log::warn!(
-                "a log directory does not answer: remove milena-boot-id there before the next start"
+                "a log directory is not responding; delete its milena-boot-id file before the next start"
             );
         }
-        tell_owner.send_replace(fatal);
+        owner_tx.send_replace(fatal);
     });
-    (tell, owner)
+    (sender, owner)
 }
 
-/// A panic of an actor without which the broker is not right ends the broker.
+/// Returns a panic handler that makes the panic of a core actor fatal for the broker.
 pub(super) fn fatal_on_panic(
     environment: &Environment,
-    tell: watch::Sender<Option<Fatal>>,
+    sender: watch::Sender<Option<Fatal>>,
 ) -> OnPanic {
     let metrics = environment.metrics.clone();
     Arc::new(move |name| {
         metrics.actor_panicked("core");
-        end(&tell, format!("its {name} actor panicked"));
+        end(&sender, format!("its {name} actor panicked"));
     })
 }
 
@@ -131,20 +134,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn everybody_hears_of_a_stop_that_was_not_clean() {
-        let (tell, end) = news();
+    async fn every_caller_receives_an_unclean_shutdown() {
+        let (sender, end) = news();
         let full = StorageError::OutOfSpace { path: "/d".into() };
-        tell.tell(Err(full.into()));
-        let later = "/d is offline since an earlier write failed";
+        sender.tell(Err(full.into()));
+        let later = "/d is offline because an earlier write failed";
         for expected in ["no space left for /d", later, later] {
             assert_eq!(end.wait().await.unwrap_err().to_string(), expected);
         }
     }
 
     #[tokio::test]
-    async fn who_never_tells_has_ended_with_its_system() {
-        let (tell, end) = news();
-        drop(tell);
+    async fn a_dropped_sender_means_that_the_system_ended() {
+        let (sender, end) = news();
+        drop(sender);
         assert!(matches!(end.wait().await, Err(StopError::SystemEnded)));
     }
 }

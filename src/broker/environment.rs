@@ -1,4 +1,4 @@
-//! What a broker takes from the world: disk, randomness, metrics, loggers.
+//! The resources that a host program provides to a broker.
 
 use std::sync::Arc;
 
@@ -7,24 +7,27 @@ use milena_storage::disk::{Disk, MemoryDisk, SystemDisk};
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::metrics::Metrics;
 
-/// See the module. Tests and host programs replace what they like.
+/// The disk, randomness, metrics, log levels and authorizer of a broker. Tests and host programs
+/// can replace any of them.
 #[derive(Clone)]
 pub struct Environment {
-    /// Where files are, and the only way to them.
+    /// The file system. The broker accesses files only through it.
     pub disk: Arc<dyn Disk>,
-    /// Sixteen random bytes at each call, for ids.
+    /// Returns 16 random bytes per call, for ids.
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
-    /// Where everything is counted.
+    /// The registry in which the broker records its metrics.
     pub metrics: Metrics,
-    /// The levels that BROKER_LOGGER resources show and change, when the host's logger follows them.
+    /// The levels that BROKER_LOGGER resources describe and alter. Set it if the host's logger
+    /// follows them.
     pub log_levels: Option<Arc<LogLevels>>,
-    /// Who decides what clients may do, in the place of `authorizer.class.name`. Calls of the program itself, such as
-    /// [`BrokerHandle::create_topic`](super::BrokerHandle::create_topic), are not asked about.
+    /// An authorizer that replaces `authorizer.class.name`. Direct calls of the host program, such
+    /// as [`BrokerHandle::create_topic`](super::BrokerHandle::create_topic), bypass it.
     pub authorizer: Option<Arc<dyn Authorizer>>,
 }
 
 impl Environment {
-    /// The system's disk and randomness, metrics of its own, and no loggers.
+    /// Returns an environment with the real file system, system randomness, new metrics and no log
+    /// levels.
     pub fn system() -> Environment {
         Environment {
             disk: Arc::new(SystemDisk),
@@ -39,9 +42,9 @@ impl Environment {
         }
     }
 
-    /// As [`Environment::system`], with all data in memory: it is there as long as this environment
-    /// or a clone of it, also for the next broker that is started with it, and no file is touched. How
-    /// much it comes to is what topics retain (`retention.bytes`, `retention.ms`).
+    /// Like [`Environment::system`], but keeps all data in memory and touches no file. The data
+    /// lives as long as this environment or a clone of it, so a restarted broker finds it again.
+    /// Topic retention (`retention.bytes`, `retention.ms`) bounds the memory use.
     pub fn in_memory() -> Environment {
         Environment {
             disk: Arc::new(MemoryDisk::volatile()),

@@ -1,28 +1,28 @@
-//! Why a broker did not start, ended by itself, or did not stop cleanly.
+//! The errors of starting, running and stopping a broker.
 
 use milena_actors::log_dir::setup::DirectoryRefused;
 use milena_net::NetError;
 use milena_storage::StorageError;
 
-/// Why a broker did not start. Each is one sentence that says what to do.
+/// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A listener cannot be opened.
-    #[error("listeners={listener}: {source}{}", way_out(source))]
+    #[error("listeners={listener}: {source}{}", advice(source))]
     Listener {
-        /// Its name and address.
+        /// The listener's name and address.
         listener: String,
-        /// Why.
+        /// The cause.
         source: NetError,
     },
-    /// A listener's host is no address of this machine.
+    /// A listener's host cannot be resolved.
     #[error(
-        "listeners={listener}: the host cannot be resolved ({reason}); name an address of this machine"
+        "listeners={listener}: the host cannot be resolved ({reason}); use an address of this machine"
     )]
     Host {
-        /// Its name and address.
+        /// The listener's name and address.
         listener: String,
-        /// Why.
+        /// The resolver's error.
         reason: String,
     },
     /// A log directory cannot be used.
@@ -31,39 +31,40 @@ pub enum StartError {
     /// The metadata log cannot be used.
     #[error("the metadata log cannot be used: {0}")]
     MetadataLog(#[from] StorageError),
-    /// The system gives no thread.
+    /// A thread cannot be spawned.
     #[error("a thread cannot be started: {0}")]
     Threads(std::io::Error),
-    /// The broker could not be registered with its own controller.
+    /// The broker could not join its cluster or register with the controller.
     #[error("the broker could not be registered with the controller: {0}")]
     Registration(String),
     /// There is no actix `System` on this thread.
     #[error(
-        "Broker::start needs an actix System on its thread; call Broker::spawn, which brings its own"
+        "Broker::start needs an actix System on its thread; call Broker::spawn, which creates its own"
     )]
     NoSystem,
 }
 
-/// What helps where the address is taken or wrong; other errors say it themselves.
-fn way_out(error: &NetError) -> &'static str {
+/// Returns advice for a bind error. TLS errors contain their own.
+fn advice(error: &NetError) -> &'static str {
     match error {
         NetError::Tls(_) => "",
-        _ => "; choose another address or port, or stop who has it",
+        _ => "; choose another address or port, or stop the process that uses it",
     }
 }
 
-/// Why a broker did not stop cleanly. It has ended all the same; the next start recovers.
+/// Why a broker did not stop cleanly. It has stopped nevertheless, and the next start recovers its
+/// logs.
 #[derive(Debug, thiserror::Error)]
 pub enum StopError {
-    /// Something could not be flushed, or marked as flushed.
+    /// A log could not be flushed, or a clean-shutdown file could not be written.
     #[error(transparent)]
     NotFlushed(#[from] StorageError),
-    /// The actix `System` it lived in ended first, and the broker with it.
+    /// The broker's actix `System` ended first, which ended the broker.
     #[error("the broker's actix System ended before the broker was stopped")]
     SystemEnded,
 }
 
-/// Why a running broker ended by itself.
+/// The error that made a running broker stop by itself.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the broker cannot go on: {0}; start it again once that is mended")]
+#[error("the broker cannot continue: {0}; fix the cause and restart it")]
 pub struct Fatal(pub String);

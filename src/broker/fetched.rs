@@ -1,6 +1,4 @@
-//! What one read of a partition gave: whole batches, and the records in them.
-//!
-//! Made by `PartitionHandle::read`.
+//! The result of `PartitionHandle::read`: whole record batches, and the records in them.
 
 use bytes::Bytes;
 
@@ -8,33 +6,33 @@ use super::{ConsumerRecord, ConsumerRecords};
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
 use milena_wire::record::RecordFault;
 
-/// Whole batches as they are stored.
+/// Whole record batches in their stored format.
 #[derive(Debug, Clone)]
 pub struct Fetched {
-    /// The batches, one after the other, with their offsets; empty when there was nothing to read.
-    /// The first one contains the offset that was asked for and may begin before it.
+    /// The concatenated batches; empty if there was nothing to read. The first batch contains the
+    /// requested offset and may start before it.
     pub bytes: Bytes,
-    /// Where to go on.
+    /// The offset for the next read.
     pub next_offset: Offset,
-    /// Up to where records are committed, and so can be read.
+    /// The end of the committed, and therefore readable, records.
     pub high_watermark: Offset,
-    /// The first offset there is.
+    /// The first offset in the log.
     pub log_start_offset: Offset,
     pub(super) partition: TopicPartition,
     pub(super) asked: Offset,
     pub(super) decompressed_bytes_max: usize,
 }
 
-/// A record without its headers, which [`ConsumerRecord`] has.
+/// A record without its headers. [`ConsumerRecord`] includes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Its place in the partition.
+    /// The record's offset in its partition.
     pub offset: Offset,
-    /// When it was written, by its producer's clock or by the broker's, as the topic wants it.
+    /// The create time or log append time, depending on the topic's `message.timestamp.type`.
     pub timestamp: Timestamp,
-    /// Its key, if it has one.
+    /// The key, or `None` for a null key.
     pub key: Option<Bytes>,
-    /// Its value, if it has one.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
 }
 
@@ -44,8 +42,7 @@ impl Fetched {
         self.bytes.is_empty()
     }
 
-    /// The records from the offset that was asked for on, without those that the broker wrote for
-    /// itself.
+    /// Returns the records from the requested offset on, without control records.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment, ProducerRecord};
@@ -75,11 +72,11 @@ impl Fetched {
         )
     }
 
-    /// The same records without their headers, all at once. Keys and values are copied, so that
-    /// nothing else stays in memory with them.
+    /// Collects the same records without their headers. Keys and values are copied, so they do not
+    /// keep the batches in memory.
     ///
     /// # Errors
-    /// When a batch cannot be read.
+    /// Fails if a batch cannot be decoded.
     pub fn records(&self) -> Result<Vec<Record>, RecordFault> {
         let copy = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
         let record = |found: ConsumerRecord| Record {
@@ -88,7 +85,8 @@ impl Fetched {
             key: copy(found.key),
             value: copy(found.value),
         };
-        let found = self.consumer_records();
-        found.map(|found| found.map(record)).collect()
+        self.consumer_records()
+            .map(|found| found.map(record))
+            .collect()
     }
 }

@@ -1,4 +1,4 @@
-//! The fetchers of followers, composed: their settings from the keys, and where they live.
+//! Starts the replica fetchers with their settings from the broker's configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use milena_replication::fetcher::FetchLimits;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::BrokerId;
 
-/// Starts what copies partitions from their leaders.
+/// Starts the actor that manages the replica fetchers and log repairers.
 pub(super) fn start(
     config: &ServerConfig,
     environment: &Environment,
@@ -68,9 +68,12 @@ pub(super) fn start(
         random: Arc::clone(&parts.random),
         timeout: parts.timeout,
     };
-    let repairers = disks.log_dirs.all().iter();
-    let repairers = repairers.map(|dir| Repairer::new(Arc::clone(dir), repairs.clone()));
-    let repairers = repairers.collect();
+    let repairers = disks
+        .log_dirs
+        .all()
+        .iter()
+        .map(|dir| Repairer::new(Arc::clone(dir), repairs.clone()))
+        .collect();
     ReplicaFetchers::new(parts).repairing(repairers).start()
 }
 
@@ -81,7 +84,7 @@ fn fetcher_count(tables: &ConfigTables, node: BrokerId) -> FetcherCount {
     })
 }
 
-/// How fast throttled partitions are copied, as the metadata has it.
+/// Returns a function that reads the leader and follower throttle rates from an image.
 fn rates(tables: &ConfigTables, node: BrokerId) -> Rates {
     let tables = tables.clone();
     Arc::new(move |image| {

@@ -1,7 +1,8 @@
-//! Users of SCRAM that a node brings along, so that somebody can log in to a new cluster.
+//! Bootstraps SCRAM credentials, so that a new cluster has users that can authenticate.
 //!
-//! `milena storage format --add-scram` leaves them in a file beside the metadata; the first start has the controller
-//! store them, and deletes it. Invariant: a user whom the cluster knows already keeps his password.
+//! `milena storage format --add-scram` writes them to a file in the metadata directory. At startup
+//! the node sends them to the controller and deletes the file. Invariant: an existing credential is
+//! never overwritten.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,15 +22,15 @@ use milena_storage::StorageError;
 use milena_storage::disk::{Disk, OpenMode};
 use milena_storage::log_dir::FIRST_USERS_FILE;
 
-/// No such file is longer.
+/// The maximum size of the file.
 const FILE_BYTES_MAX: usize = 16 << 20;
-/// How long until it is tried again.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The delay before retrying.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A user, by what, and what was made of his password.
+/// A user name with its mechanism and credential.
 pub(crate) type FirstUser = (String, ScramMechanism, ScramCredential);
 
-/// Leaves users for the next start, instead of those that were left before.
+/// Writes the credentials for the next start, replacing any written before.
 pub(crate) fn leave(
     disk: &dyn Disk,
     metadata: &Path,
@@ -42,13 +43,13 @@ pub(crate) fn leave(
     };
     let changes: Vec<ScramChange> = users.into_iter().map(change).collect();
     let path = metadata.join(FIRST_USERS_FILE);
-    let json = serde_json::to_vec(&changes);
-    let json = json.map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
-    // The file that is written and renamed has its mode before it has a byte.
-    let beside = path.with_extension("json.tmp");
-    disk.open(&beside, OpenMode::Create)?;
-    if let Err(error) = disk.keep_from_others(&beside) {
-        log::warn!("other users of this machine can read the first users' credentials: {error}");
+    let json = serde_json::to_vec(&changes)
+        .map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
+    // Restrict the permissions of the temporary file before anything is written to it.
+    let temporary = path.with_extension("json.tmp");
+    disk.open(&temporary, OpenMode::Create)?;
+    if let Err(error) = disk.keep_from_others(&temporary) {
+        log::warn!("other users of this machine can read the bootstrap SCRAM credentials: {error}");
     }
     disk.write_file_atomically(&path, &json)
 }
@@ -60,7 +61,8 @@ struct FirstUsers {
     controller: Recipient<AskController>,
 }
 
-/// Has the cluster take over what was left. Whoever cannot be stored yet is tried again while the node runs.
+/// Stores the credentials from the file, if there is one. After a failure, retries in the
+/// background.
 pub(super) async fn take_over(running: &Running, config: &ServerConfig, environment: &Environment) {
     let users = FirstUsers {
         disk: Arc::clone(&environment.disk),
@@ -69,19 +71,22 @@ pub(super) async fn take_over(running: &Running, config: &ServerConfig, environm
         controller: running.quorum.controller.clone(),
     };
     if let Err(reason) = users.store().await {
-        log::warn!("{} waits: {reason}", users.path.display());
+        log::warn!(
+            "cannot store the SCRAM credentials of {} yet, retrying: {reason}",
+            users.path.display()
+        );
         let shutdown = running.shutdown.clone();
-        actix_rt::spawn(users.store_later(shutdown));
+        actix_rt::spawn(users.retry(shutdown));
     }
 }
 
 impl FirstUsers {
-    async fn store_later(self, shutdown: Shutdown) {
+    async fn retry(self, shutdown: Shutdown) {
         loop {
             tokio::select! {
                 biased;
                 () = shutdown.begun() => return,
-                () = tokio::time::sleep(PAUSE) => {}
+                () = tokio::time::sleep(RETRY_INTERVAL) => {}
             }
             if self.store().await.is_ok() {
                 return;
@@ -89,15 +94,17 @@ impl FirstUsers {
         }
     }
 
-    /// The error is a sentence.
     async fn store(&self) -> Result<(), String> {
-        let sentence = |error: StorageError| error.to_string();
-        if !self.disk.exists(&self.path).map_err(sentence)? {
+        let message = |error: StorageError| error.to_string();
+        if !self.disk.exists(&self.path).map_err(message)? {
             return Ok(());
         }
-        let json = self.disk.read_file(&self.path, FILE_BYTES_MAX);
+        let json = self
+            .disk
+            .read_file(&self.path, FILE_BYTES_MAX)
+            .map_err(message)?;
         let changes: Vec<ScramChange> =
-            serde_json::from_slice(&json.map_err(sentence)?).map_err(|error| error.to_string())?;
+            serde_json::from_slice(&json).map_err(|error| error.to_string())?;
         let known = self.image.load_full();
         let is_new = |change: &ScramChange| {
             let key = (change.user.clone(), change.mechanism);
@@ -111,8 +118,8 @@ impl FirstUsers {
                     return Err(refusal.to_string());
                 }
             }
-            _ => return Err("the controller does not answer".to_owned()),
+            _ => return Err("the controller is unavailable".to_owned()),
         }
-        self.disk.remove_file(&self.path).map_err(sentence)
+        self.disk.remove_file(&self.path).map_err(message)
     }
 }

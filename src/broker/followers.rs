@@ -1,8 +1,8 @@
-//! Those who act on the metadata: hosts of partitions, groups and transactions, the cleaner, the
-//! fetchers.
+//! Starts the components that react to metadata changes: the hosts of partitions, groups and
+//! transactions, the cleaner and the replica fetchers.
 //!
-//! Started before the quorum, which has nobody to tell otherwise. Invariant: partitions hear of a change
-//! before whoever writes to them or reads from them.
+//! They start before the quorum, so that they miss no change. Invariant: partitions receive a
+//! change before the components that write to them or read from them.
 
 use actix::prelude::*;
 use tokio::sync::mpsc;
@@ -24,7 +24,7 @@ use milena_actors::transactions::router::TransactionRouter;
 use milena_net::ConnectionQuota;
 use milena_wire::model::Uuid;
 
-/// See the module.
+/// The started components, and the order in which they are notified.
 pub(super) struct Followers {
     pub(super) opening: PartitionOpener,
     pub(super) router: PartitionRouter,
@@ -34,11 +34,11 @@ pub(super) struct Followers {
     pub(super) fetchers: Addr<ReplicaFetchers>,
     /// The connection limits, which follow the dynamic configuration.
     pub(super) quota: ConnectionQuota,
-    /// What tells this run of the broker from others.
+    /// Identifies this start of the broker.
     pub(super) incarnation: Uuid,
-    /// Who hears of a change of the metadata, in this order; all of one stage at once.
+    /// The listeners. Stages are notified in order, and the listeners within a stage concurrently.
     pub(super) stages: Vec<Vec<Recipient<MetadataChanged>>>,
-    /// What leaders are to ask the controller for.
+    /// The ISR changes that partition leaders request from the controller.
     pub(super) isr_wanted: mpsc::UnboundedReceiver<AlterIsr>,
 }
 
@@ -50,19 +50,19 @@ impl Followers {
         disks: &Disks,
         places: Vec<Placement>,
     ) -> Followers {
-        let (clock, tables) = (world.clock, config.tables());
+        let clock = world.clock;
+        let tables = config.tables();
         let (isr_changes, isr_wanted) = mpsc::unbounded_channel();
         let mut opening =
             starting::opening(config, environment, disks, clock, &tables, isr_changes);
         let transactions = TransactionRouter::default();
-        let (told, coordinators) = (&opening.latest_image, &transactions);
         let verifier = transactions::start_verifier(
             config,
             environment,
             world,
             &disks.cluster_id,
-            told,
-            coordinators,
+            &opening.latest_image,
+            &transactions,
         );
         opening.verifier = Some(verifier);
         let lease = starting::leader_lease(&tables, &opening);
@@ -89,8 +89,11 @@ impl Followers {
             places,
             (disks, &opening.latest_image),
         );
-        let hosts = router.hosts().iter();
-        let hosts = hosts.map(|host| host.clone().recipient()).collect();
+        let hosts = router
+            .hosts()
+            .iter()
+            .map(|host| host.clone().recipient())
+            .collect();
         let quota = connection_acceptor::quota(config, &environment.metrics);
         let limits = ConnectionLimitUpdater::new(config, quota.clone()).start();
         let others = vec![

@@ -1,4 +1,4 @@
-//! Groups, composed: what their coordinator is given, and their hosts.
+//! Starts the group coordinator's hosts with their settings from the broker's configuration.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use milena_metadata::{ConfigTables, EffectiveConfig};
 use milena_wire::model::Uuid;
 use milena_wire::record::Codec;
 
-/// The hosts of all arbiters, in the order of their shares, and the way to their shards.
+/// The group hosts of all arbiters, in share order, and the router to their shards.
 pub(super) struct GroupHosts {
     pub(super) listeners: Vec<actix::Recipient<MetadataChanged>>,
     pub(super) router: GroupRouter,
@@ -33,7 +33,8 @@ pub(super) fn start_hosts(
     let count = threads.len();
     let hosts = threads.iter().enumerate().map(|(index, place)| {
         let share = Share { index, count };
-        let (partitions, settings) = (partitions.clone(), settings.clone());
+        let partitions = partitions.clone();
+        let settings = settings.clone();
         let router = router.clone();
         let host = place.start(move |_| GroupHost::new(share, clock, partitions, settings, router));
         host.recipient()
@@ -44,7 +45,7 @@ pub(super) fn start_hosts(
     }
 }
 
-/// What the coordinator obeys.
+/// Reads the group coordinator's settings.
 pub(super) fn settings(
     config: &ServerConfig,
     environment: &Environment,

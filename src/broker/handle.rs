@@ -1,7 +1,7 @@
-//! The owner's end of a running broker.
+//! The handle through which a host program controls a running broker.
 //!
-//! Given by `Broker::start` and `Broker::spawn`; may be used on any thread and any tokio runtime.
-//! Invariant: nothing in it keeps a part of a stopped broker alive.
+//! Returned by `Broker::start` and `Broker::spawn`, and usable from any thread and any tokio
+//! runtime. Invariant: it keeps no part of a stopped broker alive.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -23,11 +23,11 @@ use milena_net::Shutdown;
 use milena_security::Principal;
 use milena_wire::model::ClusterId;
 
-/// The name under which a client in the process reaches its broker first.
+/// The bootstrap address of in-process clients.
 const IN_PROCESS_SERVER: &str = "in-process:9092";
 
-/// A running broker. Dropping the handle stops the broker as [`BrokerHandle::stop`] does, but nobody
-/// waits for it: a process that ends at once leaves it to be recovered.
+/// A running broker. Dropping the handle stops the broker like [`BrokerHandle::stop`], but in the
+/// background: if the process exits right away, the next start recovers the logs.
 pub struct BrokerHandle {
     pub(super) cluster_id: ClusterId,
     pub(super) image: Arc<ArcSwap<Image>>,
@@ -40,7 +40,7 @@ pub struct BrokerHandle {
     pub(super) tables: ConfigTables,
     pub(super) orders: mpsc::UnboundedSender<Order>,
     pub(super) end: End,
-    /// The broker's own thread, if it has one that nobody has seen end.
+    /// The broker's dedicated thread, if it has one that is not joined yet.
     pub(super) thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -53,11 +53,11 @@ impl std::fmt::Debug for BrokerHandle {
     }
 }
 
-/// Why there is no connection.
+/// Why an in-process connection could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
-    /// As many are open as `max.connections` allows.
-    #[error("as many connections are open as max.connections allows; close one, or raise it")]
+    /// The `max.connections` limit is reached.
+    #[error("the max.connections limit is reached; close a connection or raise the limit")]
     TooMany,
     /// The broker has stopped.
     #[error("the broker has stopped")]
@@ -65,40 +65,42 @@ pub enum ConnectError {
 }
 
 impl BrokerHandle {
-    /// The listeners by name, in the order in which they were opened, with the ports they were
-    /// given. Connections without a socket need none.
+    /// Returns the name and bound address of each listener, in the order in which they were opened.
+    /// In-process connections need no listener.
     pub fn listening(&self) -> Vec<(String, SocketAddr)> {
         self.listening.list()
     }
 
-    /// Where its metrics and its health are served over HTTP, if they are (`milena.http.listener`).
+    /// Returns the address of the HTTP endpoint for metrics and health (`milena.http.listener`), if
+    /// it is open.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.get().copied()
     }
 
-    /// The cluster.
+    /// Returns the cluster id.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
 
-    /// The cluster's metadata, as published last.
+    /// Returns the latest published cluster metadata.
     pub fn image(&self) -> Arc<Image> {
         self.image.load_full()
     }
 
-    /// A connection without a socket: what is written to it are requests in Kafka's wire format, what
-    /// is read from it the answers. It counts as one of `max.connections` and ends as any other
-    /// when it is dropped or the broker stops. Any client that is handed its transport can use it; the
-    /// cluster it is shown has one broker, at an address that does not resolve.
+    /// Opens an in-process connection, which carries Kafka's wire protocol without a socket.
+    ///
+    /// It counts towards `max.connections`, and closes when it is dropped or the broker stops. Any
+    /// client that accepts a custom transport can use it. Metadata responses advertise an address
+    /// that does not resolve.
     ///
     /// # Errors
-    /// When there are too many, or the broker has stopped.
+    /// Fails if the connection limit is reached or the broker has stopped.
     pub fn connect(&self) -> Result<DuplexStream, ConnectError> {
         self.connect_as(Principal::anonymous())
     }
 
-    /// The same for somebody whom the program knows: the authorizer is asked what he may do, and quotas
-    /// are his. [`BrokerHandle::connect`] speaks for `User:ANONYMOUS`.
+    /// Like [`BrokerHandle::connect`], but with the permissions and quotas of `principal` instead
+    /// of `User:ANONYMOUS`.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment};
@@ -115,16 +117,17 @@ impl BrokerHandle {
     /// ```
     ///
     /// # Errors
-    /// As [`BrokerHandle::connect`].
+    /// The same as for [`BrokerHandle::connect`].
     pub fn connect_as(&self, principal: Principal) -> Result<DuplexStream, ConnectError> {
         self.in_process.pipe(principal)
     }
 
-    /// Kafka's clients in Rust, without a socket: `broker.client(&[])?.admin()`. The settings are keys of
-    /// Kafka's clients. The client is `User:ANONYMOUS` on every broker of the cluster.
+    /// Returns a Kafka client that reaches this broker without a socket, for example
+    /// `broker.client(&[])?.admin()`. `settings` are Kafka client keys. The client is
+    /// `User:ANONYMOUS` on every broker of the cluster.
     ///
     /// # Errors
-    /// [`ClientError::Invalid`] for a value that cannot be.
+    /// Returns [`ClientError::Invalid`] for an invalid setting.
     pub fn client(&self, settings: &[(&str, &str)]) -> Result<Client, ClientError> {
         self.client_as(Principal::anonymous(), settings)
     }
@@ -135,7 +138,7 @@ impl BrokerHandle {
     /// `principal`. There, a request must be authorized for both, so the node should be a super user.
     ///
     /// # Errors
-    /// As [`BrokerHandle::client`].
+    /// The same as for [`BrokerHandle::client`].
     pub fn client_as(
         &self,
         principal: Principal,
@@ -151,22 +154,23 @@ impl BrokerHandle {
         Client::over(Arc::new(entrance), &settings)
     }
 
-    /// A partition, to append to and to read from without a connection. The topic need not exist yet;
-    /// each call looks it up by its name.
+    /// Returns a handle for appending to and reading from a partition without a connection. The
+    /// topic need not exist yet; each call on the handle looks it up by name.
     pub fn partition(&self, topic: &str, partition: i32) -> PartitionHandle {
         PartitionHandle::new(Arc::clone(&self.context), topic, partition)
     }
 
-    /// Listens on one more address, for example `127.0.0.1:0`, and has it advertised to whoever
-    /// connects there. Gives the address with the port it was given.
+    /// Opens and advertises an additional listener, for example on `127.0.0.1:0`. Returns the bound
+    /// address.
     ///
     /// # Errors
-    /// When it cannot be opened or advertised. Nothing is listened on then.
+    /// Fails if the address cannot be bound or advertised. No listener is added then.
     pub async fn add_listener(&self, address: &str) -> Result<SocketAddr, AddListenerError> {
         let (told, added) = oneshot::channel();
         let address = address.to_owned();
-        let sent = self.orders.send(Order::AddListener { address, told });
-        sent.map_err(|_| AddListenerError::Stopped)?;
+        self.orders
+            .send(Order::AddListener { address, told })
+            .map_err(|_| AddListenerError::Stopped)?;
         added.await.unwrap_or(Err(AddListenerError::Stopped))
     }
 
@@ -181,36 +185,36 @@ impl BrokerHandle {
         }
     }
 
-    /// Stops: connections finish what they have begun, logs are flushed and closed, and the
-    /// directories marked as cleanly stopped. When this returns, threads, sockets, files and locks
-    /// are given back. Once begun it goes on even if this future is dropped.
+    /// Stops the broker: connections finish their requests, logs are flushed and closed, and the
+    /// directories are marked as cleanly shut down. When this returns, all threads, sockets, files
+    /// and locks are released. The shutdown continues even if this future is dropped.
     ///
     /// # Errors
-    /// When something could not be flushed: the next start then recovers, as after a crash.
+    /// Fails if data could not be flushed. The next start then recovers the logs, as after a crash.
     pub async fn stop(self) -> Result<(), StopError> {
         self.shutdown().await
     }
 
-    /// Begins to stop it, and waits for nothing.
+    /// Starts the shutdown without waiting for it.
     pub(super) fn begin_stop(&self) {
-        // One that takes no orders any more has stopped, or is about to.
+        // A closed channel means that the broker is already stopping.
         let _ = self.orders.send(Order::Stop);
     }
 
-    /// Ends a broker that has a thread of its own as a crash does; returns when it has given back
-    /// everything.
+    /// Kills a broker that runs on its own thread, as in a crash. Returns once its resources are
+    /// released.
     pub(super) async fn kill(&self) {
         let _ = self.orders.send(Order::Kill);
         let _ = self.ended().await;
     }
 
-    /// Stops as [`BrokerHandle::stop`] does, through a handle that others have as well. Any number of
-    /// tasks may ask, at once or one after the other: each waits for the end, and hears how it was.
+    /// Like [`BrokerHandle::stop`], but for a shared handle. Any number of tasks can call it,
+    /// concurrently or later; each waits for the shutdown and gets its result.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment};
     /// # use milena::config::ServerConfig;
-    /// use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+    /// use std::sync::Arc;
     ///
     /// # #[tokio::main]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -227,7 +231,7 @@ impl BrokerHandle {
     /// ```
     ///
     /// # Errors
-    /// As [`BrokerHandle::stop`].
+    /// The same as for [`BrokerHandle::stop`].
     pub async fn shutdown(&self) -> Result<(), StopError> {
         self.begin_stop();
         self.ended().await
@@ -237,7 +241,7 @@ impl BrokerHandle {
         let outcome = self.end.wait().await;
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(thread) = thread.take() {
-            // It told that it has done everything; if it panicked, it told by not telling.
+            // The thread is about to exit. A panic in it is already reflected in `outcome`.
             let _ = thread.join();
         }
         outcome

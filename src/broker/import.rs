@@ -1,8 +1,8 @@
-//! Taking over what a Kafka node has left on its disks.
+//! Reads the KRaft metadata log of a stopped Kafka node.
 //!
-//! `milena storage import` calls it: [`read`] adds up Kafka's metadata log, and [`begin`] starts a broker on
-//! copied partitions whose cluster begins with that metadata. Partitions need no translation: their files are the same.
-//! Invariant: nothing in Kafka's directories is changed here.
+//! Called by `milena storage import`: [`read`] replays Kafka's metadata log, and [`begin`] starts a
+//! broker on the copied partitions with that metadata. Partitions need no conversion, because their
+//! file format is the same. Invariant: Kafka's directories are never modified.
 
 mod kafka_cluster;
 mod kafka_users;
@@ -22,18 +22,18 @@ use milena_wire::record::{Scratch, batches, records, verify_crc};
 
 /// The directory of Kafka's metadata log.
 pub(crate) const KAFKA_METADATA: &str = "__cluster_metadata-0";
-/// A snapshot, and a file of the log.
+/// The file extensions of snapshots and log segments.
 const SNAPSHOT: &str = "checkpoint";
 const LOG: &str = "log";
-/// The digits of the offset in a file's name.
+/// The number of offset digits in a file name.
 const OFFSET_DIGITS: usize = 20;
-/// No file is longer.
+/// The maximum size of a snapshot or segment.
 const FILE_BYTES_MAX: usize = 1 << 30;
 
-/// What a new cluster begins with.
+/// The initial metadata records of a new cluster.
 pub(crate) type FirstRecords = Arc<[MetadataRecord]>;
 
-/// Starts a broker whose new cluster begins with these records, on a thread of its own.
+/// Starts a broker on its own thread, with these records as its initial metadata.
 pub(crate) async fn begin(
     config: ServerConfig,
     environment: Environment,
@@ -48,13 +48,14 @@ pub(crate) async fn begin(
         .await
 }
 
-/// Adds up the metadata log in this directory. The error is a sentence.
+/// Replays the newest snapshot in this directory, and the log after it.
 pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> Result<KafkaCluster, String> {
     let listed = disk.list(directory).map_err(|error| error.to_string())?;
     let files = |extension: &str| {
-        let names = listed.iter().filter(|entry| entry.is_file);
-        let names = names.map(|entry| PathBuf::from(&entry.name));
-        let mut found: Vec<_> = names
+        let mut found: Vec<_> = listed
+            .iter()
+            .filter(|entry| entry.is_file)
+            .map(|entry| PathBuf::from(&entry.name))
             .filter(|name| name.extension().is_some_and(|found| found == extension))
             .filter_map(|name| Some((offset_of(&name)?, directory.join(name))))
             .collect();
@@ -66,20 +67,20 @@ pub(crate) fn read(disk: &dyn Disk, directory: &Path) -> Result<KafkaCluster, St
     if let Some((_, path)) = &snapshot {
         replay(disk, path, Offset::ZERO, &mut cluster)?;
     }
-    let behind = snapshot.map_or(Offset::ZERO, |(offset, _)| offset);
+    let snapshot_end = snapshot.map_or(Offset::ZERO, |(offset, _)| offset);
     for (_, path) in files(LOG) {
-        replay(disk, &path, behind, &mut cluster)?;
+        replay(disk, &path, snapshot_end, &mut cluster)?;
     }
     Ok(cluster)
 }
 
-/// The offset with which a file's name begins.
+/// Parses the offset at the start of a file name.
 fn offset_of(name: &Path) -> Option<Offset> {
     let digits = name.to_str()?.get(..OFFSET_DIGITS)?;
     digits.parse().ok().map(Offset)
 }
 
-/// Takes the records of a file, from an offset on.
+/// Replays the records of one file, starting at offset `from`.
 fn replay(
     disk: &dyn Disk,
     path: &Path,
@@ -87,8 +88,9 @@ fn replay(
     cluster: &mut KafkaCluster,
 ) -> Result<(), String> {
     let damaged = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
-    let bytes = disk.read_file(path, FILE_BYTES_MAX);
-    let bytes = bytes.map_err(|error| error.to_string())?;
+    let bytes = disk
+        .read_file(path, FILE_BYTES_MAX)
+        .map_err(|error| error.to_string())?;
     let mut scratch = Scratch::new();
     for batch in batches(&bytes) {
         let (header, batch) = batch.map_err(|error| damaged(&error))?;
@@ -101,8 +103,8 @@ fn replay(
         if header.is_control() {
             continue;
         }
-        let found = records(&header, batch, FILE_BYTES_MAX, &mut scratch);
-        let mut found = found.map_err(|error| damaged(&error))?;
+        let mut found = records(&header, batch, FILE_BYTES_MAX, &mut scratch)
+            .map_err(|error| damaged(&error))?;
         while let Some(record) = found.next().map_err(|error| damaged(&error))? {
             if header.base_offset + i64::from(record.offset_delta) < from {
                 continue;

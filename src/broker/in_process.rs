@@ -25,13 +25,13 @@ use milena_net::{Connecting, ConnectionQuota, NetError, Network, Shutdown, Trans
 use milena_security::Principal;
 use milena_wire::model::BrokerId;
 
-/// What a connection without a socket holds for the other side before its writer waits, each way.
+/// The buffer size of an in-process connection, per direction.
 const PIPE_BYTES: usize = 256 << 10;
 
-/// See the module.
+/// Opens in-process connections to one broker.
 pub(super) struct InProcess {
     pub(super) broker: BrokerId,
-    /// Over which the other brokers are reached, at this listener if they have it.
+    /// The network to the other brokers. They are reached at `listener` if they have it.
     pub(super) network: Arc<dyn Network>,
     pub(super) listener: String,
     /// Whether this broker has an authorizer.
@@ -45,17 +45,16 @@ pub(super) struct InProcess {
 }
 
 impl InProcess {
-    /// A connection to the broker that speaks for somebody.
+    /// Opens a connection to this broker that is authenticated as `principal`.
     pub(super) fn pipe(&self, principal: Principal) -> Result<DuplexStream, ConnectError> {
         if self.shutdown.is_begun() {
             return Err(ConnectError::Stopped);
         }
-        let slot = self.quota.enter_in_process();
-        let slot = slot.ok_or(ConnectError::TooMany)?;
+        let slot = self.quota.enter_in_process().ok_or(ConnectError::TooMany)?;
         let (ours, pipe) = tokio::io::duplex(PIPE_BYTES);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.acceptors.len().max(1);
         let acceptor = self.acceptors.get(turn).ok_or(ConnectError::Stopped)?;
-        // To an acceptor that is just ending this says nothing, and the connection is closed.
+        // If the acceptor is stopping, the message is dropped, which closes the connection.
         acceptor.do_send(Entered {
             pipe,
             slot,
@@ -64,15 +63,15 @@ impl InProcess {
         Ok(ours)
     }
 
-    /// Where another broker of the cluster listens, by the name it has for clients in its own process.
-    fn elsewhere(&self, host: &str) -> Option<Endpoint> {
+    /// Returns the endpoint of another broker, given its in-process host name.
+    fn remote_endpoint(&self, host: &str) -> Option<Endpoint> {
         let image = self.image.load();
         let named = |endpoint: &&Endpoint| endpoint.listener == IN_PROCESS && endpoint.host == host;
-        let mut others = image
+        let found = image
             .brokers
             .values()
-            .filter(|found| found.id != self.broker);
-        let found = others.find(|found| found.endpoints.iter().any(|one| named(&one)))?;
+            .filter(|found| found.id != self.broker)
+            .find(|found| found.endpoints.iter().any(|one| named(&one)))?;
         let mut endpoints = found.endpoints.iter();
         let usual = endpoints.clone().find(|one| one.listener == self.listener);
         let other = || endpoints.find(|one| one.listener != IN_PROCESS);
@@ -80,7 +79,7 @@ impl InProcess {
     }
 }
 
-/// The same for one client.
+/// The [`Network`] of one in-process client.
 pub(super) struct Entrance {
     pub(super) in_process: Arc<InProcess>,
     /// The principal of the client on every broker.
@@ -98,7 +97,7 @@ impl Network for Entrance {
 
     fn connect(&self, host: &str, _: u16) -> Connecting {
         let inside = &self.in_process;
-        if let Some(endpoint) = inside.elsewhere(host) {
+        if let Some(endpoint) = inside.remote_endpoint(host) {
             let connecting = inside.network.connect(&endpoint.host, endpoint.port);
             let principal = self.principal.clone();
             return Box::pin(switch_principal(
@@ -108,16 +107,18 @@ impl Network for Entrance {
             ));
         }
         if host != IN_PROCESS && host != in_process_host(inside.broker) {
-            let unknown = "only brokers of this cluster are reached from inside";
+            let unknown = "an in-process client can connect only to brokers of its own cluster";
             return Box::pin(std::future::ready(Err(io::Error::other(unknown))));
         }
-        let pipe = inside.pipe(self.principal.clone());
-        let pipe = pipe.map(Transport::Pipe).map_err(io::Error::other);
+        let pipe = inside
+            .pipe(self.principal.clone())
+            .map(Transport::Pipe)
+            .map_err(io::Error::other);
         Box::pin(std::future::ready(pipe))
     }
 
     fn lifetime(&self, host: &str, _: u16) -> Option<Duration> {
-        let endpoint = self.in_process.elsewhere(host)?;
+        let endpoint = self.in_process.remote_endpoint(host)?;
         let network = &self.in_process.network;
         network.lifetime(&endpoint.host, endpoint.port)
     }

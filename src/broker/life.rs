@@ -1,7 +1,7 @@
-//! A broker's life among tasks of its own, from its start to its end.
+//! Runs one broker from its start to its stop.
 //!
-//! Called by `own_thread` and by the simulation, which both end the broker's tasks when this returns.
-//! Invariant: the owner is told of the end only after that.
+//! Called by `own_thread` and by the simulation, which both drop the broker's tasks when this
+//! returns. Invariant: the owner is notified of the stop only after that.
 
 use tokio::sync::oneshot;
 
@@ -9,28 +9,29 @@ use super::running::keep;
 use super::{Broker, BrokerHandle, Environment, StartError, World};
 use crate::config::ServerConfig;
 
-/// Starts a broker, gives its handle to `tell`, and carries out what is asked of it until it has
-/// stopped. If nobody waits for the handle any more, the start ends. Gives what is to be called when its tasks have ended, too.
+/// Starts a broker, sends its handle to `handle_tx`, and serves the handle's commands until the broker
+/// stops. The start is cancelled if the receiver is dropped. Returns a callback, which the caller
+/// must invoke after it has dropped the broker's tasks.
 pub(crate) async fn live(
     world: World,
     config: ServerConfig,
     environment: Environment,
-    mut tell: oneshot::Sender<Result<BrokerHandle, StartError>>,
+    mut handle_tx: oneshot::Sender<Result<BrokerHandle, StartError>>,
 ) -> Box<dyn FnOnce()> {
-    let begun = tokio::select! {
+    let started = tokio::select! {
         biased;
-        begun = Broker::begin(world, config, environment) => begun,
-        // It may wait for other brokers, for ever.
-        () = tell.closed() => return Box::new(|| {}),
+        started = Broker::begin(world, config, environment) => started,
+        // The start can wait indefinitely for other brokers.
+        () = handle_tx.closed() => return Box::new(|| {}),
     };
-    match begun {
-        // Whoever has gone meanwhile need not know.
-        Err(error) => Box::new(|| drop(tell.send(Err(error)))),
-        Ok(begun) => {
-            // An owner that does not wait any more has dropped the handle: the broker stops.
-            let _ = tell.send(Ok(begun.handle));
-            let outcome = keep(begun.running, begun.orders, begun.fatal).await;
-            Box::new(|| begun.tell_end.tell(outcome))
+    match started {
+        // The receiver may be gone by then.
+        Err(error) => Box::new(|| drop(handle_tx.send(Err(error)))),
+        Ok(started) => {
+            // If the receiver is gone, the handle is dropped, which stops the broker.
+            let _ = handle_tx.send(Ok(started.handle));
+            let outcome = keep(started.running, started.orders, started.fatal).await;
+            Box::new(|| started.tell_end.handle_tx(outcome))
         }
     }
 }

@@ -1,8 +1,8 @@
-//! The broker's listeners: opened at its start or later, told to the cluster, and closed with it.
+//! Binds, advertises and closes the broker's client listeners.
 //!
-//! Used by `running`, on the thread of the broker's actix `System`. Invariant: an address is
-//! advertised only after its port is open, and a connection is accepted only after its address is
-//! advertised: until then it waits in the kernel.
+//! Used on the thread of the broker's actix `System`. Invariants: an address is advertised only
+//! after its port is bound. Connections are accepted only after it is advertised; until then they
+//! wait in the kernel's backlog.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,38 +21,38 @@ use milena_net::{ConnectionQuota, NetError, Network, Shutdown};
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::BrokerId;
 
-/// What such connections are told for an address. The name never resolves (RFC 2606), so a client
-/// that tries it finds out; one that is handed its connections takes it for a name.
+/// The port advertised to in-process connections. Their host name never resolves (RFC 2606), so a
+/// client that tries to connect to it fails clearly.
 const IN_PROCESS_PORT: u16 = 9092;
 
 /// Why a listener could not be added.
 #[derive(Debug, thiserror::Error)]
 pub enum AddListenerError {
-    /// It is no address, or none of this machine's, or one that clients cannot be told.
-    #[error("{address} cannot be listened on: {reason}")]
+    /// The address is malformed, cannot be resolved, or cannot be advertised.
+    #[error("cannot listen on {address}: {reason}")]
     Address {
-        /// What was asked for.
+        /// The requested address.
         address: String,
-        /// What is wrong with it.
+        /// Why it is unusable.
         reason: String,
     },
-    /// The port cannot be opened.
+    /// The port cannot be bound.
     #[error(transparent)]
     Open(#[from] NetError),
-    /// The cluster could not be told of it, so nobody would find it.
-    #[error("the cluster could not be told of the listener: {0}")]
+    /// The listener could not be registered with the controller.
+    #[error("the listener could not be registered with the controller: {0}")]
     Registration(String),
     /// The broker has stopped.
     #[error("the broker has stopped")]
     Stopped,
 }
 
-/// Names and addresses of what is open, shared with the broker's handle.
+/// The names and addresses of the open listeners, shared with the broker's handle.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Listening(Arc<Mutex<Vec<(String, SocketAddr)>>>);
 
 impl Listening {
-    /// All of them, in the order in which they were opened.
+    /// Returns the listeners in the order in which they were opened.
     pub(super) fn list(&self) -> Vec<(String, SocketAddr)> {
         self.lock().clone()
     }
@@ -61,21 +61,20 @@ impl Listening {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A name for one more: Kafka's, with a number from the second on.
+    /// Returns an unused listener name: `PLAINTEXT`, then `PLAINTEXT_2` and so on.
     fn new_name(&self) -> String {
         let taken = self.lock();
-        let names = (1..).map(|number: u32| match number {
-            1 => "PLAINTEXT".to_owned(),
-            number => format!("PLAINTEXT_{number}"),
-        });
-        names
-            .into_iter()
+        (1..)
+            .map(|number: u32| match number {
+                1 => "PLAINTEXT".to_owned(),
+                number => format!("PLAINTEXT_{number}"),
+            })
             .find(|name| !taken.iter().any(|(other, _)| other == name))
             .unwrap_or_default()
     }
 }
 
-/// See the module.
+/// The accept loops of a broker's client listeners.
 pub(super) struct Listeners {
     network: Arc<dyn Network>,
     tls: Arc<Tls>,
@@ -89,7 +88,7 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// No listener yet; what is accepted goes to `acceptors`.
+    /// Creates an empty set, whose connections will go to `acceptors`.
     pub(super) fn new(
         config: &ServerConfig,
         network: Arc<dyn Network>,
@@ -114,12 +113,11 @@ impl Listeners {
         }
     }
 
-    /// What is open.
     pub(super) fn listening(&self) -> Listening {
         self.listening.clone()
     }
 
-    /// Accepts connections from now on.
+    /// Starts accepting connections on a bound listener.
     pub(super) fn open(&mut self, name: &str, listener: Listener) {
         let named = (name.to_owned(), listener.address());
         self.listening.lock().push(named);
@@ -135,21 +133,20 @@ impl Listeners {
             )));
     }
 
-    /// Opens a port that is not advertised yet, and says as what it is to be.
+    /// Binds a port, and returns it with the endpoint to advertise.
     pub(super) fn prepare(&self, address: &str) -> Result<(Endpoint, Listener), AddListenerError> {
         let refused = |reason: &str| AddListenerError::Address {
             address: address.to_owned(),
             reason: reason.to_owned(),
         };
-        let (host, port) =
-            host_and_port(address).ok_or_else(|| refused("it is no address; write host:port"))?;
+        let (host, port) = host_and_port(address).ok_or_else(|| refused("expected host:port"))?;
         let resolved = self
             .network
             .resolve(host, port)
             .map_err(|error| refused(&error.to_string()))?;
         if resolved.ip().is_unspecified() {
             return Err(refused(
-                "clients could not be told where to connect; name an address of this machine",
+                "a wildcard address cannot be advertised to clients; use an address of this machine",
             ));
         }
         let listener = self.network.listen(resolved, &self.options)?;
@@ -161,16 +158,16 @@ impl Listeners {
         Ok((endpoint, listener))
     }
 
-    /// Waits until no socket is listened on any more; the signal to stop was given.
+    /// Waits until all sockets are closed. The shutdown must have been signalled.
     pub(super) async fn closed(&mut self) {
         for accepting in self.accepting.drain(..) {
-            // One that panicked has closed its socket as well.
+            // A task that panicked has closed its socket too.
             let _ = accepting.await;
         }
     }
 }
 
-/// The parts of an address, a colon between them; one of IPv6 stands in brackets.
+/// Splits `host:port`. An IPv6 host is in brackets.
 fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host.trim_matches(['[', ']']), port.parse().ok()?))
@@ -185,7 +182,7 @@ fn options(config: &ServerConfig) -> ListenOptions {
     }
 }
 
-/// Opens the ports of these listeners.
+/// Binds the ports of these listeners.
 pub(super) fn bind(
     listeners: &[ListenerConfig],
     config: &ServerConfig,
@@ -215,13 +212,13 @@ fn resolve(listener: &ListenerConfig, network: &dyn Network) -> Result<SocketAdd
     network.resolve(host, listener.bind.port).map_err(failed)
 }
 
-/// The name of a broker for clients in its own process.
+/// Returns the host name under which in-process clients see a broker.
 pub(super) fn in_process_host(node: BrokerId) -> String {
     format!("node-{node}.{IN_PROCESS}.invalid")
 }
 
-/// What clients are told of each listener, with the port it was given, and what connections without
-/// a socket are told.
+/// Returns the endpoints to advertise: each listener with its bound port, plus the in-process
+/// endpoint.
 pub(super) fn endpoints(
     configured: &[ListenerConfig],
     bound: &[Listener],
@@ -232,7 +229,7 @@ pub(super) fn endpoints(
         host: in_process_host(node),
         port: IN_PROCESS_PORT,
     };
-    let endpoints = configured
+    configured
         .iter()
         .zip(bound)
         .filter(|(listener, _)| listener.is_advertised())
@@ -243,6 +240,7 @@ pub(super) fn endpoints(
                 0 => bound.address().port(),
                 port => port,
             },
-        });
-    endpoints.chain([in_process]).collect()
+        })
+        .chain([in_process])
+        .collect()
 }

@@ -1,7 +1,7 @@
-//! A broker with an actix `System` of its own, on a thread of its own.
+//! Runs a broker on a dedicated thread with its own actix `System`.
 //!
-//! Called by `Broker::spawn` and by clusters of embedded brokers. Invariant: the thread ends with the broker, and the owner is told after
-//! the `System` has ended.
+//! Used by `Broker::spawn` and `EmbeddedCluster`. Invariant: the thread ends with the broker, and
+//! the owner is notified only after the `System` has ended.
 
 use std::sync::Mutex;
 use std::thread;
@@ -12,17 +12,17 @@ use super::life::live;
 use super::{BrokerHandle, Environment, StartError, World};
 use crate::config::ServerConfig;
 
-/// A broker whose thread was started.
+/// A broker that is starting on its thread.
 pub(super) struct Starting {
-    /// None once the broker's handle has it, or it has ended.
+    /// `None` once the thread is joined or handed to the broker's handle.
     thread: Option<thread::JoinHandle<()>>,
-    told: oneshot::Receiver<Result<BrokerHandle, StartError>>,
-    /// Ends with the thread.
+    handle_rx: oneshot::Receiver<Result<BrokerHandle, StartError>>,
+    /// Closes when the thread exits.
     ended: oneshot::Receiver<()>,
 }
 
 impl Starting {
-    /// Starts the thread and, on it, the broker.
+    /// Spawns the thread and starts the broker on it.
     pub(super) fn begin(
         config: ServerConfig,
         environment: Environment,
@@ -30,31 +30,31 @@ impl Starting {
         Starting::begin_in(World::system(), config, environment)
     }
 
-    /// The same with something else around it.
+    /// Like [`Self::begin`], with the given [`World`].
     pub(super) fn begin_in(
         world: World,
         config: ServerConfig,
         environment: Environment,
     ) -> Result<Starting, StartError> {
-        let (tell, told) = oneshot::channel();
+        let (handle_tx, handle_rx) = oneshot::channel();
         let (alive, ended) = oneshot::channel();
         let thread = thread::Builder::new()
             .name("milena".to_owned())
             .spawn(move || {
                 let _alive: oneshot::Sender<()> = alive;
-                run(world, config, environment, tell);
+                run(world, config, environment, handle_tx);
             })
             .map_err(StartError::Threads)?;
         Ok(Starting {
             thread: Some(thread),
-            told,
+            handle_rx,
             ended,
         })
     }
 
-    /// Waits until the broker serves. One that nobody waits for any more ends.
+    /// Waits until the broker serves requests. Dropping `self` before that cancels the start.
     pub(super) async fn finish(&mut self) -> Result<BrokerHandle, StartError> {
-        match (&mut self.told).await {
+        match (&mut self.handle_rx).await {
             Ok(Ok(handle)) => Ok(BrokerHandle {
                 thread: Mutex::new(self.thread.take()),
                 ..handle
@@ -69,12 +69,12 @@ impl Starting {
         }
     }
 
-    /// Ends a broker whose handle was not given; returns when it has given back everything.
+    /// Cancels the start, and returns once the broker's resources are released.
     pub(super) async fn end(&mut self) {
         if let Some(thread) = self.thread.take() {
-            self.told.close();
-            // A handle that came meanwhile is dropped, which stops the broker.
-            drop(self.told.try_recv());
+            self.handle_rx.close();
+            // Dropping a handle that arrived meanwhile stops the broker.
+            drop(self.handle_rx.try_recv());
             let _ = (&mut self.ended).await;
             let _ = thread.join();
         }
@@ -85,10 +85,10 @@ fn run(
     world: World,
     config: ServerConfig,
     environment: Environment,
-    tell: oneshot::Sender<Result<BrokerHandle, StartError>>,
+    handle_tx: oneshot::Sender<Result<BrokerHandle, StartError>>,
 ) {
     let system = actix_rt::System::new();
-    let tell_end = system.block_on(live(world, config, environment, tell));
+    let notify_owner = system.block_on(live(world, config, environment, handle_tx));
     drop(system);
-    tell_end();
+    notify_owner();
 }

@@ -1,9 +1,8 @@
-//! One partition, without a connection: batches are handed to it and read from it as they are
-//! stored.
+//! Appends to and reads from one partition without a connection.
 //!
-//! Made by the broker's handle. What comes in is judged by the rules by which `api/produce` judges,
-//! and what goes out is planned by the partition as for a fetch; no request is encoded or decoded.
-//! Invariant: an appended batch is answered only when it is stored as safely as with acks=all.
+//! Batches are validated by the same rules as in `api/data/produce`, and reads are planned by the
+//! partition as for a Fetch, but no request is encoded or decoded. Invariant: an append succeeds
+//! only when the batch is as durable as with `acks=all`.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,7 +18,7 @@ use milena_actors::partition::PartitionActor;
 use milena_actors::partition::delayed_fetch::{DelayedFetch, FetchWaker};
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::messages::PartitionRequest;
-use milena_actors::partition::messages::{Append, GetView, PartitionKey, Read, PlannedRead};
+use milena_actors::partition::messages::{Append, GetView, PartitionKey, PlannedRead, Read};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::{Slot, gather};
@@ -32,7 +31,7 @@ use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{BrokerId, Moment, Offset, Timestamp, TopicId, TopicPartition};
 use milena_wire::record::{Scratch, ValidBatch, validate_produce_within};
 
-/// What the partitions of a broker are asked with; shared by their handles.
+/// The state shared by all partition handles of one broker.
 pub(super) struct PartitionContext {
     pub(super) image: Arc<ArcSwap<Image>>,
     pub(super) broker: BrokerId,
@@ -44,7 +43,8 @@ pub(super) struct PartitionContext {
 }
 
 impl PartitionContext {
-    /// Asks a partition at once; the answer is `None` when nobody was there to give one.
+    /// Sends a message to a partition immediately. The future yields `None` if the partition is
+    /// gone.
     pub(super) fn ask<M, T>(
         &self,
         key: PartitionKey,
@@ -68,11 +68,11 @@ impl std::fmt::Debug for PartitionContext {
     }
 }
 
-/// The settings of a topic as of a version of the metadata.
+/// A topic's settings, with the metadata version and topic id that they were resolved for.
 type Resolved = (u64, TopicId, Arc<TopicSettings>);
 
-/// One partition of one topic. Clones are the same partition; it may be used on any thread and any
-/// tokio runtime, by many at once.
+/// A handle to one partition. It can be cloned and used concurrently from any thread and any tokio
+/// runtime.
 #[derive(Debug, Clone)]
 pub struct PartitionHandle {
     context: Arc<PartitionContext>,
@@ -95,11 +95,11 @@ impl PartitionHandle {
         }
     }
 
-    /// Appends a record of this key and value, stamped with the time of now; gives its offset.
-    /// [`PartitionHandle::send`] takes headers and a timestamp as well.
+    /// Appends a record with this key and value and the current time, and returns its offset.
+    /// [`PartitionHandle::send`] also accepts headers and a timestamp.
     ///
     /// # Errors
-    /// As [`PartitionHandle::append`].
+    /// The same as for [`PartitionHandle::append`].
     pub async fn append_record(
         &self,
         key: Option<&[u8]>,
@@ -108,17 +108,16 @@ impl PartitionHandle {
         self.send(ProducerRecord::new(value).key(key)).await
     }
 
-    /// Appends one batch in Kafka's format, for example of a
-    /// [`BatchBuilder`](milena_wire::record::BatchBuilder); gives the offset of its first record. Batches
-    /// that are appended one after the other, without waiting in between, keep their order from the
-    /// first poll of each call on.
+    /// Appends one batch in Kafka's format, for example from a
+    /// [`BatchBuilder`](milena_wire::record::BatchBuilder), and returns the offset of its first
+    /// record. Concurrent appends are stored in the order in which their futures are first polled.
     ///
     /// # Errors
-    /// When it is not stored, or nobody knows.
+    /// Fails if the batch was not stored, or if the outcome is unknown.
     pub async fn append(&self, batch: Bytes) -> Result<Offset, AppendError> {
-        let (key, batch) = self.judge(batch)?;
+        let (key, batch) = self.validate(batch)?;
         let deadline = self.deadline();
-        let answered = self.context.ask(key, |slot| Append {
+        let reply = self.context.ask(key, |slot| Append {
             batch,
             transaction: None,
             acks: Acks::All,
@@ -126,7 +125,7 @@ impl PartitionHandle {
             deadline,
             slot,
         });
-        match answered.await {
+        match reply.await {
             Some(Ok(stored)) => Ok(stored.base_offset),
             Some(Err(error)) => Err(AppendError::of_write(error, &self.topic, self.partition)),
             None if self.context.shutdown.is_begun() => Err(AppendError::Stopped),
@@ -134,21 +133,21 @@ impl PartitionHandle {
         }
     }
 
-    /// Reads whole batches from `offset` on, at most `bytes_max` bytes but at least one batch, if
-    /// there is any.
+    /// Reads whole batches from `offset` on, up to `bytes_max` bytes. The first batch is returned
+    /// even if it is larger.
     ///
     /// # Errors
-    /// When the offset is not there, or the log cannot be read.
+    /// Fails if the offset is out of range or the log cannot be read.
     pub async fn read(&self, offset: Offset, bytes_max: usize) -> Result<Fetched, ReadError> {
-        let answer = self.plan(self.find()?, offset, bytes_max, None).await?;
-        self.carry_out(offset, answer).await
+        let response = self.plan(self.find()?, offset, bytes_max, None).await?;
+        self.execute(offset, response).await
     }
 
-    /// As [`PartitionHandle::read`]; when there is nothing yet, waits for it up to `timeout`. Needs
-    /// a tokio runtime with timers.
+    /// Like [`PartitionHandle::read`], but waits up to `timeout` for records to arrive. Requires a
+    /// tokio runtime with timers.
     ///
     /// # Errors
-    /// As [`PartitionHandle::read`].
+    /// The same as for [`PartitionHandle::read`].
     pub async fn read_or_wait(
         &self,
         offset: Offset,
@@ -162,13 +161,14 @@ impl PartitionHandle {
         }
     }
 
-    /// The records from `offset` on, one after the other, and the new ones as they come. From the
-    /// beginning on with [`Offset::ZERO`], from now on with the end of [`PartitionHandle::offsets`].
+    /// Returns a stream of the records from `offset` on, including future ones. Pass
+    /// [`Offset::ZERO`] to start at the beginning, or the end of [`PartitionHandle::offsets`] for
+    /// new records only.
     pub fn stream(&self, offset: Offset) -> RecordStream {
         RecordStream::new(self.clone(), offset)
     }
 
-    /// Reads from this partition of this very topic, as soon as there is something to read.
+    /// Waits for records and reads them. `key` pins the topic id, so a recreated topic is not read.
     pub(super) async fn read_once_there(
         &self,
         key: PartitionKey,
@@ -177,15 +177,16 @@ impl PartitionHandle {
     ) -> Result<Fetched, ReadError> {
         loop {
             let waiter = DelayedFetch::new(1);
-            // The partition answers and takes the waiter in one turn, so nothing falls between the
-            // two.
-            let answer = self.plan(key, offset, bytes_max, Some(waiter.waker()));
-            let answer = answer.await?;
-            if !answer.plan.is_empty() {
-                return self.carry_out(offset, answer).await;
+            // The partition plans the read and registers the waiter in one message, so no append is
+            // missed.
+            let response = self
+                .plan(key, offset, bytes_max, Some(waiter.waker()))
+                .await?;
+            if !response.plan.is_empty() {
+                return self.execute(offset, response).await;
             }
-            // It has parts of the broker, which must not wait for a reader to stop.
-            drop(answer);
+            // The response holds broker resources, which a waiting reader must not keep alive.
+            drop(response);
             tokio::select! {
                 biased;
                 () = waiter.woken() => {}
@@ -194,21 +195,21 @@ impl PartitionHandle {
         }
     }
 
-    /// The first offset that can be read, and the one behind the last.
+    /// Returns the range from the log start offset to the high watermark.
     ///
     /// # Errors
-    /// When the partition is not here.
+    /// Fails if this broker does not lead the partition.
     pub async fn offsets(&self) -> Result<Range<Offset>, ReadError> {
         let key = self.find()?;
-        let asked = self.context.ask(key, |slot| GetView {
+        let reply = self.context.ask(key, |slot| GetView {
             current_epoch: None,
             any_replica: false,
             slot,
         });
-        match asked.await {
+        match reply.await {
             Some(Ok(view)) => Ok(view.log.log_start_offset()..view.high_watermark),
             Some(Err(_)) => Err(self.not_here()),
-            None => Err(self.no_answer()),
+            None => Err(self.unavailable()),
         }
     }
 
@@ -216,17 +217,18 @@ impl PartitionHandle {
         self.context.clock.now() + self.context.limits.query_timeout
     }
 
-    /// The time of now, as records are stamped.
+    /// Returns the current time for record timestamps.
     pub(super) fn now(&self) -> Timestamp {
         self.context.clock.wall()
     }
 
-    /// The partition, if this broker leads it.
+    /// Returns the partition's key if this broker leads it.
     pub(super) fn find(&self) -> Result<PartitionKey, ReadError> {
         let image = self.context.image.load();
-        let topic = image.topic(&self.topic);
-        let found = topic.and_then(|topic| self.led(topic));
-        found.ok_or_else(|| self.no_answer())
+        image
+            .topic(&self.topic)
+            .and_then(|topic| self.led(topic))
+            .ok_or_else(|| self.unavailable())
     }
 
     fn led(&self, topic: &TopicImage) -> Option<PartitionKey> {
@@ -242,15 +244,16 @@ impl PartitionHandle {
         ReadError::NotHere(Arc::clone(&self.topic), self.partition)
     }
 
-    /// Why nobody answers.
-    fn no_answer(&self) -> ReadError {
-        match self.context.shutdown.is_begun() {
-            true => ReadError::Stopped,
-            false => self.not_here(),
+    /// Returns the error for a partition that did not respond.
+    fn unavailable(&self) -> ReadError {
+        if self.context.shutdown.is_begun() {
+            ReadError::Stopped
+        } else {
+            self.not_here()
         }
     }
 
-    /// The partition, if it may be appended to here, and the settings of its topic.
+    /// Returns the partition's key and topic settings, if it accepts appends on this broker.
     fn target(&self) -> Result<(PartitionKey, Arc<TopicSettings>), AppendError> {
         if self.context.shutdown.is_begun() {
             return Err(AppendError::Stopped);
@@ -262,20 +265,20 @@ impl PartitionHandle {
             return Err(self.append_not_here());
         };
         if topic.is_internal() {
-            let why = "the broker writes this topic itself".to_owned();
+            let why = "only the broker can write to an internal topic".to_owned();
             return Err(AppendError::Refused(why));
         }
         Ok((key, self.settings(&image, topic)))
     }
 
-    /// The largest batch that the topic takes (`max.message.bytes`).
+    /// Returns the topic's `max.message.bytes`.
     pub(super) fn batch_bytes_max(&self) -> Result<usize, AppendError> {
         let (_, settings) = self.target()?;
         Ok(usize::try_from(settings.max_message_bytes).unwrap_or(0))
     }
 
-    /// Judges a batch by the topic's rules.
-    fn judge(&self, batch: Bytes) -> Result<(PartitionKey, ValidBatch), AppendError> {
+    /// Validates a batch against the topic's settings.
+    fn validate(&self, batch: Bytes) -> Result<(PartitionKey, ValidBatch), AppendError> {
         let (key, settings) = self.target()?;
         let rules = produce_rules(
             &settings,
@@ -287,13 +290,13 @@ impl PartitionHandle {
         let batch = validate_produce_within(batch, &rules, limit, &mut Scratch::new())?;
         if batch.header.is_transactional() {
             let why =
-                "transactions go through a client, not through a partition's handle".to_owned();
+                "a PartitionHandle cannot append transactional batches; use a producer".to_owned();
             return Err(AppendError::Refused(why));
         }
         Ok((key, batch))
     }
 
-    /// The topic's settings, resolved once per change of the metadata.
+    /// Returns the topic's settings, cached per metadata version.
     fn settings(&self, image: &Image, topic: &TopicImage) -> Arc<TopicSettings> {
         let mut resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
         match &*resolved {
@@ -315,7 +318,7 @@ impl PartitionHandle {
         bytes_max: usize,
         waker: Option<FetchWaker>,
     ) -> Result<PlannedRead, ReadError> {
-        let asked = self.context.ask(key, |slot| Read {
+        let reply = self.context.ask(key, |slot| Read {
             offset,
             bytes_max,
             whole_first_batch: true,
@@ -330,33 +333,36 @@ impl PartitionHandle {
             waker,
             slot,
         });
-        match asked.await {
-            Some(Ok(answer)) => Ok(answer),
+        match reply.await {
+            Some(Ok(response)) => Ok(response),
             Some(Err(failure)) => Err(ReadError::of_read(failure, &self.topic, self.partition)),
-            None => Err(self.no_answer()),
+            None => Err(self.unavailable()),
         }
     }
 
-    async fn carry_out(&self, asked: Offset, answer: PlannedRead) -> Result<Fetched, ReadError> {
-        let PlannedRead { plan, threads, .. } = answer;
-        let next_offset = match plan.is_empty() {
-            true => asked,
-            false => plan.next_offset(),
+    async fn execute(&self, asked: Offset, response: PlannedRead) -> Result<Fetched, ReadError> {
+        let PlannedRead { plan, threads, .. } = response;
+        let next_offset = if plan.is_empty() {
+            asked
+        } else {
+            plan.next_offset()
         };
-        let bytes = match plan.is_in_memory() {
-            true => read_now(&plan)?,
-            false => {
-                let reading = threads.run(move || read_now(&plan)).await;
-                reading.map_err(|_| self.no_answer())??
-            }
+        let bytes = if plan.is_in_memory() {
+            read_now(&plan)?
+        } else {
+            threads
+                .run(move || read_now(&plan))
+                .await
+                .map_err(|_| self.unavailable())??
         };
-        let given = bytes.len() as u64;
-        answer.counters.add(TopicCount::BytesOut, given);
+        response
+            .counters
+            .add(TopicCount::BytesOut, bytes.len() as u64);
         Ok(Fetched {
             bytes,
             next_offset,
-            high_watermark: answer.high_watermark,
-            log_start_offset: answer.log_start_offset,
+            high_watermark: response.high_watermark,
+            log_start_offset: response.log_start_offset,
             partition: TopicPartition::new(Arc::clone(&self.topic), self.partition),
             asked,
             decompressed_bytes_max: self.context.limits.decompressed_bytes_max,
@@ -364,7 +370,7 @@ impl PartitionHandle {
     }
 }
 
-/// Shared where the log lies in memory, read where it lies on a disk.
+/// Executes a read plan. In-memory data is shared instead of copied.
 fn read_now(plan: &ReadPlan) -> Result<Bytes, StorageError> {
     if let Some(bytes) = plan.share() {
         return Ok(bytes);

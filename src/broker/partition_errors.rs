@@ -1,7 +1,6 @@
-//! Why a partition did not do what its handle was asked for.
+//! The errors of a `PartitionHandle`, converted from those of the partition actor and the log.
 //!
-//! Made of what actors and storage answer, read by programs that have a broker inside. Invariant: no
-//! error says that nothing was stored where nobody knows.
+//! Invariant: an error claims that nothing was stored only if that is certain.
 
 use std::sync::Arc;
 
@@ -16,57 +15,57 @@ use milena_wire::record::InvalidBatch;
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
     /// There is no such partition, or another broker leads it.
-    #[error("there is no partition {1} of topic {0} here")]
+    #[error("partition {1} of topic {0} does not exist or is not led by this broker")]
     NotHere(Arc<str>, i32),
-    /// The batch breaks the format, or the topic's rules.
+    /// The batch is malformed or violates the topic's settings.
     #[error(transparent)]
     Invalid(#[from] InvalidBatch),
-    /// A batch like this is not taken, whatever is in it.
+    /// This kind of append is not allowed, for example to an internal topic.
     #[error("the batch is refused: {0}")]
     Refused(String),
-    /// Its producer's epoch or sequence number does not follow.
+    /// The producer epoch or sequence number is out of order.
     #[error(transparent)]
     Sequence(#[from] SequenceError),
-    /// Fewer replicas are in sync than `min.insync.replicas`: nothing was stored.
+    /// The ISR is smaller than `min.insync.replicas`. Nothing was stored.
     #[error("too few replicas are in sync")]
     TooFewReplicas,
-    /// The log cannot be written: nothing was stored. When there is no space, later again.
+    /// The log cannot be written. Nothing was stored; after a full disk, a later retry can succeed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// It is not known whether the batch was stored, or that it is not stored safely enough.
+    /// The batch may have been stored, but its replication is not confirmed.
     #[error("it is not known whether the batch is safely stored")]
     Undecided,
-    /// The broker has stopped. What it had not answered may be stored, or not.
+    /// The broker has stopped. An append that was in flight may or may not be stored.
     #[error("the broker has stopped")]
     Stopped,
 }
 
-/// Why nothing could be read.
+/// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// There is no such partition, or another broker leads it.
-    #[error("there is no partition {1} of topic {0} here")]
+    #[error("partition {1} of topic {0} does not exist or is not led by this broker")]
     NotHere(Arc<str>, i32),
-    /// The log has no such offset: it was deleted, or is not written yet.
+    /// The offset was deleted, or is not written yet.
     #[error(
         "offset {offset} is not in the log, which holds {log_start_offset} to {log_end_offset}"
     )]
     OffsetOutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
-        /// The first offset there is.
+        /// The first offset in the log.
         log_start_offset: Offset,
-        /// The offset behind the last.
+        /// The offset after the last record.
         log_end_offset: Offset,
     },
-    /// The next batch lies in bytes that are damaged; reading may go on behind them.
+    /// The next batch is corrupt. Reading can resume at `next_offset`.
     #[error("the offsets {first_offset} up to {next_offset} are damaged: {why}")]
     Damaged {
-        /// The first offset that may be in there.
+        /// The first offset that may be affected.
         first_offset: Offset,
-        /// The first offset behind.
+        /// The first offset after the damage.
         next_offset: Offset,
-        /// Where, and what is wrong.
+        /// The location and kind of the damage.
         why: String,
     },
     /// The log cannot be read.
@@ -78,7 +77,7 @@ pub enum ReadError {
 }
 
 impl AppendError {
-    /// What a failed write to a partition of `topic` means.
+    /// Converts the error of a write to this partition.
     pub(super) fn of_write(error: WriteError, topic: &Arc<str>, partition: i32) -> AppendError {
         match error {
             WriteError::Refused(AppendRefusal::NotLeader) => {
@@ -97,7 +96,7 @@ impl AppendError {
 }
 
 impl ReadError {
-    /// What a failed read from a partition of `topic` means.
+    /// Converts the error of a read from this partition.
     pub(super) fn of_read(failure: ReadFailure, topic: &Arc<str>, partition: i32) -> ReadError {
         match failure {
             ReadFailure::Refused(_) => ReadError::NotHere(Arc::clone(topic), partition),

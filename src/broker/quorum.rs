@@ -1,7 +1,7 @@
-//! The metadata quorum of this node and its controller, started and stopped together.
+//! Starts and stops this node's metadata quorum and controller.
 //!
-//! A node that can only be alone has nothing else. Elsewhere [`Cluster`] is what lies between the nodes, and the
-//! controller is reached through a channel, wherever it is.
+//! A single node uses them directly. In a cluster, [`Cluster`] connects the nodes, and requests
+//! reach the active controller through a channel.
 
 mod answering;
 mod asking;
@@ -55,49 +55,49 @@ use milena_storage::log_dir::QUORUM_DIRECTORY;
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::BrokerId;
 
-/// Several may be lost before another node wants to lead.
+/// The leader's heartbeat interval. Several can be lost before an election starts.
 const HEARTBEAT: Duration = Duration::from_millis(200);
-/// A single voter stands for election at once; this is for voters that wait for others.
+/// The election timeout among several voters. A sole voter elects itself immediately.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(700);
 const SNAPSHOT_ENTRIES: u64 = 50_000;
 const KEPT_ENTRIES: u64 = 1_000;
-/// The metadata log goes on in a new file after so many bytes.
+/// The segment size of the metadata log.
 const FILE_BYTES: u64 = 16 << 20;
 
-/// How long the quorum may take to elect this node, its only voter.
+/// How long a sole voter may take to elect itself.
 const LEADERSHIP_DEADLINE: Duration = Duration::from_secs(30);
-/// How long until a controller that is busy is asked once more.
+/// The delay before retrying a request to a busy controller.
 const BUSY_BACKOFF: Duration = Duration::from_millis(1);
 
-/// How many records of another cluster are written at once.
-const BEGINNING_RECORDS_MAX: usize = 20_000;
+/// The number of imported records per log entry.
+const IMPORT_BATCH_RECORDS: usize = 20_000;
 
-/// How long a broker that has no vote yet waits for it before it may be in sync.
+/// How long a starting broker waits to be promoted to a voter before it may join ISRs.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long until it is looked again whether somebody leads several voters.
+/// The polling interval while waiting for a leader or a promotion.
 const LEADER_BACKOFF: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// The running quorum and controller of this node, and the routes to the active ones.
 pub(super) struct Quorum {
     quorum: Addr<QuorumActor>,
-    /// The way to whoever knows how the quorum is.
+    /// Returns the leader's view of the quorum.
     pub(super) status: Recipient<QuorumStatus>,
-    /// The way to whoever changes its members.
+    /// Sends membership changes to the leader.
     pub(super) members: Recipient<ChangeMember>,
-    /// The way to the controller.
+    /// Sends requests to the active controller.
     pub(super) controller: Recipient<AskController>,
-    /// That of this node, which may not lead.
+    /// The local controller, which may not be the active one.
     own: Addr<ControllerActor>,
     cluster: Option<Cluster>,
-    /// None where there is no other broker.
+    /// `None` on a single node.
     pub(super) heartbeats: Option<Heartbeats>,
     sessions: SessionTimes,
     disk_thread: DiskThreads,
 }
 
 impl Quorum {
-    /// Opens the metadata log and starts the actors over it. A new voter among several waits for the
-    /// others.
+    /// Opens the metadata log and starts the quorum and controller actors. A new voter in a cluster
+    /// waits for the others.
     pub(super) async fn start(
         config: &ServerConfig,
         environment: &Environment,
@@ -115,8 +115,10 @@ impl Quorum {
         };
         let is_short = log.is_short();
         let disk = environment.disk.as_ref();
-        let disk_thread = world.threads.start(disk, "milena-quorum", 1);
-        let disk_thread = disk_thread.map_err(StartError::Threads)?;
+        let disk_thread = world
+            .threads
+            .start(disk, "milena-quorum", 1)
+            .map_err(StartError::Threads)?;
         let quorum = QuorumActor::new(QuorumParts {
             config: quorum_config(config, cluster.as_ref(), is_new_cluster),
             log,
@@ -128,7 +130,7 @@ impl Quorum {
                 installed: metadata.clone().recipient(),
                 leadership: None,
             }],
-            failed: Overseer::start_with(tell_fatal.clone()),
+            failed: FailureForwarder::start_with(tell_fatal.clone()),
             panic_watch: Some(PanicWatch::new("quorum", Arc::clone(&on_panic))),
         })?
         .start();
@@ -147,19 +149,22 @@ impl Quorum {
         let own = start_controller(own, &quorum);
         let (status, members, controller, heartbeats) = match &cluster {
             Some(cluster) => {
-                let (quorum, controller) = (quorum.clone(), own.clone());
-                let here = Answering { quorum, controller };
-                let channel = channel(cluster, here, metadata);
+                let local = Answering {
+                    quorum: quorum.clone(),
+                    controller: own.clone(),
+                };
+                let channel = channel(cluster, local, metadata);
                 let heartbeats = Heartbeats::new(channel.clone(), sessions, tell_fatal);
                 let channel = channel.start();
                 let status = channel.clone().recipient();
-                let (members, controller) = (channel.clone().recipient(), channel.recipient());
+                let members = channel.clone().recipient();
+                let controller = channel.recipient();
                 (status, members, controller, Some(heartbeats))
             }
             None => {
-                let (status, members) = (quorum.clone(), quorum.clone());
-                let controller = own.clone().recipient();
-                (status.recipient(), members.recipient(), controller, None)
+                let status = quorum.clone().recipient();
+                let members = quorum.clone().recipient();
+                (status, members, own.clone().recipient(), None)
             }
         };
         Ok(Quorum {
@@ -175,8 +180,8 @@ impl Quorum {
         })
     }
 
-    /// Registers the broker, which gives its epoch; when this returns it is committed, and published
-    /// unless that takes long. The error is a sentence.
+    /// Registers the broker and returns its epoch. When this returns, the registration is
+    /// committed, and also published unless that timed out.
     pub(super) async fn register(
         &self,
         mut registration: BrokerRegistration,
@@ -184,10 +189,10 @@ impl Quorum {
         registration.fenced = self.heartbeats.is_some();
         let deadline = Instant::now() + LEADERSHIP_DEADLINE;
         let mut in_use_since = None;
-        let late = || "no leader was elected in time".to_owned();
+        let timed_out = || "no leader was elected in time".to_owned();
         loop {
-            // While this is carried out the partitions are opened. After a crash that takes as long as
-            // it takes, so it is not under the deadline.
+            // This request also opens the partitions. Recovery after a crash can take arbitrarily
+            // long, so the deadline does not apply to it.
             let request = Request::RegisterBroker(registration.clone());
             match self.controller.send(AskController(request)).await {
                 Ok(Ok(Reply::RegisterBroker(Ok(epoch)))) => match &self.cluster {
@@ -201,74 +206,83 @@ impl Quorum {
                         return Err(refusal.to_string());
                     }
                     // The session of an earlier incarnation may still be open, and every new controller renews it.
-                    self.wait_for_others().await?;
+                    self.back_off().await?;
                 }
-                Ok(Ok(_)) => return Err("it gave another answer".to_owned()),
+                Ok(Ok(_)) => return Err("unexpected reply from the controller".to_owned()),
                 Ok(Err(_)) if self.cluster.is_some() => {
                     in_use_since = None;
-                    self.wait_for_others().await?;
+                    self.back_off().await?;
                 }
                 // The quorum has not elected its only voter yet.
                 Ok(Err(ControllerUnavailable::NotController { .. })) => {
                     let elected = self.own.send(AwaitLeadership);
-                    // One that has ended says so when it is asked again.
-                    let _ = timeout_at(deadline, elected).await.map_err(|_| late())?;
+                    // If the actor has stopped, the next request reports that.
+                    let _ = timeout_at(deadline, elected)
+                        .await
+                        .map_err(|_| timed_out())?;
                 }
                 Ok(Err(_)) if Instant::now() < deadline => tokio::time::sleep(BUSY_BACKOFF).await,
-                Ok(Err(_)) => return Err(late()),
-                Err(_) => return Err("it has ended".to_owned()),
+                Ok(Err(_)) => return Err(timed_out()),
+                Err(_) => return Err("the controller has stopped".to_owned()),
             }
         }
     }
 
-    /// Makes the node pause its heartbeats while a directory is stalled, and leave the quorum alone while that of the
-    /// metadata log is. The others then take over as if it were cut off.
+    /// Makes the node pause its heartbeats while a directory is stalled, and withdraw from the
+    /// quorum while the metadata directory is. The other nodes then take over as if it were
+    /// partitioned.
     pub(super) fn withdraw_while(&self, stalled: StalledDirectories) {
         if let Some(cluster) = &self.cluster {
             cluster.node.state().stalled = stalled;
         }
     }
 
-    /// The way to how the quorum is, as this node sees it.
+    /// Returns the recipient for the local view of the quorum.
     pub(super) fn own_status(&self) -> Recipient<QuorumStatus> {
         self.quorum.clone().recipient()
     }
 
-    /// Waits until somebody leads the quorum, for a node that is no broker. The error is a sentence.
+    /// Waits until the quorum has a leader.
     pub(super) async fn wait_for_leader(&self) -> Result<(), String> {
         loop {
-            let status = self.quorum.send(QuorumStatus).await;
-            let status = status.map_err(|_| "it has ended".to_owned())?;
+            let status = self
+                .quorum
+                .send(QuorumStatus)
+                .await
+                .map_err(|_| "the metadata quorum has stopped".to_owned())?;
             if status.leader.is_some() {
                 return Ok(());
             }
-            self.wait_for_others().await?;
+            self.back_off().await?;
         }
     }
 
-    /// Makes these the first records of a new cluster of one node. Before the broker is registered.
+    /// Writes the initial records of an imported single-node cluster. Must be called before the
+    /// broker registers.
     pub(super) async fn begin_with(&self, records: &[MetadataRecord]) -> Result<(), StartError> {
         if records.is_empty() {
             return Ok(());
         }
         let failed = StartError::Registration;
         self.wait_for_leader().await.map_err(failed)?;
-        // Records about users are written only behind the level that allows them.
+        // Security records can be written only after the feature level that allows them.
         let level = [MetadataRecord::FeatureLevel {
             name: RECORDS_VERSION.to_owned(),
             level: RECORDS_VERSION_MAX,
         }];
-        for records in std::iter::once(&level[..]).chain(records.chunks(BEGINNING_RECORDS_MAX)) {
-            let proposed = self.quorum.send(Propose(records.to_vec())).await;
-            let proposed = proposed.map_err(|_| failed("the quorum has ended".to_owned()))?;
-            proposed.map_err(|error| failed(error.to_string()))?;
+        for records in std::iter::once(&level[..]).chain(records.chunks(IMPORT_BATCH_RECORDS)) {
+            self.quorum
+                .send(Propose(records.to_vec()))
+                .await
+                .map_err(|_| failed("the metadata quorum has stopped".to_owned()))?
+                .map_err(|error| failed(error.to_string()))?;
         }
         Ok(())
     }
 
-    /// Waits until this node votes, if its configuration says so. One that has lost its disk gets its vote back
-    /// a moment after the metadata; were it in sync before that, the next disk could be replaced too early,
-    /// and with it the majority be gone. A node that may never vote does not wait for ever.
+    /// Waits, with a timeout, until this node is a voter if it is configured as one. A node with a
+    /// replaced disk is promoted shortly after it has replicated the metadata. If it joined ISRs
+    /// before that, an operator could replace the next disk too early and lose the majority.
     pub(super) async fn wait_for_vote(&self) {
         let Some(node) = self.cluster.as_ref().map(|cluster| &cluster.node) else {
             return;
@@ -282,13 +296,15 @@ impl Quorum {
             }
         };
         if node.votes && tokio::time::timeout(VOTE_TIMEOUT, voting).await.is_err() {
-            log::warn!("this node has no vote in the metadata quorum yet: let no other voter go");
+            log::warn!(
+                "this node is not a voter of the metadata quorum yet; do not stop another voter until it is"
+            );
         }
     }
 
-    /// Nobody leads, perhaps because too few voters have started; however long that takes. The error is
-    /// the sentence of those who refuse this node.
-    async fn wait_for_others(&self) -> Result<(), String> {
+    /// Backs off while there is no leader, perhaps because too few voters have started. Fails if
+    /// the other nodes reject this one.
+    async fn back_off(&self) -> Result<(), String> {
         let node = self.cluster.as_ref().map(|cluster| &cluster.node);
         if let Some(reason) = node.and_then(|node| node.refusal()) {
             return Err(reason);
@@ -297,9 +313,9 @@ impl Quorum {
         Ok(())
     }
 
-    /// Stops the quorum once everything on its way to the disk is there.
+    /// Stops the quorum after its pending writes are flushed.
     pub(super) async fn stop(&self) {
-        // One that is gone has failed before, and said so.
+        // If the actor is gone, it has already reported its failure.
         let _ = self.quorum.send(Shutdown).await;
         self.own.do_send(StopController);
         if let Some(cluster) = &self.cluster {
@@ -308,21 +324,25 @@ impl Quorum {
         self.disk_thread.end().await;
     }
 
-    /// Ends the thread of its disk once that has done what was begun.
+    /// Stops the quorum's disk thread after its queued jobs.
     pub(super) async fn end_thread(&self) {
         self.disk_thread.end().await;
     }
 
-    /// Begins to stop it, and waits for nothing.
+    /// Starts stopping the quorum without waiting.
     pub(super) fn begin_stop(&self) {
         self.quorum.do_send(Shutdown);
     }
 }
 
-/// Lets others ask the quorum and the controller of this node, and makes the way to those that lead.
-fn channel(cluster: &Cluster, here: Answering, metadata: Addr<MetadataActor>) -> ControllerChannel {
-    let own = here.controller.clone();
-    cluster.node.serve(Some(here));
+/// Starts serving peers and announcing this node, and returns the channel to the active controller.
+fn channel(
+    cluster: &Cluster,
+    local: Answering,
+    metadata: Addr<MetadataActor>,
+) -> ControllerChannel {
+    let own = local.controller.clone();
+    cluster.node.serve(Some(local));
     cluster.attend();
     ControllerChannel {
         node: Arc::clone(&cluster.node),
@@ -356,7 +376,7 @@ fn has_ended(node: &Arc<QuorumNode>) -> HasEnded {
     })
 }
 
-/// The way to the other voters.
+/// Returns the transport to the other voters.
 fn peers(cluster: Option<&Cluster>) -> Rc<dyn Peers> {
     match cluster {
         Some(cluster) => Rc::new(SharedNode(Arc::clone(&cluster.node))),
@@ -364,7 +384,7 @@ fn peers(cluster: Option<&Cluster>) -> Rc<dyn Peers> {
     }
 }
 
-/// The voters that a new cluster starts with.
+/// Returns the initial voters of a new cluster.
 fn voters(config: &ServerConfig, cluster: Option<&Cluster>) -> BTreeMap<BrokerId, String> {
     match cluster {
         Some(cluster) => cluster.founders(),
@@ -372,7 +392,7 @@ fn voters(config: &ServerConfig, cluster: Option<&Cluster>) -> BTreeMap<BrokerId
     }
 }
 
-/// The controller, which lets preferred leaders lead again from time to time if that is wanted.
+/// Schedules preferred leader elections if `auto.leader.rebalance.enable` is set.
 fn balancing_leaders(controller: ControllerActor, config: &ServerConfig) -> ControllerActor {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
@@ -383,7 +403,7 @@ fn balancing_leaders(controller: ControllerActor, config: &ServerConfig) -> Cont
     controller.every(interval, || Request::BalanceLeaders)
 }
 
-/// The controller over a quorum that has just been started.
+/// Creates the controller actor for a started quorum.
 fn controller(
     config: &ServerConfig,
     environment: &Environment,
@@ -402,7 +422,8 @@ fn controller(
             .is_ok_and(|nodes| nodes.names_only_itself()),
     });
     let random = Arc::clone(&environment.random);
-    let (quorum_in, metadata_in) = (quorum.clone().recipient(), metadata.clone().recipient());
+    let quorum_in = quorum.clone().recipient();
+    let metadata_in = metadata.clone().recipient();
     let random = Box::new(move || random());
     ControllerActor::new(machine, quorum_in, metadata_in, random, watch)
         .counting_unclean_elections(environment.metrics.unclean_elections.clone())
@@ -421,22 +442,22 @@ fn start_controller(
     controller
 }
 
-/// Hears of the quorum's failure and tells the broker's owner.
-struct Overseer {
+/// Turns a quorum failure into a fatal error of the broker.
+struct FailureForwarder {
     tell_fatal: watch::Sender<Option<Fatal>>,
 }
 
-impl Overseer {
+impl FailureForwarder {
     fn start_with(tell_fatal: watch::Sender<Option<Fatal>>) -> Recipient<QuorumFailed> {
-        Overseer { tell_fatal }.start().recipient()
+        FailureForwarder { tell_fatal }.start().recipient()
     }
 }
 
-impl Actor for Overseer {
+impl Actor for FailureForwarder {
     type Context = Context<Self>;
 }
 
-impl Handler<QuorumFailed> for Overseer {
+impl Handler<QuorumFailed> for FailureForwarder {
     type Result = ();
 
     fn handle(&mut self, failed: QuorumFailed, _: &mut Context<Self>) {

@@ -1,7 +1,7 @@
-//! The records of a partition, one after the other, and the new ones as they come.
+//! A stream of a partition's records, including those appended later.
 //!
-//! Made by `PartitionHandle::stream`. Invariant: it reads on only when everything read before was
-//! taken, so that whoever is slow holds one piece of the log in memory and no more.
+//! Created by `PartitionHandle::stream`. Invariant: it reads the next chunk only after the previous
+//! one is consumed, so a slow consumer holds at most one chunk in memory.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,21 +12,21 @@ use super::{ConsumerRecord, ConsumerRecords, Fetched, PartitionHandle, ReadError
 use milena_actors::partition::messages::PartitionKey;
 use milena_wire::model::Offset;
 
-/// How much is read at a time, as far as batches are not larger.
+/// The size of one read, unless a single batch is larger.
 const FETCH_BYTES: usize = 1 << 20;
 
 type Fetching = Pin<Box<dyn Future<Output = Result<Fetched, ReadError>> + Send>>;
 
-/// The records of a partition from an offset on; behind the last one it waits for more.
+/// The records of a partition from an offset on. At the end of the log, it waits for more.
 ///
-/// It is a [`Stream`], for whoever likes the combinators of the `futures` crate; [`Self::next`] needs
-/// no other crate. It runs on any executor.
+/// It implements [`Stream`] for use with the `futures` crate, but [`Self::next`] needs no other
+/// crate. It runs on any executor.
 ///
 /// - It ends when the broker stops.
-/// - Where records were deleted it goes on with the first that are left.
-/// - Records that are damaged are one [`ReadError::Damaged`], and the next ones follow.
-/// - It ends behind any other error, for example when the topic is deleted, also if there is a new one
-///   of that name.
+/// - If records were deleted, it resumes at the log start offset.
+/// - Corrupt records yield one [`ReadError::Damaged`], and the stream continues after them.
+/// - It ends after any other error, for example when the topic is deleted, even if a new topic has
+///   the same name.
 ///
 /// ```
 /// # use milena::broker::{Broker, Environment};
@@ -50,11 +50,11 @@ type Fetching = Pin<Box<dyn Future<Output = Result<Fetched, ReadError>> + Send>>
 /// ```
 pub struct RecordStream {
     partition: PartitionHandle,
-    /// The topic of that name when the first records were asked for.
+    /// The partition, pinned to the topic id at the first read.
     key: Option<PartitionKey>,
     records: ConsumerRecords,
     fetching: Option<Fetching>,
-    is_over: bool,
+    has_ended: bool,
 }
 
 impl std::fmt::Debug for RecordStream {
@@ -73,22 +73,22 @@ impl RecordStream {
             key: None,
             records: ConsumerRecords::behind(offset, offset),
             fetching: None,
-            is_over: false,
+            has_ended: false,
         }
     }
 
-    /// The offset from which on nothing was given yet: where another stream would go on.
+    /// Returns the offset after the last record yielded, at which another stream could resume.
     pub fn position(&self) -> Offset {
         self.records.position()
     }
 
-    /// The next record, as soon as there is one; `None` when the broker has stopped. Nothing is lost
-    /// when the future is dropped before it is done.
+    /// Waits for the next record; returns `None` when the stream has ended. This method is cancel
+    /// safe.
     pub async fn next(&mut self) -> Option<Result<ConsumerRecord, ReadError>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Waits for the next piece of the log.
+    /// Polls the read of the next chunk.
     fn poll_fetch(&mut self, cx: &mut Context<'_>) -> Poll<Result<Fetched, ReadError>> {
         let fetching = match &mut self.fetching {
             Some(fetching) => fetching,
@@ -97,7 +97,8 @@ impl RecordStream {
                     Some(key) => key,
                     None => *self.key.insert(self.partition.find()?),
                 };
-                let (partition, offset) = (self.partition.clone(), self.position());
+                let partition = self.partition.clone();
+                let offset = self.position();
                 self.fetching.insert(Box::pin(async move {
                     partition.read_once_there(key, offset, FETCH_BYTES).await
                 }))
@@ -108,8 +109,9 @@ impl RecordStream {
         Poll::Ready(fetched)
     }
 
-    /// What an error means for what follows; `None` when it is none for the reader.
-    fn judge(&mut self, error: ReadError) -> Option<ReadError> {
+    /// Updates the position or ends the stream after an error. Returns the error if the caller
+    /// should see it.
+    fn handle_error(&mut self, error: ReadError) -> Option<ReadError> {
         match error {
             ReadError::OffsetOutOfRange {
                 offset,
@@ -124,11 +126,11 @@ impl RecordStream {
                 Some(error)
             }
             ReadError::Stopped => {
-                self.is_over = true;
+                self.has_ended = true;
                 None
             }
             error => {
-                self.is_over = true;
+                self.has_ended = true;
                 Some(error)
             }
         }
@@ -139,7 +141,7 @@ impl Stream for RecordStream {
     type Item = Result<ConsumerRecord, ReadError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        while !self.is_over {
+        while !self.has_ended {
             let position = self.position();
             match self.records.next() {
                 Some(Ok(record)) => return Poll::Ready(Some(Ok(record))),
@@ -156,7 +158,7 @@ impl Stream for RecordStream {
             match ready!(self.poll_fetch(cx)) {
                 Ok(fetched) => self.records = fetched.consumer_records(),
                 Err(error) => {
-                    if let Some(error) = self.judge(error) {
+                    if let Some(error) = self.handle_error(error) {
                         return Poll::Ready(Some(Err(error)));
                     }
                 }

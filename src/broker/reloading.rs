@@ -1,4 +1,4 @@
-//! Takes over a configuration that has changed while the broker runs.
+//! Applies a changed configuration file to a running broker.
 
 use std::collections::BTreeSet;
 
@@ -6,18 +6,18 @@ use super::BrokerHandle;
 use super::running::Order;
 use crate::config::ServerConfig;
 
-/// Which keys have another value than before, or have none any more.
+/// The keys whose values a reload changed, added or removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reloaded {
-    /// Those that count from now on.
+    /// The keys that took effect immediately.
     pub changed: Vec<String>,
-    /// Those that count from the next start on.
+    /// The keys that take effect only after a restart.
     pub at_next_start: Vec<String>,
 }
 
 impl BrokerHandle {
-    /// Has the broker go on with the values of another configuration, as far as they can change while it
-    /// runs: those that `kafka-configs` changes. Values that were set with that outrank them, as ever.
+    /// Applies the values of `config` that can change at run time, which are those that
+    /// `kafka-configs` can alter. Dynamic values set with that tool still take precedence.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment};
@@ -33,7 +33,8 @@ impl BrokerHandle {
     /// # }
     /// ```
     pub fn reload(&self, config: &ServerConfig) -> Reloaded {
-        let (before, after) = (self.tables.static_broker.load(), config.values.explicit());
+        let before = self.tables.static_broker.load();
+        let after = config.values.explicit();
         let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
         let mut reloaded = Reloaded::default();
         let mut values = (*before).clone();
@@ -55,7 +56,7 @@ impl BrokerHandle {
         }
         if !reloaded.changed.is_empty() {
             self.tables.static_broker.replace(values);
-            // One that takes no orders any more has stopped.
+            // A closed channel means that the broker has stopped.
             let _ = self.orders.send(Order::TellReloaded);
         }
         reloaded

@@ -1,8 +1,9 @@
-//! Everything a running broker consists of, kept by one task that takes its owner's orders.
+//! The components of a running broker, and the task that owns them and executes the handle's
+//! commands.
 //!
-//! The task lives on the thread of the broker's actix `System`; the owner's handle may be anywhere.
-//! When the handle is dropped, the broker stops as if it had been told to. Invariant: when a stop
-//! has been answered, threads, sockets, files and locks are given back.
+//! The task runs on the thread of the broker's actix `System`; the handle can be on any thread.
+//! Dropping the handle stops the broker. Invariant: when a stop completes, all threads, sockets,
+//! files and locks are released.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -28,7 +29,7 @@ use milena_actors::fetcher::{ReplicaFetchers, StopFetching};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::log::device::Device;
 use milena_actors::log_dir::reporter::Registered;
-use milena_actors::mover::{UnfinishedCopy, Resume, StopMoves};
+use milena_actors::mover::{Resume, StopMoves, UnfinishedCopy};
 use milena_actors::partition::host::{CloseAll, PartitionRouter};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::quorum::controller::{AskController, ControllerUnavailable};
@@ -46,40 +47,40 @@ use milena_metadata::controller::{BrokerRegistration, Reply, Request};
 use milena_net::{ConnectionQuota, Shutdown};
 use milena_wire::model::{BrokerId, TopicId};
 
-/// How long a stop waits for actors that have nothing left to do but to end.
+/// How long a stop waits for idle actors to exit.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
-/// How often it looks whether they have.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+/// How often it checks for that.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What the owner asks for.
+/// A command from the handle to the running broker.
 pub(super) enum Order {
-    /// Ask the controller.
+    /// Send a request to the controller.
     Ask {
         request: Request,
         told: oneshot::Sender<Result<Reply, ControllerUnavailable>>,
     },
-    /// Listen on one more address.
+    /// Open and advertise another listener.
     AddListener {
         address: String,
         told: oneshot::Sender<Result<SocketAddr, AddListenerError>>,
     },
-    /// Tell everybody that the file was reloaded.
+    /// Notify the components that the configuration file was reloaded.
     TellReloaded,
-    /// Stop.
+    /// Shut down cleanly.
     Stop,
-    /// End as a crash does.
+    /// Stop abruptly, as in a crash.
     Kill,
 }
 
-/// The threads on which connections, partitions and logs live. They end when this is dropped.
+/// The threads that run connections, partitions and logs. Dropping this stops them.
 pub(super) struct DataThreads {
     arbiters: Vec<(Arbiter, oneshot::Receiver<()>)>,
-    /// Places without a thread: everybody lives where the broker was started.
+    /// The number of placements on the current thread, used instead of threads in the simulation.
     here: usize,
 }
 
 impl DataThreads {
-    /// Starts so many.
+    /// Starts `count` threads, at least one.
     pub(super) fn start(count: usize) -> DataThreads {
         let start = || {
             let arbiter = Arbiter::new();
@@ -96,7 +97,7 @@ impl DataThreads {
         }
     }
 
-    /// So many places, all on this thread.
+    /// Creates `count` placements on the current thread, and no threads.
     pub(super) fn none(count: usize) -> DataThreads {
         DataThreads {
             arbiters: Vec::new(),
@@ -104,28 +105,29 @@ impl DataThreads {
         }
     }
 
-    /// Whether whoever lives there ends with a thread, and not with the tasks of this one.
+    /// Whether the actors run on dedicated threads, as opposed to the current one.
     fn are_threads(&self) -> bool {
         self.here == 0
     }
 
-    /// Each as a place for actors.
+    /// Returns one placement per thread.
     pub(super) fn list(&self) -> Vec<Placement> {
-        let arbiters = self.arbiters.iter();
-        let threads = arbiters.map(|(arbiter, _)| Placement::On(arbiter.handle()));
-        let here = std::iter::repeat_n(Placement::Here, self.here);
-        threads.chain(here).collect()
+        self.arbiters
+            .iter()
+            .map(|(arbiter, _)| Placement::On(arbiter.handle()))
+            .chain(std::iter::repeat_n(Placement::Here, self.here))
+            .collect()
     }
 
-    /// Ends them with everybody who is there, and waits for it.
+    /// Stops the threads with their actors, and joins them.
     async fn end(&mut self) {
         for (arbiter, _) in &self.arbiters {
             arbiter.stop();
         }
         for (arbiter, ended) in self.arbiters.drain(..) {
-            // It is dropped with the arbiter's tasks; after it the thread only ends.
+            // The sender is dropped with the arbiter's tasks, so the join below is brief.
             let _ = ended.await;
-            // One that panicked has ended as well.
+            // A thread that panicked has ended too.
             let _ = arbiter.join();
         }
     }
@@ -139,7 +141,7 @@ impl Drop for DataThreads {
     }
 }
 
-/// See the module.
+/// All components of a running broker.
 pub(super) struct Running {
     pub(super) image: Arc<ArcSwap<Image>>,
     pub(super) authorization: Option<Arc<Authorization>>,
@@ -158,17 +160,17 @@ pub(super) struct Running {
     pub(super) listeners: Option<Listeners>,
     pub(super) tls: Arc<Tls>,
     pub(super) monitoring: Monitoring,
-    /// It stores partitions and serves clients; else it only votes.
+    /// False on a controller-only node, which stores no partitions and serves no clients.
     pub(super) is_broker: bool,
     pub(super) registration: BrokerRegistration,
     pub(super) broker_epoch: i64,
     pub(super) shutdown_timeout: Duration,
-    /// What every actor without which the broker is not right holds until it is gone.
+    /// The panic handler that every core actor holds. It shows when all of them have exited.
     pub(super) core: Weak<dyn Fn(&str) + Send + Sync>,
 }
 
 impl Drop for Running {
-    /// Also when the broker did not come to run.
+    /// Stops the background actors after a failed start too.
     fn drop(&mut self) {
         self.shutdown.begin();
         self.fetchers.do_send(StopFetching);
@@ -185,7 +187,7 @@ enum Ending {
     Failure,
 }
 
-/// Serves the owner's orders until the broker is stopped or fails, and then ends it.
+/// Serves the handle's commands until the broker is stopped or fails, and then shuts it down.
 pub(super) async fn keep(
     mut running: Running,
     orders: mpsc::UnboundedReceiver<Order>,
@@ -211,10 +213,12 @@ async fn serve_orders(running: &mut Running, mut orders: mpsc::UnboundedReceiver
     loop {
         match orders.recv().await {
             Some(Order::Ask { request, told }) => {
-                let asked = running.quorum.controller.send(AskController(request));
+                let pending = running.quorum.controller.send(AskController(request));
                 actix_rt::spawn(async move {
-                    let reply = asked.await.unwrap_or(Err(ControllerUnavailable::Undecided));
-                    // The asker may have hung up; that is its right.
+                    let reply = pending
+                        .await
+                        .unwrap_or(Err(ControllerUnavailable::Undecided));
+                    // The caller may have gone away.
                     let _ = told.send(reply);
                 });
             }
@@ -223,14 +227,14 @@ async fn serve_orders(running: &mut Running, mut orders: mpsc::UnboundedReceiver
             }
             Some(Order::TellReloaded) => running.metadata.do_send(FileReloaded),
             Some(Order::Kill) => return Ending::Kill,
-            // An owner who is gone wants it stopped, too.
+            // A dropped handle also stops the broker.
             Some(Order::Stop) | None => return Ending::Stop,
         }
     }
 }
 
 impl Running {
-    /// Opens a port, has it advertised, and accepts connections from then on.
+    /// Binds a port, advertises it, and starts accepting connections.
     async fn add_listener(&mut self, address: &str) -> Result<SocketAddr, AddListenerError> {
         let Some(listeners) = &mut self.listeners else {
             return Err(AddListenerError::Stopped);
@@ -240,10 +244,11 @@ impl Running {
             return Err(AddListenerError::Registration(reason));
         }
         let (endpoint, listener) = listeners.prepare(address)?;
-        let (name, bound) = (endpoint.listener.clone(), listener.address());
+        let name = endpoint.listener.clone();
+        let bound = listener.address();
         let mut registration = self.registration.clone();
         registration.endpoints.push(endpoint);
-        // What this run found at its start was told at its start.
+        // The state found at startup was reported by the first registration.
         registration.unclean = false;
         registration.last_epoch = None;
         registration.directories = self.disks.online();
@@ -252,14 +257,14 @@ impl Running {
             .await
             .map_err(AddListenerError::Registration)?;
         self.registration = registration;
-        let again = Registered(self.broker_epoch);
-        self.directory_services.reporter.do_send(again);
+        let registered = Registered(self.broker_epoch);
+        self.directory_services.reporter.do_send(registered);
         listeners.open(&name, listener);
         Ok(bound)
     }
 
-    /// The broker has registered and its partitions are open: what comes now is new, and what a
-    /// previous run had begun goes on.
+    /// Finishes the startup of the log directories once the partitions are open: handles leftover
+    /// directories, and resumes interrupted replica moves.
     pub(super) fn look_after_directories(&mut self, broker: BrokerId, deleted: BTreeSet<TopicId>) {
         let image = self.image.load();
         self.disks.log_dirs.note_started();
@@ -280,7 +285,7 @@ impl Running {
             .do_send(Resume(copies.map(known).collect()));
     }
 
-    /// Shows it to those who watch.
+    /// Makes the broker's components visible to monitoring.
     pub(super) fn show(&mut self, config: &ServerConfig, environment: &Environment, world: &World) {
         let watched = Watched {
             broker: config.node.id,
@@ -300,7 +305,7 @@ impl Running {
             .watch(config, environment, world, watched, groups);
     }
 
-    /// What each acceptor of connections is made of.
+    /// Collects the dependencies of the connection acceptors.
     pub(super) fn acceptor_parts(
         &self,
         config: &ServerConfig,
@@ -360,54 +365,55 @@ impl Running {
         probe::reach(Point::BrokerStopping);
         self.shutdown.begin();
         self.wait_for_connections().await;
-        // A mover that is gone has panicked, and moves nothing.
+        // If the mover is gone, it has panicked and has no moves to stop.
         let stopped = self.directory_services.mover.send(StopMoves);
         if tokio::time::timeout(self.shutdown_timeout, stopped)
             .await
             .is_err()
         {
-            log::warn!("a move between log directories has not stopped in time");
+            log::warn!("timed out waiting for a replica move between log directories to stop");
         }
         self.stop_cleaning().await;
         self.fetchers.do_send(StopFetching);
         let mut closed = Ok(());
         for host in self.router.hosts() {
-            // A host that is gone has panicked, and its logs will be recovered.
+            // If a host is gone, it has panicked, and its logs will be recovered.
             closed = closed.and(host.send(CloseAll).await.unwrap_or(Ok(())));
         }
         self.quorum.stop().await;
-        // A log that could not be closed has marked its directory; the others are left cleanly.
-        // After a failure none is, so that the next start recovers every log.
+        // A log that failed to close has marked its directory as unclean; the others are marked
+        // clean. After a fatal error none is, so that the next start recovers every log.
         let left = match ending {
             Ending::Failure => closed,
             _ => closed.and(self.disks.leave_cleanly(self.broker_epoch).await),
         };
-        self.give_back().await;
+        self.release().await;
         left.map_err(StopError::NotFlushed)
     }
 
-    /// What a cleaner has not put in place by then never is: the logs are closed.
+    /// Stops the cleaner. Segments that it has not swapped in by the timeout are discarded, because
+    /// the logs close.
     async fn stop_cleaning(&self) {
-        // A cleaner that is gone cleans nothing.
+        // A cleaner that is gone has nothing to stop.
         let stopped = self.cleaner.send(StopCleaning);
         if tokio::time::timeout(self.shutdown_timeout, stopped)
             .await
             .is_err()
         {
-            log::warn!("the cleaner has not stopped in time");
+            log::warn!("timed out waiting for the log cleaner to stop");
         }
     }
 
-    /// Ends what a start that failed has begun; nothing is marked as cleanly stopped.
+    /// Cleans up after a failed start, without writing clean-shutdown files.
     pub(super) async fn abandon(self) {
         self.shutdown.begin();
         self.stop_cleaning().await;
         self.quorum.stop().await;
-        self.give_back().await;
+        self.release().await;
     }
 
-    /// Ends everybody and everything; logs and quorum have been closed.
-    async fn give_back(mut self) {
+    /// Releases all remaining resources. The logs and the quorum must be closed.
+    async fn release(mut self) {
         self.monitoring.close().await;
         if let Some(mut listeners) = self.listeners.take() {
             listeners.closed().await;
@@ -417,20 +423,21 @@ impl Running {
         if !self.threads.are_threads() {
             return;
         }
-        let (core, directories) = (self.core.clone(), self.disks.watch_gone());
+        let core = self.core.clone();
+        let directories = self.disks.watch_gone();
         drop(self);
-        // Actors that nobody can reach any more end at their next turn.
+        // An actor whose addresses are all dropped exits when it is next polled.
         let gone = async {
             while core.strong_count() > 0 || directories.iter().any(is_held) {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if tokio::time::timeout(SHUTDOWN_GRACE, gone).await.is_err() {
-            log::warn!("parts of a stopped broker have not ended yet");
+            log::warn!("some actors of the stopped broker have not exited yet");
         }
     }
 
-    /// Ends the threads with everything that is under way. What lives on this one ends when the caller
+    /// Stops the threads without finishing their work. Actors on this thread end when the caller
     /// drops its tasks.
     async fn kill(mut self) {
         self.monitoring.close().await;
@@ -444,7 +451,10 @@ impl Running {
             .await
             .is_err()
         {
-            log::warn!("{} connections were cut off", self.quota.open());
+            log::warn!(
+                "closed {} connections that did not finish before the shutdown timeout",
+                self.quota.open()
+            );
         }
     }
 }

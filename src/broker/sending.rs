@@ -1,7 +1,7 @@
-//! Records sent to a partition: gathered into batches and appended, without a connection.
+//! Batches records and appends them through a `PartitionHandle`.
 //!
-//! Called by programs that have a broker inside. Invariant: records are stored in the order in which
-//! they were given, and nothing is allocated for one that has no headers.
+//! Invariants: records are stored in the order given, and a record without headers causes no
+//! allocation of its own.
 
 use std::ops::Range;
 
@@ -9,20 +9,22 @@ use super::{AppendError, PartitionHandle, ProducerRecord, ReadError};
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::BatchBuilder;
 
-/// Why not all records were stored: the first ones were, then came an error.
+/// The error of [`PartitionHandle::send_all`], with the number of records stored before it.
 #[derive(Debug, thiserror::Error)]
 #[error("the first {sent} records were stored, then: {source}")]
 #[non_exhaustive]
 pub struct SendAllError {
-    /// How many records, from the first on, are stored for sure. Of those behind them none is, unless
-    /// the source is [`AppendError::Undecided`] or [`AppendError::Stopped`]: then nobody knows.
+    /// The number of leading records that are stored. None of the others is, unless `source` is
+    /// [`AppendError::Undecided`] or [`AppendError::Stopped`], which leave the next batch's outcome
+    /// unknown.
     pub sent: usize,
-    /// What happened to the next batch.
+    /// The error of the first batch that failed.
     pub source: AppendError,
 }
 
 impl PartitionHandle {
-    /// Appends one record; gives its offset. Without a timestamp it gets that of now.
+    /// Appends one record and returns its offset. A record without a timestamp gets the current
+    /// time.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment, ProducerRecord};
@@ -41,7 +43,7 @@ impl PartitionHandle {
     /// ```
     ///
     /// # Errors
-    /// As [`PartitionHandle::append`].
+    /// The same as for [`PartitionHandle::append`].
     pub async fn send<'a>(
         &self,
         record: impl Into<ProducerRecord<'a>>,
@@ -51,10 +53,10 @@ impl PartitionHandle {
         self.append_built(batch).await
     }
 
-    /// Appends many records, in as few batches as the topic's `max.message.bytes` allows; gives the
-    /// offsets from the first record to behind the last. What fits into one batch (1 MiB, where the
-    /// topic says nothing else) is stored together or not at all. Of several batches each waits for the one
-    /// before; records that others append meanwhile may lie between them.
+    /// Appends records in as few batches as the topic's `max.message.bytes` (1 MiB by default)
+    /// allows, and returns the range from the first offset to the one after the last. Each batch is
+    /// stored atomically, and only after the previous one; records of other writers can come
+    /// between batches.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment, ProducerRecord};
@@ -72,7 +74,7 @@ impl PartitionHandle {
     /// ```
     ///
     /// # Errors
-    /// When a batch is not stored, or nobody knows. What came before it is stored.
+    /// Fails if a batch is not stored or its outcome is unknown. The batches before it are stored.
     pub async fn send_all<'a, R>(
         &self,
         records: impl IntoIterator<Item = R>,
@@ -82,7 +84,8 @@ impl PartitionHandle {
     {
         let mut sent = Sent::default();
         let bytes_max = self.batch_bytes_max().map_err(|error| sent.failed(error))?;
-        let (mut batch, mut now) = (BatchBuilder::new(), self.now());
+        let mut batch = BatchBuilder::new();
+        let mut now = self.now();
         for record in records {
             let record = record.into();
             if !add(&mut batch, &record, now, bytes_max) {
@@ -96,12 +99,12 @@ impl PartitionHandle {
         }
         match sent.offsets {
             Some(offsets) => Ok(offsets),
-            None => self.nothing().await.map_err(|error| sent.failed(error)),
+            None => self.empty_range().await.map_err(|error| sent.failed(error)),
         }
     }
 
-    /// The offsets of no records: none, at the end of the log.
-    async fn nothing(&self) -> Result<Range<Offset>, AppendError> {
+    /// Returns the result for zero records: an empty range at the end of the log.
+    async fn empty_range(&self) -> Result<Range<Offset>, AppendError> {
         match self.offsets().await {
             Ok(offsets) => Ok(offsets.end..offsets.end),
             Err(ReadError::Stopped) => Err(AppendError::Stopped),
@@ -111,8 +114,10 @@ impl PartitionHandle {
 
     async fn store(&self, batch: BatchBuilder, sent: &mut Sent) -> Result<(), SendAllError> {
         let records = batch.records();
-        let first = self.append_built(batch).await;
-        let first = first.map_err(|error| sent.failed(error))?;
+        let first = self
+            .append_built(batch)
+            .await
+            .map_err(|error| sent.failed(error))?;
         let end = first + i64::try_from(records).unwrap_or(i64::MAX);
         let start = sent.offsets.as_ref().map_or(first, |offsets| offsets.start);
         sent.offsets = Some(start..end);
@@ -121,13 +126,14 @@ impl PartitionHandle {
     }
 
     async fn append_built(&self, batch: BatchBuilder) -> Result<Offset, AppendError> {
-        let batch = batch.build();
-        let batch = batch.map_err(|error| AppendError::Refused(error.to_string()))?;
+        let batch = batch
+            .build()
+            .map_err(|error| AppendError::Refused(error.to_string()))?;
         self.append(batch).await
     }
 }
 
-/// What is stored so far.
+/// The records stored so far.
 #[derive(Default)]
 struct Sent {
     records: usize,
@@ -143,7 +149,7 @@ impl Sent {
     }
 }
 
-/// Adds a record, unless the batch has others already and would have more than `bytes_max` with it.
+/// Adds a record and returns true, unless that would grow a non-empty batch beyond `bytes_max`.
 fn add(
     batch: &mut BatchBuilder,
     record: &ProducerRecord<'_>,
@@ -151,9 +157,12 @@ fn add(
     bytes_max: usize,
 ) -> bool {
     let timestamp = record.timestamp.unwrap_or(now);
-    let (key, value) = (record.key.as_bytes(), record.value.as_bytes());
-    let headers = record.headers.iter();
-    let headers = headers.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
-    let headers: Vec<_> = headers.collect();
+    let key = record.key.as_bytes();
+    let value = record.value.as_bytes();
+    let headers: Vec<_> = record
+        .headers
+        .iter()
+        .map(|(key, value)| (key.as_bytes(), value.as_bytes()))
+        .collect();
     batch.append_within(bytes_max, timestamp, key, value, &headers)
 }

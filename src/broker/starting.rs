@@ -1,7 +1,8 @@
-//! The steps of a broker's start that make its parts.
+//! The steps of a broker's startup: creating the partition hosts, registering, and waiting to be
+//! unfenced.
 //!
-//! Called by `Broker::start`, in this order. Invariant: whatever a step has begun ends when its
-//! result is dropped.
+//! Called by `Broker::start` in this order. Invariant: dropping the result of a step stops what the
+//! step started.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +30,10 @@ use milena_metadata::{BrokerImage, ConfigTables, EffectiveConfig, Image, TopicSe
 use milena_net::listener::Listener;
 use milena_wire::model::{BrokerId, Uuid};
 
-/// How often a start that takes long says so.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between log lines during a slow startup.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What partitions are opened with.
+/// Returns the context with which partitions are opened.
 pub(super) fn opening(
     config: &ServerConfig,
     environment: &Environment,
@@ -42,7 +43,8 @@ pub(super) fn opening(
     isr_changes: IsrChanges,
 ) -> PartitionOpener {
     let of_broker = broker_rules(tables.clone(), config.node.id);
-    let (tables, node) = (tables.clone(), config.node.id);
+    let tables = tables.clone();
+    let node = config.node.id;
     let settings: SettingsSource =
         Arc::new(move |image, topic| TopicSettings::resolve(image, &tables, node, topic));
     let metrics = environment.metrics.clone();
@@ -73,11 +75,12 @@ fn broker_rules(tables: ConfigTables, node: BrokerId) -> BrokerRulesSource {
     })
 }
 
-/// One host of partitions per place.
+/// Starts one partition host per data thread.
 pub(super) fn start_hosts(threads: &[Placement], opening: &PartitionOpener) -> PartitionRouter {
     let count = threads.len();
     let hosts = threads.iter().enumerate().map(|(index, place)| {
-        let (opening, share) = (opening.clone(), Share { index, count });
+        let opening = opening.clone();
+        let share = Share { index, count };
         place.start(move |_| PartitionHost::new(opening, share))
     });
     PartitionRouter::new(hosts.collect(), Arc::clone(&opening.latest_image))
@@ -92,7 +95,7 @@ pub(super) fn leader_lease(tables: &ConfigTables, opening: &PartitionOpener) -> 
     LeaderLease::new(opening.broker, opening.clock, fetch_timeout)
 }
 
-/// As what this run of the broker registers.
+/// Builds the registration request of this incarnation.
 pub(super) fn registration(
     config: &ServerConfig,
     incarnation: Uuid,
@@ -112,11 +115,12 @@ pub(super) fn registration(
     }
 }
 
-/// That of a node that is no broker.
+/// The broker epoch of a controller-only node.
 const NO_EPOCH: i64 = -1;
 
-/// Registers a broker that starts, unless it finds that it cannot go on, and waits until its readers
-/// see that, which is when its partitions are open. Where there are other brokers, it may lead then.
+/// Registers the broker and waits until the registration is published, which implies that its
+/// partitions are open. In a cluster, also waits until it is unfenced. A fatal error aborts the
+/// wait.
 pub(super) async fn enter(
     running: &Running,
     metadata: &Addr<MetadataActor>,
@@ -135,18 +139,19 @@ pub(super) async fn enter(
         }
         let broker = registration.broker;
         let registered = running.quorum.register(registration);
-        let epoch = patiently(health, "a controller registers it", registered).await?;
+        let epoch = run_step(health, "a controller registers it", registered).await?;
         probe::reach(Point::BrokerRegistered);
-        let is_in = |known: &BrokerImage| known.broker_epoch == epoch;
-        let opened = be_seen(&running.image, metadata, broker, is_in);
-        patiently(health, "its partitions are open", opened).await?;
+        let is_expected = |known: &BrokerImage| known.broker_epoch == epoch;
+        let opened = wait_for_registration(&running.image, metadata, broker, is_expected);
+        run_step(health, "its partitions are open", opened).await?;
         metadata.do_send(BrokerStarted);
         if let Some(heartbeats) = &running.quorum.heartbeats {
             running.quorum.wait_for_vote().await;
             let lease = Arc::clone(running.router.lease());
             heartbeats.begin(Arc::clone(&running.image), broker, epoch, lease);
-            let let_in = be_seen(&running.image, metadata, broker, |known| !known.fenced);
-            patiently(health, "the controller lets it lead", let_in).await?;
+            let unfenced =
+                wait_for_registration(&running.image, metadata, broker, |known| !known.fenced);
+            run_step(health, "the controller unfences it", unfenced).await?;
         }
         Ok(epoch)
     };
@@ -159,35 +164,36 @@ pub(super) async fn enter(
     }
 }
 
-/// Does one step of a start, and says now and then until what it takes.
-async fn patiently<T>(health: &Health, until: &'static str, step: impl Future<Output = T>) -> T {
+/// Runs one startup step, and periodically logs the condition that it waits for.
+async fn run_step<T>(health: &Health, until: &'static str, step: impl Future<Output = T>) -> T {
     health.enter(Stage::Until(until));
     let mut step = std::pin::pin!(step);
     loop {
-        match tokio::time::timeout(TELL_INTERVAL, &mut step).await {
+        match tokio::time::timeout(LOG_INTERVAL, &mut step).await {
             Ok(done) => return done,
-            Err(_) => log::info!("the broker serves nobody until {until}"),
+            Err(_) => log::info!("the broker is starting and waits until {until}"),
         }
     }
 }
 
-/// Waits until the published image has the broker as it is to be, however long its partitions take:
-/// listeners that open earlier would tell clients of topics that are not there.
-async fn be_seen(
+/// Waits until the broker's published registration satisfies the predicate. There is no timeout:
+/// listeners that opened earlier would advertise partitions that are not open.
+async fn wait_for_registration(
     image: &ArcSwap<Image>,
     metadata: &Addr<MetadataActor>,
     broker: BrokerId,
-    is_in: impl Fn(&BrokerImage) -> bool,
+    is_expected: impl Fn(&BrokerImage) -> bool,
 ) -> Result<(), String> {
     loop {
         let seen = image.load_full();
         let known = seen.brokers.get(&broker);
-        if known.is_some_and(|known| is_in(known)) {
+        if known.is_some_and(|known| is_expected(known)) {
             return Ok(());
         }
-        let next = metadata.send(AwaitPublished(seen.version.saturating_add(1)));
-        next.await
-            .map_err(|_| "the actor that follows the metadata has ended".to_owned())?;
+        metadata
+            .send(AwaitPublished(seen.version.saturating_add(1)))
+            .await
+            .map_err(|_| "the metadata actor has stopped".to_owned())?;
     }
 }
 
@@ -199,14 +205,14 @@ mod tests {
     use milena_actors::runtime::panic_watch::PanicWatch;
     use milena_metadata::MetadataRecord;
 
-    /// Opens partitions for minutes.
-    struct SlowRoom;
+    /// A listener that takes two minutes to open its partitions.
+    struct SlowHost;
 
-    impl Actor for SlowRoom {
+    impl Actor for SlowHost {
         type Context = Context<Self>;
     }
 
-    impl Handler<MetadataChanged> for SlowRoom {
+    impl Handler<MetadataChanged> for SlowHost {
         type Result = ResponseFuture<()>;
 
         fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) -> Self::Result {
@@ -218,13 +224,13 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_broker_is_not_in_before_its_partitions_are_open_even_if_that_takes_minutes() {
+    async fn startup_waits_for_partitions_to_open_without_a_timeout() {
         tokio::time::pause();
         let image: Arc<ArcSwap<Image>> = Arc::default();
-        let stages = vec![vec![SlowRoom.start().recipient()]];
+        let stages = vec![vec![SlowHost.start().recipient()]];
         let watch = PanicWatch::new("metadata", Arc::new(|_| {}));
         let metadata = MetadataActor::new(Arc::clone(&image), stages, watch).start();
-        // What was there before, and the registration, which is published after that.
+        // An existing topic, followed by the registration.
         let commit = |index, records: Vec<MetadataRecord>| {
             let records = records.into();
             metadata.do_send(Committed { index, records });
@@ -246,8 +252,8 @@ mod tests {
             }],
         );
         let begun = tokio::time::Instant::now();
-        let is_in = |known: &BrokerImage| known.broker_epoch == 7;
-        be_seen(&image, &metadata, BrokerId(1), is_in)
+        let is_expected = |known: &BrokerImage| known.broker_epoch == 7;
+        wait_for_registration(&image, &metadata, BrokerId(1), is_expected)
             .await
             .unwrap();
         assert_eq!(image.load().version, 2);

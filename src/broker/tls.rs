@@ -1,9 +1,9 @@
-//! TLS of a broker: an acceptor for each listener that has it, and the networks over which other nodes are
-//! reached.
+//! A broker's TLS state: an acceptor for each TLS listener, and the networks for connections to
+//! other nodes.
 //!
-//! Made before any port is opened. While the broker runs, [`Tls::follow`] looks whether files or settings are
-//! other ones by now, and the next connections go by them; those that are open stay as they are. Invariant: new
-//! certificates that cannot be used change nothing.
+//! It is loaded before any port is bound. At run time, [`Tls::follow`] reloads changed files and
+//! settings for new connections; existing ones are unaffected. Invariant: if new certificates are
+//! unusable, the old ones stay in use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,59 +19,60 @@ use milena_metadata::{ConfigValues, Image, ResourceKind};
 use milena_net::tls::{TlsAcceptor, TlsError, TlsNetwork};
 use milena_net::{Network, Shutdown};
 
-/// How often files and settings are looked at.
+/// How often files and settings are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The TLS acceptors and client networks of one node.
 pub(super) struct Tls {
     config: ServerConfig,
     acceptors: BTreeMap<String, Arc<TlsAcceptor>>,
-    to_brokers: Option<Way>,
-    to_controllers: Option<Way>,
+    to_brokers: Option<ClientNetwork>,
+    to_controllers: Option<ClientNetwork>,
 }
 
-/// The name of a listener, and the network over which those with this name are reached.
-type Way = (String, Arc<TlsNetwork>);
+/// A listener name, and the TLS network for connecting to that listener on other nodes.
+type ClientNetwork = (String, Arc<TlsNetwork>);
 
 impl Tls {
-    /// Reads the files of all listeners that have TLS.
+    /// Loads the key and trust material of all TLS listeners.
     pub(super) fn load(config: &ServerConfig, world: &World) -> Result<Arc<Tls>, StartError> {
         let mut acceptors = BTreeMap::new();
         let listeners = config.listeners.open.iter();
         for listener in listeners.chain(&config.listeners.controller) {
             if listener.protocol.is_tls() {
-                let settings = config.tls_settings(&listener.name, None);
-                let acceptor = settings.and_then(TlsAcceptor::new);
-                let acceptor = acceptor.map_err(|error| refused(&listener.name, error))?;
+                let acceptor = config
+                    .tls_settings(&listener.name, None)
+                    .and_then(TlsAcceptor::new)
+                    .map_err(|error| listener_error(&listener.name, error))?;
                 acceptors.insert(listener.name.clone(), Arc::new(acceptor));
             }
         }
         let between = config.listeners.inter_broker.clone();
-        let to_brokers = (between, config.protocol_between_brokers());
+        let to_brokers = (between, config.inter_broker_protocol());
         Ok(Arc::new(Tls {
-            to_brokers: way(config, to_brokers, world)?,
-            to_controllers: way(config, config.way_to_controllers(), world)?,
+            to_brokers: client_network(config, to_brokers, world)?,
+            to_controllers: client_network(config, config.controller_listener_protocol(), world)?,
             config: config.clone(),
             acceptors,
         }))
     }
 
-    /// Who does the handshakes of a listener; nobody if it has no TLS.
+    /// Returns the acceptor of a listener, or `None` if it has no TLS.
     pub(super) fn acceptor(&self, listener: &str) -> Option<Arc<TlsAcceptor>> {
         self.acceptors.get(listener).cloned()
     }
 
-    /// The world of what talks to other brokers.
+    /// Returns `world` with the network for connections to other brokers.
     pub(super) fn to_brokers(&self, world: &World) -> World {
-        around(&self.to_brokers, world)
+        with_network(&self.to_brokers, world)
     }
 
-    /// The world of what talks to controllers.
+    /// Returns `world` with the network for connections to controllers.
     pub(super) fn to_controllers(&self, world: &World) -> World {
-        around(&self.to_controllers, world)
+        with_network(&self.to_controllers, world)
     }
 
-    /// Looks after files and settings until the broker stops.
+    /// Reloads changed files and settings until the broker stops.
     pub(super) async fn follow(self: Arc<Tls>, image: Arc<ArcSwap<Image>>, shutdown: Shutdown) {
         if self.acceptors.is_empty() && self.to_brokers.is_none() && self.to_controllers.is_none() {
             return;
@@ -89,12 +90,12 @@ impl Tls {
     pub(super) fn renew(&self, image: &Image) {
         let changed = self.changed(image);
         let settings = |listener: &str| self.config.tls_settings(listener, changed);
-        let tell = |listener: &str, renewed: Result<bool, TlsError>| match renewed {
+        let log_outcome = |listener: &str, renewed: Result<bool, TlsError>| match renewed {
             Ok(false) => {}
-            Ok(true) => log::info!("listener {listener} has new certificates or settings of TLS"),
+            Ok(true) => log::info!("listener {listener} reloaded its TLS certificates or settings"),
             Err(error) => {
                 log::warn!(
-                    "listener {listener} keeps its certificates and settings of TLS: {error}"
+                    "listener {listener} keeps its previous TLS certificates and settings: {error}"
                 );
             }
         };
@@ -104,12 +105,12 @@ impl Tls {
             if renewed.is_err() {
                 failed.push(name);
             }
-            tell(name, renewed);
+            log_outcome(name, renewed);
         }
         for (name, network) in self.to_brokers.iter().chain(&self.to_controllers) {
             let renewed = settings(name).and_then(|settings| network.renew(settings));
             if !self.acceptors.contains_key(name) {
-                tell(name, renewed);
+                log_outcome(name, renewed);
             } else if let Err(error) = renewed
                 && !failed.contains(&name)
             {
@@ -122,28 +123,30 @@ impl Tls {
 
     fn changed<'a>(&self, image: &'a Image) -> Option<&'a ConfigValues> {
         let broker = self.config.node.id.to_string();
-        let values = image.config(ResourceKind::Broker, &broker);
-        values.map(|values| &**values)
+        image
+            .config(ResourceKind::Broker, &broker)
+            .map(|values| &**values)
     }
 }
 
-/// The way to listeners that have TLS.
-fn way(
+/// Creates the network for connecting to a listener, if it uses TLS.
+fn client_network(
     config: &ServerConfig,
     (name, protocol): (String, SecurityProtocol),
     world: &World,
-) -> Result<Option<Way>, StartError> {
+) -> Result<Option<ClientNetwork>, StartError> {
     if !protocol.is_tls() {
         return Ok(None);
     }
-    let settings = config.tls_settings(&name, None);
     let below = Arc::clone(&world.network);
-    let network = settings.and_then(|settings| TlsNetwork::new(below, settings));
-    let network = network.map_err(|error| refused(&name, error))?;
+    let network = config
+        .tls_settings(&name, None)
+        .and_then(|settings| TlsNetwork::new(below, settings))
+        .map_err(|error| listener_error(&name, error))?;
     Ok(Some((name, Arc::new(network))))
 }
 
-fn around(network: &Option<Way>, world: &World) -> World {
+fn with_network(network: &Option<ClientNetwork>, world: &World) -> World {
     let network: Arc<dyn Network> = match network {
         Some((_, network)) => Arc::clone(network) as Arc<dyn Network>,
         None => Arc::clone(&world.network),
@@ -154,14 +157,14 @@ fn around(network: &Option<Way>, world: &World) -> World {
     }
 }
 
-fn refused(listener: &str, source: TlsError) -> StartError {
+fn listener_error(listener: &str, source: TlsError) -> StartError {
     StartError::Listener {
         listener: listener.to_owned(),
         source: source.into(),
     }
 }
 
-/// Settings of listeners as requests ask for them.
+/// Validates dynamic changes of listener TLS settings for the AlterConfigs handlers.
 pub(super) struct ChangedListeners {
     pub(super) tls: Arc<Tls>,
     pub(super) image: Arc<ArcSwap<Image>>,
@@ -184,15 +187,17 @@ impl ListenerSettings for ChangedListeners {
         let settings = |name: &str| self.tls.config.tls_settings(name, Some(&values));
         for (name, acceptor) in &self.tls.acceptors {
             if is_changed(name) {
-                let checked = settings(name).and_then(|settings| acceptor.check(settings));
-                checked.map_err(|error| error.to_string())?;
+                settings(name)
+                    .and_then(|settings| acceptor.check(settings))
+                    .map_err(|error| error.to_string())?;
             }
         }
         // Connections to other nodes read the truststore and the revocation lists even if the listener does not.
         for (name, _) in self.tls.to_brokers.iter().chain(&self.tls.to_controllers) {
             if is_changed(name) {
-                let checked = settings(name).and_then(TlsNetwork::check);
-                checked.map_err(|error| error.to_string())?;
+                settings(name)
+                    .and_then(TlsNetwork::check)
+                    .map_err(|error| error.to_string())?;
             }
         }
         Ok(())

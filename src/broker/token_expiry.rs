@@ -1,7 +1,7 @@
-//! Removes delegation tokens that have ended.
+//! Removes expired delegation tokens from the metadata.
 //!
-//! Every broker looks now and then; whoever is first has the controller remove them. Until then nobody gets in by
-//! them either.
+//! Every broker checks periodically, and the first to find one requests its removal. Authentication
+//! rejects an expired token even before it is removed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use milena_actors::runtime::clock::Clock;
 use milena_metadata::EffectiveConfig;
 use milena_metadata::controller::Request;
 
-/// Looks from now on, until the broker stops.
+/// Spawns the periodic check, which runs until the broker stops.
 pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
@@ -22,7 +22,8 @@ pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
     if secret.is_none_or(|secret| secret.is_empty()) || !running.is_broker {
         return;
     }
-    let (image, shutdown) = (Arc::clone(&running.image), running.shutdown.clone());
+    let image = Arc::clone(&running.image);
+    let shutdown = running.shutdown.clone();
     let controller = running.quorum.controller.clone();
     actix_rt::spawn(async move {
         loop {
@@ -32,13 +33,17 @@ pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
                 () = tokio::time::sleep(interval) => {}
             }
             let now = clock.wall().0;
-            let known = image.load_full();
-            let tokens = known.security.tokens.values();
-            let ended = tokens.filter(|token| token.expires_ms.min(token.ends_ms) < now);
-            let ids: Vec<String> = ended.map(|token| token.id.clone()).collect();
+            let ids: Vec<String> = image
+                .load()
+                .security
+                .tokens
+                .values()
+                .filter(|token| token.expires_ms.min(token.ends_ms) < now)
+                .map(|token| token.id.clone())
+                .collect();
             if !ids.is_empty() {
                 let request = Request::RemoveDelegationTokens { ids };
-                // What was not removed is found again.
+                // After a failure, the next check finds the tokens again.
                 let _ = controller.send(AskController(request)).await;
             }
         }

@@ -1,8 +1,8 @@
-//! Topics from inside: created, listed, described, altered and deleted by the program that has the
-//! broker.
+//! The topic administration methods of `BrokerHandle`.
 //!
-//! Everything is asked of the controller, as for Kafka's `Admin` clients. Invariant: what was answered
-//! is what the handle's next call sees, and nothing is called refused that may have happened.
+//! Changes go through the controller, like those of Kafka's `Admin` client. Invariants: a
+//! successful change is visible to the handle's next call, and a change that may have taken effect
+//! is never reported as refused.
 
 use std::ops::Range;
 
@@ -25,23 +25,23 @@ use milena_wire::model::{Offset, TopicId, is_internal};
 /// Why a topic was not created.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CreateTopicError {
-    /// There is one of this name.
+    /// A topic with this name exists.
     #[error("topic {0} exists already")]
     Exists(String),
-    /// Its name, its settings or the cluster's rules do not allow it.
+    /// The name or the settings are invalid, or the cluster cannot host the topic.
     #[error("topic {name} is refused: {refusal}")]
     Refused {
-        /// The topic.
+        /// The topic's name.
         name: String,
-        /// Why.
+        /// The controller's error.
         refusal: Refusal,
     },
-    /// The controller did not answer: it may come to be, or not.
+    /// The controller did not reply. The topic may or may not be created.
     #[error("it is not known whether topic {name} was created: {reason}")]
     Undecided {
-        /// The topic.
+        /// The topic's name.
         name: String,
-        /// Why.
+        /// Why there was no reply.
         reason: ControllerUnavailable,
     },
     /// The broker has stopped.
@@ -53,26 +53,26 @@ pub enum CreateTopicError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopicError {
-    /// There is none of this name.
+    /// No topic has this name.
     #[error("there is no topic {0}")]
     NotFound(String),
-    /// What was asked for breaks a rule. Nothing was changed.
+    /// The change is invalid. Nothing was changed.
     #[error("topic {topic} was not changed: {refusal}")]
     Refused {
-        /// The topic.
+        /// The topic's name.
         topic: String,
-        /// Which rule.
+        /// The controller's error.
         refusal: Refusal,
     },
-    /// The controller cannot change anything now. Nothing was changed; later it may work.
+    /// The controller is temporarily unavailable. Nothing was changed, and a retry can succeed.
     #[error("topic {topic} was not changed: {reason}")]
     Unavailable {
-        /// The topic.
+        /// The topic's name.
         topic: String,
-        /// Why.
+        /// Why the controller is unavailable.
         reason: ControllerUnavailable,
     },
-    /// The controller did not answer: the change may take effect, or not.
+    /// The controller did not reply. The change may or may not take effect.
     #[error("it is not known whether topic {0} was changed; describe it to find out")]
     Undecided(String),
     /// The broker has stopped. Nothing was changed.
@@ -80,25 +80,27 @@ pub enum TopicError {
     Stopped,
 }
 
-/// A topic, as [`BrokerHandle::describe_topic`] finds it.
+/// The result of [`BrokerHandle::describe_topic`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicDescription {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Its identity, which a topic that is made anew under the same name does not share.
+    /// The topic id. A recreated topic with the same name has a different id.
     pub id: TopicId,
-    /// Its partitions; the index is the partition's number.
+    /// The partitions, indexed by partition number.
     pub partitions: Vec<PartitionDescription>,
-    /// Every setting in order of name, with the value that is in effect.
+    /// The effective value of every setting, sorted by name.
     pub configs: Vec<ConfigEntry>,
 }
 
 impl TopicDescription {
-    /// The value of a setting that is in effect; `None` when no setting is called so.
+    /// Returns the effective value of a setting, or `None` if there is no such key.
     pub fn config(&self, name: &str) -> Option<&str> {
-        let found = self.configs.iter().find(|entry| entry.name == name);
-        found.map(|entry| entry.value.as_str())
+        self.configs
+            .iter()
+            .find(|entry| entry.name == name)
+            .map(|entry| entry.value.as_str())
     }
 }
 
@@ -106,10 +108,10 @@ impl TopicDescription {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionDescription {
-    /// The first offset that can be read, and the one behind the last; `None` while the partition is
+    /// The range from the log start offset to the high watermark; `None` while the partition is
     /// offline.
     pub offsets: Option<Range<Offset>>,
-    /// How many bytes its segments have; `None` while it is offline.
+    /// The total size of the segments; `None` while the partition is offline.
     pub size_bytes: Option<u64>,
 }
 
@@ -117,17 +119,17 @@ pub struct PartitionDescription {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigEntry {
-    /// Its name, for example `retention.ms`.
+    /// The key, for example `retention.ms`.
     pub name: &'static str,
-    /// Its value.
+    /// The effective value.
     pub value: String,
-    /// Where it was set.
+    /// The source of the value.
     pub source: ConfigSource,
 }
 
-/// Why the controller has not answered.
-enum Unanswered {
-    /// It was not asked.
+/// Why a controller request got no reply.
+enum NoReply {
+    /// The request was not sent, because the broker has stopped.
     Stopped,
     Unavailable(ControllerUnavailable),
 }
@@ -149,7 +151,7 @@ impl BrokerHandle {
     /// ```
     ///
     /// # Errors
-    /// When it exists, is refused, or nobody knows.
+    /// Fails if the topic exists, the request is invalid, or the outcome is unknown.
     pub async fn create_topic(
         &self,
         name: &str,
@@ -172,11 +174,11 @@ impl BrokerHandle {
             topics: vec![topic],
             validate_only: false,
         };
-        let created = match self.ask_controller(request).await {
+        let created = match self.send_to_controller(request).await {
             Ok(Reply::CreateTopics(mut topics)) => topics.pop(),
             Ok(_) => None,
-            Err(Unanswered::Stopped) => return Err(CreateTopicError::Stopped),
-            Err(Unanswered::Unavailable(reason)) => {
+            Err(NoReply::Stopped) => return Err(CreateTopicError::Stopped),
+            Err(NoReply::Unavailable(reason)) => {
                 return Err(CreateTopicError::Undecided { name, reason });
             }
         };
@@ -196,15 +198,18 @@ impl BrokerHandle {
         }
     }
 
-    /// The names of all topics in their order, without those that the broker keeps for itself
-    /// (`__consumer_offsets`).
+    /// Returns the sorted names of all topics, without internal ones such as `__consumer_offsets`.
     pub fn list_topics(&self) -> Vec<String> {
-        let image = self.image.load();
-        let names = image.topic_ids.keys().filter(|name| !is_internal(name));
-        names.map(|name| name.to_string()).collect()
+        self.image
+            .load()
+            .topic_ids
+            .keys()
+            .filter(|name| !is_internal(name))
+            .map(|name| name.to_string())
+            .collect()
     }
 
-    /// What there is of a topic: partitions with their offsets and sizes, and its settings.
+    /// Returns a topic's partitions with their offsets and sizes, and its settings.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment};
@@ -223,14 +228,15 @@ impl BrokerHandle {
     /// ```
     ///
     /// # Errors
-    /// When there is no such topic, or the broker has stopped.
+    /// Fails if the topic does not exist or the broker has stopped.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, TopicError> {
         if self.shutdown.is_begun() {
             return Err(TopicError::Stopped);
         }
         let image = self.image.load_full();
-        let topic = image.topic(name);
-        let topic = topic.ok_or_else(|| TopicError::NotFound(name.to_owned()))?;
+        let topic = image
+            .topic(name)
+            .ok_or_else(|| TopicError::NotFound(name.to_owned()))?;
         Ok(TopicDescription {
             name: name.to_owned(),
             id: topic.id,
@@ -247,13 +253,13 @@ impl BrokerHandle {
                 slot,
             })
         };
-        // All are asked before the first answer is waited for.
-        let asked: Vec<_> = (0..)
+        // Send all requests before awaiting the first response.
+        let pending: Vec<_> = (0..)
             .zip(&topic.partitions)
             .map(|(partition, _)| look(partition))
             .collect();
-        let mut described = Vec::with_capacity(asked.len());
-        for view in asked {
+        let mut described = Vec::with_capacity(pending.len());
+        for view in pending {
             let view = view.await.and_then(Result::ok);
             let offsets = |view: &View| view.log.log_start_offset()..view.high_watermark;
             described.push(PartitionDescription {
@@ -267,20 +273,21 @@ impl BrokerHandle {
     fn describe_configs(&self, image: &Image, topic: &str) -> Vec<ConfigEntry> {
         let tables = &self.tables;
         let layers = ConfigLayers::of_topic(image, tables, self.context.broker, topic);
-        let keys = layers.described_topic_keys();
-        let entries = keys.map(|key| {
-            let value = layers.topic_value(key);
-            ConfigEntry {
-                name: key.name,
-                value: value.value.unwrap_or_default(),
-                source: value.source,
-            }
-        });
-        entries.collect()
+        layers
+            .described_topic_keys()
+            .map(|key| {
+                let value = layers.topic_value(key);
+                ConfigEntry {
+                    name: key.name,
+                    value: value.value.unwrap_or_default(),
+                    source: value.source,
+                }
+            })
+            .collect()
     }
 
-    /// Changes settings of a topic: each named one gets its new value, or with `None` the default
-    /// again. The others stay as they are. All are changed, or none.
+    /// Atomically changes settings of a topic. A value of `None` resets its key to the default;
+    /// keys that are not listed are unchanged.
     ///
     /// ```
     /// # use milena::broker::{Broker, Environment};
@@ -296,7 +303,7 @@ impl BrokerHandle {
     /// ```
     ///
     /// # Errors
-    /// When there is no such topic, a value is refused, or nobody knows.
+    /// Fails if the topic does not exist, a value is invalid, or the outcome is unknown.
     pub async fn alter_topic(
         &self,
         name: &str,
@@ -319,11 +326,11 @@ impl BrokerHandle {
         self.change_topic(name, request).await
     }
 
-    /// Gives a topic more partitions: `count` in all. New records of a key may go to another partition
-    /// from then on.
+    /// Increases a topic's partition count to `count`. This can change the partition to which a key
+    /// is assigned.
     ///
     /// # Errors
-    /// When there is no such topic, it has as many already, or nobody knows.
+    /// Fails if the topic does not exist, `count` is not an increase, or the outcome is unknown.
     pub async fn create_partitions(&self, topic: &str, count: i32) -> Result<(), TopicError> {
         let request = Request::CreatePartitions {
             topics: vec![NewPartitions {
@@ -336,10 +343,11 @@ impl BrokerHandle {
         self.change_topic(topic, request).await
     }
 
-    /// Deletes a topic with everything in it. When this returns, its name is free again.
+    /// Deletes a topic and its data. When this returns, the name can be reused.
     ///
     /// # Errors
-    /// When there is no such topic, `delete.topic.enable` is false, or nobody knows.
+    /// Fails if the topic does not exist, `delete.topic.enable` is false, or the outcome is
+    /// unknown.
     pub async fn delete_topic(&self, name: &str) -> Result<(), TopicError> {
         if !EffectiveConfig::of_file(&self.tables).read::<bool>("delete.topic.enable") {
             let why = "delete.topic.enable is false in the broker's configuration";
@@ -353,21 +361,21 @@ impl BrokerHandle {
             .await
     }
 
-    /// Asks for one change of one topic.
+    /// Sends a request that changes one topic, and converts the reply.
     async fn change_topic(&self, name: &str, request: Request) -> Result<(), TopicError> {
         let topic = name.to_owned();
-        let changed = match self.ask_controller(request).await {
+        let changed = match self.send_to_controller(request).await {
             Ok(Reply::AlterConfigs(mut changed) | Reply::CreatePartitions(mut changed)) => {
                 changed.pop()
             }
             Ok(Reply::DeleteTopics(mut deleted)) => {
                 deleted.pop().map(|deleted| deleted.map(|_| ()))
             }
-            Ok(_) | Err(Unanswered::Unavailable(ControllerUnavailable::Undecided)) => None,
-            Err(Unanswered::Unavailable(reason)) => {
+            Ok(_) | Err(NoReply::Unavailable(ControllerUnavailable::Undecided)) => None,
+            Err(NoReply::Unavailable(reason)) => {
                 return Err(TopicError::Unavailable { topic, reason });
             }
-            Err(Unanswered::Stopped) => return Err(TopicError::Stopped),
+            Err(NoReply::Stopped) => return Err(TopicError::Stopped),
         };
         match changed {
             Some(Ok(())) => Ok(()),
@@ -377,16 +385,16 @@ impl BrokerHandle {
         }
     }
 
-    async fn ask_controller(&self, request: Request) -> Result<Reply, Unanswered> {
+    async fn send_to_controller(&self, request: Request) -> Result<Reply, NoReply> {
         let (told, reply) = oneshot::channel();
         let order = Order::Ask { request, told };
         if self.shutdown.is_begun() || self.orders.send(order).is_err() {
-            return Err(Unanswered::Stopped);
+            return Err(NoReply::Stopped);
         }
-        // A broker that stops meanwhile may have carried it out.
-        let reply = reply.await;
+        // If the broker stops meanwhile, the request may still have taken effect.
         reply
+            .await
             .unwrap_or(Err(ControllerUnavailable::Undecided))
-            .map_err(Unanswered::Unavailable)
+            .map_err(NoReply::Unavailable)
     }
 }

@@ -1,4 +1,5 @@
-//! Transactions, composed: what their coordinator is given, and its hosts.
+//! Starts the transaction coordinator's hosts and the verifier with their settings from the
+//! broker's configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use arc_swap::ArcSwap;
 use super::Environment;
 use super::world::World;
 use crate::config::ServerConfig;
-use milena_actors::coordinator::places::Places;
+use milena_actors::coordinator::quota::EntryQuota;
 use milena_actors::groups::context::CoordinatorSettings;
 use milena_actors::partition::host::{PartitionRouter, Share};
 use milena_actors::partition::txn_verification::Verify;
@@ -23,7 +24,8 @@ use milena_actors::transactions::verifier::{Verifier, VerifierParts};
 use milena_metadata::{EffectiveConfig, Image};
 use milena_telemetry::warnings::RateLimitedWarnings;
 
-/// Starts what asks coordinators for this broker's partitions. `router` will find those that are here.
+/// Starts the actor that verifies this broker's partitions with transaction coordinators. `router`
+/// finds the local coordinators.
 pub(super) fn start_verifier(
     config: &ServerConfig,
     environment: &Environment,
@@ -46,7 +48,7 @@ pub(super) fn start_verifier(
     let parts = VerifierParts {
         broker: config.node.id,
         cluster_id: cluster_id.to_owned(),
-        told: Arc::clone(told),
+        image: Arc::clone(told),
         router: router.clone(),
         clock: world.clock,
         network: world.to_brokers(config, environment),
@@ -62,8 +64,8 @@ pub(super) fn start_verifier(
     Verifier::new(parts).start().recipient()
 }
 
-/// Starts the hosts of all arbiters, in the order of their shares, as the run of the broker that
-/// coordinates groups; who hears of changes of the metadata.
+/// Starts one transaction host per arbiter, with the same incarnation as the group coordinator.
+/// Returns their metadata listeners in share order.
 pub(super) fn start_hosts(
     config: &ServerConfig,
     environment: &Environment,
@@ -89,13 +91,19 @@ pub(super) fn start_hosts(
         )),
     };
     let count = threads.len();
-    let hosts = threads.iter().enumerate().map(|(index, place)| {
-        let share = Share { index, count };
-        let (settings, markers, router) = (settings.clone(), markers.clone(), router.clone());
-        let host = place.start(move |_| TransactionHost::new(share, settings, markers, router));
-        host.recipient()
-    });
-    hosts.collect()
+    threads
+        .iter()
+        .enumerate()
+        .map(|(index, place)| {
+            let share = Share { index, count };
+            let settings = settings.clone();
+            let markers = markers.clone();
+            let router = router.clone();
+            place
+                .start(move |_| TransactionHost::new(share, settings, markers, router))
+                .recipient()
+        })
+        .collect()
 }
 
 fn settings(
@@ -117,7 +125,7 @@ fn settings(
         expiration: file.millis("transactional.id.expiration.ms"),
         commit_timeout: file.millis("request.timeout.ms"),
         decompressed_bytes_max: groups.decompressed_bytes_max,
-        places: Places::new(file.read("milena.transactional.ids.max")),
+        quota: EntryQuota::new(file.read("milena.transactional.ids.max")),
         on_panic: Arc::new(move |_| metrics.actor_panicked("transactions")),
     }
 }

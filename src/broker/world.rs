@@ -1,8 +1,8 @@
-//! What a broker has around it beside its `Environment`: time, threads, the network.
+//! The clock, threads and network of a broker, which the simulation replaces.
 //!
-//! [`World::system`] for every broker that runs, a simulated one for brokers that a seed drives: all
-//! of it in one thread, in time that passes only when nobody has anything to do. Invariant: nothing
-//! else in a broker reads the wall clock, opens a socket or starts a thread; intervals are tokio's.
+//! Real brokers use [`World::system`]. Simulated ones run on a single thread, in time that advances
+//! only when all tasks are idle. Invariant: no other part of a broker reads the wall clock, opens a
+//! socket or starts a thread; timers are tokio's.
 
 use std::sync::Arc;
 
@@ -12,26 +12,26 @@ use crate::config::ServerConfig;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_metadata::MetadataRecord;
-use milena_net::{SaslNetwork, Network, SystemNetwork};
+use milena_net::{Network, SaslNetwork, SystemNetwork};
 use milena_security::sasl::ClientLogin;
 
-/// See the module.
+/// The parts of a broker's environment that are not public in [`Environment`].
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) clock: Clock,
     pub(crate) network: Arc<dyn Network>,
-    /// The same without the TLS that other nodes ask for.
+    /// The network without inter-node TLS, for external services such as OAuth issuers.
     pub(crate) outside: Arc<dyn Network>,
-    /// For everything that can block.
+    /// The source of threads for blocking work.
     pub(crate) threads: ThreadSource,
-    /// Whether everybody lives on the thread on which the broker was started.
+    /// Whether all actors run on the thread that started the broker.
     pub(crate) one_thread: bool,
-    /// What a new cluster begins with, if it takes over another one's.
+    /// The initial metadata of a cluster imported from Kafka.
     pub(crate) first_records: Arc<[MetadataRecord]>,
 }
 
 impl World {
-    /// The one outside.
+    /// Returns the real clock, network and threads.
     pub(crate) fn system() -> World {
         World {
             clock: Clock::system(),
@@ -43,7 +43,8 @@ impl World {
         }
     }
 
-    /// The way to other brokers. This one logs in there where their listener asks for it.
+    /// Returns the network for connections to other brokers, with SASL if their listener requires
+    /// it.
     pub(super) fn to_brokers(
         &self,
         config: &ServerConfig,
@@ -52,7 +53,7 @@ impl World {
         self.logging_in(config.sasl.inter_broker.clone(), environment)
     }
 
-    /// The way to controllers.
+    /// Returns the network for connections to controllers, with SASL if their listener requires it.
     pub(super) fn to_controllers(
         &self,
         config: &ServerConfig,
@@ -77,9 +78,9 @@ impl World {
         }
     }
 
-    /// The threads of connections, partitions and groups: one for every two cores, where nobody says
-    /// otherwise. The kernel's half of the work, the disk threads and the clients of a small machine
-    /// want cores as well.
+    /// Starts the threads for connections, partitions and groups. The default is one per two cores,
+    /// which leaves room for the kernel's share of the work, the disk threads, and clients on the
+    /// same machine.
     pub(super) fn data_threads(&self, wanted: Option<usize>) -> DataThreads {
         if self.one_thread {
             return DataThreads::none(wanted.unwrap_or(1));

@@ -1,8 +1,9 @@
-//! Whether a value fits its key: type, bounds, and what keys demand of each other.
+//! Validates configuration values: their types, their bounds, and constraints between keys.
 //!
-//! Used by the controller for every value on create and alter, and by `config/` for the broker's
-//! file. The sentences are those Kafka's `ConfigDef` and `LogConfig` give, since tools show them.
-//! Invariant: a value that passes here can be read by whoever resolves settings.
+//! The controller calls this for every value that is created or altered, and `config/` for the
+//! broker's file. The messages match those of Kafka's `ConfigDef` and `LogConfig`, because tools
+//! display them. Invariant: a value that passes validation can be parsed when settings are
+//! resolved.
 
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::entries;
@@ -12,13 +13,13 @@ use milena_wire::model::config_key::{
     Allowed, ConfigKey, ConfigTable, ConfigType, InvalidConfigValue,
 };
 
-/// The longest value of a key, in bytes: what the versions of DescribeConfigs with two-byte lengths
-/// can tell. Kafka has no limit of its own, but a longer value cannot be shown by its tools.
+/// The maximum length of a value in bytes: the most that DescribeConfigs versions with two-byte
+/// lengths can encode. Kafka has no limit of its own, but its tools cannot display a longer value.
 pub const VALUE_BYTES_MAX: usize = i16::MAX as usize;
-/// How many keys may be set on one resource. Only brokers take keys nobody knows.
+/// The maximum number of keys on one resource. Only broker resources accept unknown keys.
 pub const VALUES_PER_RESOURCE_MAX: usize = 1000;
 
-/// Which log directories of a broker take no new partitions.
+/// The key that lists the log directories which accept no new partitions.
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
 const GZIP_LEVEL: &str = "compression.gzip.level";
@@ -28,7 +29,7 @@ const THROTTLED_REPLICAS: [&str; 2] = [
     "leader.replication.throttled.replicas",
 ];
 
-/// Judges how much is set on one resource, whatever its kind.
+/// Validates the number and the size of the values on one resource of any kind.
 pub fn check_amount(values: &ConfigValues) -> Result<(), InvalidConfigValue> {
     if values.len() > VALUES_PER_RESOURCE_MAX {
         return Err(InvalidConfigValue(format!(
@@ -47,12 +48,12 @@ pub fn check_amount(values: &ConfigValues) -> Result<(), InvalidConfigValue> {
     }
 }
 
-/// Judges the text of one value by its key alone.
+/// Validates one value against the type and bounds of its key.
 pub fn check_value(key: &ConfigKey, text: &str) -> Result<(), InvalidConfigValue> {
     let text = text.trim();
-    let invalid = |value: &str, why: &str| {
+    let invalid = |value: &str, reason: &str| {
         InvalidConfigValue(format!(
-            "Invalid value {value} for configuration {}: {why}",
+            "Invalid value {value} for configuration {}: {reason}",
             key.name
         ))
     };
@@ -60,22 +61,23 @@ pub fn check_value(key: &ConfigKey, text: &str) -> Result<(), InvalidConfigValue
     if is_path && is_key_material(text) {
         return Err(invalid("[hidden]", KEY_INSTEAD_OF_PATH));
     }
-    check_type(key.config_type, text).map_err(|why| invalid(text, why))?;
+    check_type(key.config_type, text).map_err(|reason| invalid(text, reason))?;
     if key.name == GZIP_LEVEL && !matches!(text.parse(), Ok(-1 | 1..=9)) {
-        let why = "Value must be between 1 and 9 or equal to -1";
-        return Err(invalid(text, why));
+        let reason = "Value must be between 1 and 9 or equal to -1";
+        return Err(invalid(text, reason));
     }
     if key.name == SHARE_OFFSET_RESET && !is_offset_reset(text) {
-        let why = "Value must be earliest, latest or by_duration: and an ISO 8601 duration";
-        return Err(invalid(text, why));
+        let reason = "Value must be earliest, latest or by_duration: and an ISO 8601 duration";
+        return Err(invalid(text, reason));
     }
     if key.config_type == ConfigType::List {
-        return check_list(key, text).map_err(|(entry, why)| invalid(&entry, &why));
+        return check_list(key, text).map_err(|(entry, reason)| invalid(&entry, &reason));
     }
-    check_allowed(key.allowed, text).map_err(|why| invalid(text, &why))
+    check_allowed(key.allowed, text).map_err(|reason| invalid(text, &reason))
 }
 
-/// Whether a share group can begin there: at an end of the log, or as long ago as `PnDTnHnMn.nS` says.
+/// Whether `text` is a valid offset reset strategy of a share group: `earliest`, `latest` or
+/// `by_duration:PnDTnHnMn.nS`.
 fn is_offset_reset(text: &str) -> bool {
     let is_duration = |text: &str| {
         let parts = text.strip_prefix('P').unwrap_or_default();
@@ -90,7 +92,7 @@ fn is_offset_reset(text: &str) -> bool {
 }
 
 fn check_type(config_type: ConfigType, text: &str) -> Result<(), &'static str> {
-    let (fits, why) = match config_type {
+    let (is_valid, reason) = match config_type {
         ConfigType::Boolean => (
             text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false"),
             "Expected value to be either true or false",
@@ -106,7 +108,7 @@ fn check_type(config_type: ConfigType, text: &str) -> Result<(), &'static str> {
             (true, "")
         }
     };
-    if fits { Ok(()) } else { Err(why) }
+    if is_valid { Ok(()) } else { Err(reason) }
 }
 
 fn check_allowed(allowed: Allowed, text: &str) -> Result<(), String> {
@@ -127,24 +129,24 @@ fn check_allowed(allowed: Allowed, text: &str) -> Result<(), String> {
         Allowed::NotEmpty if text.is_empty() => Err("String must be non-empty".to_owned()),
         Allowed::NotEmpty => Ok(()),
         Allowed::Only(only, _) if text.eq_ignore_ascii_case(only) => Ok(()),
-        Allowed::Only(_, why) => Err(why.to_owned()),
+        Allowed::Only(_, reason) => Err(reason.to_owned()),
     }
 }
 
-/// Judges a list; an error names the entry or the list it is about.
+/// Validates a list. The error holds the offending entry, or the whole list, and the reason.
 fn check_list(key: &ConfigKey, text: &str) -> Result<(), (String, String)> {
     let listed: Vec<&str> = entries(text).collect();
     let shown = || format!("[{}]", listed.join(", "));
     if THROTTLED_REPLICAS.contains(&key.name) {
-        return check_replicas(key.name, &listed).map_err(|why| (shown(), why));
+        return check_replicas(key.name, &listed).map_err(|reason| (shown(), reason));
     }
     match key.allowed {
         Allowed::NotEmpty if listed.is_empty() => Err((shown(), "List must not be empty".into())),
-        Allowed::Only(..) => check_allowed(key.allowed, text).map_err(|why| (shown(), why)),
+        Allowed::Only(..) => check_allowed(key.allowed, text).map_err(|reason| (shown(), reason)),
         Allowed::ListOf(texts) => {
             if let Some(other) = listed.iter().find(|entry| !texts.contains(*entry)) {
-                let why = format!("String must be one of: {}", texts.join(", "));
-                return Err(((*other).to_owned(), why));
+                let reason = format!("String must be one of: {}", texts.join(", "));
+                return Err(((*other).to_owned(), reason));
             }
             Ok(())
         }
@@ -168,8 +170,7 @@ fn check_replicas(name: &str, listed: &[&str]) -> Result<(), String> {
     ))
 }
 
-/// Judges which log directories take no new partitions (KIP-1066): those of the broker, whose names
-/// are given, or `*` for all.
+/// Validates `cordoned.log.dirs` (KIP-1066): either a subset of `log_dirs`, or `*` for all.
 pub fn check_cordoned(text: &str, log_dirs: &[String]) -> Result<(), InvalidConfigValue> {
     let listed: Vec<&str> = entries(text).collect();
     if listed == ["*"] {
@@ -191,7 +192,7 @@ pub fn check_cordoned(text: &str, log_dirs: &[String]) -> Result<(), InvalidConf
     }
 }
 
-/// Judges all values that a topic shall have: `layers` are those around it.
+/// Validates the complete set of values for a topic. `layers` supplies the broker's defaults.
 pub fn check_topic(
     tables: &ConfigTables,
     layers: &ConfigLayers<'_>,
@@ -203,7 +204,8 @@ pub fn check_topic(
         let key = tables.topic.get(name)?;
         layers.topic_value(key).value?.trim().parse::<i64>().ok()
     };
-    let (min, max) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+    let min = "min.compaction.lag.ms";
+    let max = "max.compaction.lag.ms";
     if let (Some(least), Some(most)) = (number(min), number(max))
         && least > most
     {
@@ -214,44 +216,44 @@ pub fn check_topic(
     Ok(())
 }
 
-/// A thread of the cleaner remembers keys in at least this many bytes.
+/// The lower bound for the offset map of one cleaner thread, in bytes.
 const DEDUPE_BYTES_MIN: i64 = 1 << 20;
 
-/// Judges what the keys of a broker demand of each other: `number` answers what a key will be
-/// (Kafka's `KafkaConfig.validateValues` and `LogConfig.validateValues`).
+/// Validates the constraints between a broker's log keys (Kafka's `KafkaConfig.validateValues` and
+/// `LogConfig.validateValues`). `number` returns the effective value of a key.
 pub fn check_log_defaults(number: impl Fn(&str) -> Option<i64>) -> Result<(), InvalidConfigValue> {
-    let refuse = |why: String| Err(InvalidConfigValue(why));
+    let reject = |reason: String| Err(InvalidConfigValue(reason));
     if number("log.retention.ms") == Some(0) {
-        return refuse(
-            "log.retention.ms=0 would keep nothing; set -1 for ever, or at least 1".to_owned(),
+        return reject(
+            "log.retention.ms=0 would keep nothing; set -1 for unlimited retention, or at least 1"
+                .to_owned(),
         );
     }
-    let (min, max) = (
-        "log.cleaner.min.compaction.lag.ms",
-        "log.cleaner.max.compaction.lag.ms",
-    );
+    let min = "log.cleaner.min.compaction.lag.ms";
+    let max = "log.cleaner.max.compaction.lag.ms";
     if let (Some(least), Some(most)) = (number(min), number(max))
         && least > most
     {
-        return refuse(format!(
+        return reject(format!(
             "{min}={least} is above {max}={most}; lower the first or raise the second"
         ));
     }
-    let (threads, buffer) = ("log.cleaner.threads", "log.cleaner.dedupe.buffer.size");
+    let threads = "log.cleaner.threads";
+    let buffer = "log.cleaner.dedupe.buffer.size";
     match (number(threads), number(buffer)) {
-        (Some(..1), _) => refuse(format!(
+        (Some(..1), _) => reject(format!(
             "{threads} must be at least 1; log.cleaner.enable=false switches compaction off"
         )),
-        (Some(count), Some(bytes)) if bytes / count <= DEDUPE_BYTES_MIN => refuse(format!(
+        (Some(count), Some(bytes)) if bytes / count <= DEDUPE_BYTES_MIN => reject(format!(
             "{buffer}={bytes} must be more than {DEDUPE_BYTES_MIN} bytes for each of {threads}={count}"
         )),
         _ => Ok(()),
     }
 }
 
-/// Judges what all values of a broker would be: `before` and `after` are its layers without and with
-/// a change. Threads come and go by halves and doubles, as with Kafka
-/// (`LogCleaner.validateReconfiguration`).
+/// Validates a change of a broker's configuration. `before` and `after` are its layers without and
+/// with the change. As in Kafka's `LogCleaner.validateReconfiguration`, one change can at most
+/// halve or double the number of cleaner threads.
 pub fn check_broker(
     tables: &ConfigTables,
     before: &ConfigLayers<'_>,
@@ -263,21 +265,21 @@ pub fn check_broker(
     };
     check_log_defaults(|name| number(after, name))?;
     let threads = "log.cleaner.threads";
-    let (Some(now), Some(then)) = (number(before, threads), number(after, threads)) else {
+    let (Some(old), Some(new)) = (number(before, threads), number(after, threads)) else {
         return Ok(());
     };
-    if then < now / 2 || then > now.saturating_mul(2) {
+    if new < old / 2 || new > old.saturating_mul(2) {
         return Err(InvalidConfigValue(format!(
-            "{threads} can be halved or doubled at a time, from {now} to {} at most and {} at least",
-            now.saturating_mul(2),
-            (now / 2).max(1)
+            "{threads} can at most be halved or doubled in one change: it is {old}, so set a value from {} to {}",
+            (old / 2).max(1),
+            old.saturating_mul(2)
         )));
     }
     Ok(())
 }
 
-/// Judges all values that a group shall have: `layers` are those below it. Brokers bound what a
-/// group may set: `group.consumer.min.session.timeout.ms` is for `consumer.session.timeout.ms`.
+/// Validates the complete set of values for a group. The broker's configuration in `layers` bounds
+/// them: for example, `group.consumer.min.session.timeout.ms` bounds `consumer.session.timeout.ms`.
 pub fn check_group(
     tables: &ConfigTables,
     layers: &ConfigLayers<'_>,
@@ -293,12 +295,10 @@ pub fn check_group(
         else {
             continue;
         };
-        // Standby replicas lose a word in the name of their bound.
+        // The keys that bound `num.standby.replicas` omit the `num.`.
         let rest = rest.trim_start_matches("num.");
-        let (min, max) = (
-            format!("group.{kind}.min.{rest}"),
-            format!("group.{kind}.max.{rest}"),
-        );
+        let min = format!("group.{kind}.min.{rest}");
+        let max = format!("group.{kind}.max.{rest}");
         let outside = |bound: &str, relation: &str| {
             InvalidConfigValue(format!(
                 "{name} must be {relation} than or equal to {bound}"
@@ -314,7 +314,7 @@ pub fn check_group(
     check_heartbeats(tables, layers, values)
 }
 
-/// A member must be able to report before it is taken for dead (`GroupConfig.validateValues`).
+/// Checks that each session timeout exceeds its heartbeat interval (`GroupConfig.validateValues`).
 fn check_heartbeats(
     tables: &ConfigTables,
     layers: &ConfigLayers<'_>,
@@ -328,8 +328,8 @@ fn check_heartbeats(
     for kind in ["consumer", "share", "streams"] {
         let session = format!("{kind}.session.timeout.ms");
         let heartbeat = format!("{kind}.heartbeat.interval.ms");
-        if let (Some(silence), Some(interval)) = (number(&session), number(&heartbeat))
-            && silence <= interval
+        if let (Some(timeout), Some(interval)) = (number(&session), number(&heartbeat))
+            && timeout <= interval
         {
             return Err(InvalidConfigValue(format!(
                 "{session} must be greater than {heartbeat}"
@@ -339,8 +339,8 @@ fn check_heartbeats(
     Ok(())
 }
 
-/// Judges values that shall be set on something whose keys are all in one table. `unknown` begins
-/// the sentence about a key that is not.
+/// Validates the values of a resource whose keys are all in `table`. `unknown` is the prefix of the
+/// error message for any other key.
 pub fn check_known(
     table: &ConfigTable,
     unknown: &str,

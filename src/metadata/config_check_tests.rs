@@ -3,7 +3,7 @@ use crate::image::Image;
 use milena_wire::keys::{broker_table, group_table, topic_table};
 use milena_wire::model::BrokerId;
 
-fn told(name: &str, value: &str) -> String {
+fn validate(name: &str, value: &str) -> String {
     let key = topic_table().get(name).expect("a topic key");
     match check_value(key, value) {
         Ok(()) => "fits".to_owned(),
@@ -12,7 +12,7 @@ fn told(name: &str, value: &str) -> String {
 }
 
 #[test]
-fn a_value_that_does_not_fit_is_named_as_kafka_names_it() {
+fn invalid_values_get_kafkas_error_messages() {
     for (name, value, why) in [
         ("retention.ms", "abc", "Not a number of type LONG"),
         ("retention.ms", "", "Not a number of type LONG"),
@@ -60,13 +60,13 @@ fn a_value_that_does_not_fit_is_named_as_kafka_names_it() {
             "String must be one of: compact, delete",
         ),
     ] {
-        let sentence = format!("Invalid value {value} for configuration {name}: {why}");
-        assert_eq!(told(name, value), sentence);
+        let message = format!("Invalid value {value} for configuration {name}: {why}");
+        assert_eq!(validate(name, value), message);
     }
 }
 
 #[test]
-fn a_value_that_fits_passes() {
+fn valid_values_pass() {
     for (name, value) in [
         ("retention.ms", "-1"),
         ("retention.ms", " 5 "),
@@ -79,49 +79,51 @@ fn a_value_that_fits_passes() {
         ("leader.replication.throttled.replicas", "*"),
         ("leader.replication.throttled.replicas", "0:1,1:2"),
     ] {
-        assert_eq!(told(name, value), "fits", "{name}={value}");
+        assert_eq!(validate(name, value), "fits", "{name}={value}");
     }
 }
 
 #[test]
-fn a_list_of_replicas_is_pairs_or_a_star() {
+fn throttled_replicas_must_be_pairs_or_a_wildcard() {
     let name = "leader.replication.throttled.replicas";
     for value in ["0-1", "*,0:1", "0:", ":1", "0:1:2", "-1:0"] {
         assert!(
-            told(name, value).contains("must be the literal '*'"),
+            validate(name, value).contains("must be the literal '*'"),
             "{value}"
         );
     }
 }
 
 #[test]
-fn what_is_not_enforced_is_refused_with_its_reason() {
-    let sentence = told("remote.storage.enable", "true");
-    assert!(sentence.starts_with("Invalid value true for configuration remote.storage.enable: "));
-    assert!(sentence.contains("not built"), "{sentence}");
+fn unsupported_values_are_rejected_with_a_reason() {
+    let message = validate("remote.storage.enable", "true");
+    assert!(message.starts_with("Invalid value true for configuration remote.storage.enable: "));
+    assert!(message.contains("not implemented"), "{message}");
 }
 
 #[test]
-fn tiered_storage_cannot_be_switched_on_and_what_only_tunes_it_is_taken_as_in_kafka() {
-    let sentence = told("remote.storage.enable", "true");
-    assert!(sentence.contains("not built yet"), "{sentence}");
-    assert_eq!(told("remote.log.copy.disable", "true"), "fits");
+fn tiered_storage_cannot_be_enabled_but_its_tuning_keys_are_accepted() {
+    let message = validate("remote.storage.enable", "true");
+    assert!(message.contains("not implemented yet"), "{message}");
+    assert_eq!(validate("remote.log.copy.disable", "true"), "fits");
     for name in ["local.retention.ms", "local.retention.bytes"] {
-        assert_eq!(told(name, "1000"), "fits", "{name}");
-        assert!(told(name, "-3").ends_with("at least -2"), "{name}");
+        assert_eq!(validate(name, "1000"), "fits", "{name}");
+        assert!(validate(name, "-3").ends_with("at least -2"), "{name}");
     }
     let brokers = broker_table();
-    // What else there is says nothing while tiering is off.
-    let remote = brokers.iter().filter(|key| key.name.starts_with("remote."));
-    let remote: Vec<_> = remote.collect();
+    // The other `remote.` keys have no effect while tiered storage is off.
+    let remote: Vec<_> = brokers
+        .iter()
+        .filter(|key| key.name.starts_with("remote."))
+        .collect();
     assert!(remote.len() > 20);
     assert!(remote.iter().all(|key| key.deviation.is_some()));
 }
 
-fn broker_told(before: &[(&str, &str)], after: &[(&str, &str)]) -> Result<(), String> {
+fn validate_broker(before: &[(&str, &str)], after: &[(&str, &str)]) -> Result<(), String> {
     let owned = |pairs: &[(&str, &str)]| -> ConfigValues {
-        let pairs = pairs.iter();
         pairs
+            .iter()
             .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
             .collect()
     };
@@ -129,7 +131,9 @@ fn broker_told(before: &[(&str, &str)], after: &[(&str, &str)]) -> Result<(), St
         broker: broker_table().into(),
         ..ConfigTables::default()
     };
-    let (image, before, after) = (Image::default(), owned(before), owned(after));
+    let image = Image::default();
+    let before = owned(before);
+    let after = owned(after);
     let layers = ConfigLayers::of_broker(&image, &tables, BrokerId(1));
     let before = layers.clone().with_broker_values(&before);
     let after = layers.with_values_of_all_brokers(&after);
@@ -138,8 +142,9 @@ fn broker_told(before: &[(&str, &str)], after: &[(&str, &str)]) -> Result<(), St
 
 #[test]
 fn the_keys_of_a_broker_must_not_contradict_each_other() {
-    let (threads, buffer) = ("log.cleaner.threads", "log.cleaner.dedupe.buffer.size");
-    assert_eq!(broker_told(&[], &[]), Ok(()));
+    let threads = "log.cleaner.threads";
+    let buffer = "log.cleaner.dedupe.buffer.size";
+    assert_eq!(validate_broker(&[], &[]), Ok(()));
     for (set, word) in [
         (&[("log.retention.ms", "0")][..], "keep nothing"),
         (
@@ -157,15 +162,18 @@ fn the_keys_of_a_broker_must_not_contradict_each_other() {
         ),
         (&[(threads, "3")], "halved or doubled"),
     ] {
-        let told = broker_told(&[], set).unwrap_err();
-        assert!(told.contains(word), "{told}");
+        let message = validate_broker(&[], set).unwrap_err();
+        assert!(message.contains(word), "{message}");
     }
-    assert_eq!(broker_told(&[], &[(threads, "2")]), Ok(()));
-    assert_eq!(broker_told(&[(threads, "9")], &[(threads, "4")]), Ok(()));
-    assert!(broker_told(&[(threads, "9")], &[(threads, "3")]).is_err());
+    assert_eq!(validate_broker(&[], &[(threads, "2")]), Ok(()));
+    assert_eq!(
+        validate_broker(&[(threads, "9")], &[(threads, "4")]),
+        Ok(())
+    );
+    assert!(validate_broker(&[(threads, "9")], &[(threads, "3")]).is_err());
 }
 
-fn topic_told(set: &[(&str, &str)], static_broker: &[(&str, &str)]) -> Result<(), String> {
+fn validate_topic(set: &[(&str, &str)], static_broker: &[(&str, &str)]) -> Result<(), String> {
     let owned = |pairs: &[(&str, &str)]| -> ConfigValues {
         pairs
             .iter()
@@ -185,31 +193,32 @@ fn topic_told(set: &[(&str, &str)], static_broker: &[(&str, &str)]) -> Result<()
 
 #[test]
 fn the_lags_of_compaction_must_not_contradict_each_other() {
-    let (min, max) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+    let min = "min.compaction.lag.ms";
+    let max = "max.compaction.lag.ms";
     let conflict = "conflict topic config setting min.compaction.lag.ms (10) > \
                     max.compaction.lag.ms (5)";
     assert_eq!(
-        topic_told(&[(min, "10"), (max, "5")], &[]),
+        validate_topic(&[(min, "10"), (max, "5")], &[]),
         Err(conflict.to_owned())
     );
-    assert_eq!(topic_told(&[(min, "5"), (max, "5")], &[]), Ok(()));
-    // Also not with what the broker says.
+    assert_eq!(validate_topic(&[(min, "5"), (max, "5")], &[]), Ok(()));
+    // The broker's defaults take part in the check.
     let broker = [("log.cleaner.max.compaction.lag.ms", "5")];
     assert_eq!(
-        topic_told(&[(min, "10")], &broker),
+        validate_topic(&[(min, "10")], &broker),
         Err(conflict.to_owned())
     );
 }
 
 #[test]
-fn an_unknown_key_is_named() {
+fn the_error_names_an_unknown_key() {
     let unknown = "Unknown topic config name: no.such.key".to_owned();
     let set = [("no.such.key", "1"), ("retention.ms", "abc")];
-    assert_eq!(topic_told(&set, &[]), Err(unknown));
+    assert_eq!(validate_topic(&set, &[]), Err(unknown));
 }
 
 #[test]
-fn a_resource_takes_so_many_keys_and_values_of_such_a_length() {
+fn key_count_and_value_length_are_limited() {
     let value = |length: usize| ConfigValues::from([("a".to_owned(), "x".repeat(length))]);
     assert_eq!(check_amount(&value(VALUE_BYTES_MAX)), Ok(()));
     assert_eq!(
@@ -225,12 +234,12 @@ fn a_resource_takes_so_many_keys_and_values_of_such_a_length() {
     assert!(check_amount(&keys(VALUES_PER_RESOURCE_MAX + 1)).is_err());
 }
 
-fn group_told(set: &[(&str, &str)], static_broker: &[(&str, &str)]) -> Result<(), String> {
+fn validate_group(set: &[(&str, &str)], static_broker: &[(&str, &str)]) -> Result<(), String> {
     let owned = |pairs: &[(&str, &str)]| -> ConfigValues {
-        let owned = pairs
+        pairs
             .iter()
-            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
-        owned.collect()
+            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
+            .collect()
     };
     let tables = ConfigTables {
         group: group_table().into(),
@@ -244,32 +253,41 @@ fn group_told(set: &[(&str, &str)], static_broker: &[(&str, &str)]) -> Result<()
 }
 
 #[test]
-fn a_group_stays_within_what_the_broker_allows_groups() {
+fn group_values_must_be_within_the_brokers_bounds() {
     let session = "consumer.session.timeout.ms";
-    let told = |value| group_told(&[(session, value)], &[]);
-    assert_eq!(told("45000"), Ok(()));
-    assert_eq!(told("60000"), Ok(()));
-    assert!(told("44999").unwrap_err().contains("group.consumer.min."));
-    assert!(told("60001").unwrap_err().contains("group.consumer.max."));
-    let wider = [("group.consumer.min.session.timeout.ms", "1")];
-    assert_eq!(group_told(&[(session, "5001")], &wider), Ok(()));
-    // Then a member would be taken for dead between two heartbeats.
-    let dead = "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms";
-    let told = group_told(&[(session, "5000")], &wider);
-    assert_eq!(told, Err(dead.to_owned()));
-    let told = group_told(&[("streams.num.standby.replicas", "3")], &[]);
+    let validate = |value| validate_group(&[(session, value)], &[]);
+    assert_eq!(validate("45000"), Ok(()));
+    assert_eq!(validate("60000"), Ok(()));
     assert!(
-        told.unwrap_err()
+        validate("44999")
+            .unwrap_err()
+            .contains("group.consumer.min.")
+    );
+    assert!(
+        validate("60001")
+            .unwrap_err()
+            .contains("group.consumer.max.")
+    );
+    let wider = [("group.consumer.min.session.timeout.ms", "1")];
+    assert_eq!(validate_group(&[(session, "5001")], &wider), Ok(()));
+    // The session would expire between two heartbeats.
+    let dead = "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms";
+    let result = validate_group(&[(session, "5000")], &wider);
+    assert_eq!(result, Err(dead.to_owned()));
+    let result = validate_group(&[("streams.num.standby.replicas", "3")], &[]);
+    assert!(
+        result
+            .unwrap_err()
             .contains("group.streams.max.standby.replicas")
     );
     assert_eq!(
-        group_told(&[("share.auto.offset.reset", "earliest")], &[]),
+        validate_group(&[("share.auto.offset.reset", "earliest")], &[]),
         Ok(())
     );
 }
 
 #[test]
-fn a_share_group_begins_at_an_end_of_the_log_or_some_time_ago() {
+fn share_offset_reset_is_earliest_latest_or_a_duration() {
     let key = group_table().get("share.auto.offset.reset").unwrap();
     for (value, fits) in [
         ("earliest", true),

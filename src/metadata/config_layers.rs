@@ -1,10 +1,10 @@
-//! Which value of a key is in effect, and where it came from.
+//! Resolves the effective value of a configuration key and its source.
 //!
-//! A topic's value stands above this broker's dynamic value, that above the cluster-wide dynamic
-//! default, that above the broker's file, that above the table's default (Kafka's `ConfigHelper`
-//! and `DynamicBrokerConfig`). Used by [`TopicSettings`](super::TopicSettings), by the controller's
-//! answers and by DescribeConfigs. Invariant: every reader resolves through here, so that what is
-//! described is what is done.
+//! In order of precedence: the topic's value, this broker's dynamic value, the cluster-wide dynamic
+//! default, the broker's file, and the key's default (Kafka's `ConfigHelper` and
+//! `DynamicBrokerConfig`). Used by [`TopicSettings`](super::TopicSettings), the controller and
+//! DescribeConfigs. Invariant: every reader resolves values here, so the described value is the one
+//! in effect.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::records::ResourceKind;
 use milena_wire::model::BrokerId;
 use milena_wire::model::config_key::{ConfigKey, ConfigTable};
 
-/// Where a value came from (`DescribeConfigsResponse.ConfigSource`).
+/// The source of a value (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ConfigSource {
     /// Set on the topic.
@@ -27,7 +27,7 @@ pub enum ConfigSource {
     DynamicDefaultBroker,
     /// From the broker's file or command line.
     StaticBroker,
-    /// From the table of keys.
+    /// The key's default.
     Default,
     /// Set on a client-metrics subscription.
     ClientMetrics,
@@ -36,7 +36,7 @@ pub enum ConfigSource {
 }
 
 impl ConfigTables {
-    /// The broker key of this name.
+    /// Returns the broker key with this name, including dynamic-only keys.
     pub fn broker_key(&self, name: &str) -> Option<&'static ConfigKey> {
         let dynamic_only = || self.broker_dynamic_only.get(name);
         self.broker.get(name).or_else(dynamic_only)
@@ -44,7 +44,7 @@ impl ConfigTables {
 }
 
 impl ConfigSource {
-    /// The number DescribeConfigs and CreateTopics carry.
+    /// Returns the encoding used by DescribeConfigs and CreateTopics.
     pub const fn wire(self) -> i8 {
         match self {
             ConfigSource::DynamicTopic => 1,
@@ -58,24 +58,22 @@ impl ConfigSource {
     }
 }
 
-/// What the broker's file and command line set, by key. Clones are one: whoever reloads the file replaces
-/// it for all.
+/// The values from the broker's file and command line. Clones share the values, so a reload is
+/// visible to all of them.
 #[derive(Clone, Default)]
 pub struct FileValues(Arc<ArcSwap<ConfigValues>>);
 
 impl FileValues {
-    /// What they are now.
     pub fn load(&self) -> Arc<ConfigValues> {
         self.0.load_full()
     }
 
-    /// They are these from now on.
     pub fn replace(&self, values: ConfigValues) {
         self.0.store(Arc::new(values));
     }
 }
 
-/// There are passwords among them.
+/// Prints only the keys, because some values are passwords.
 impl std::fmt::Debug for FileValues {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.load().keys()).finish()
@@ -88,46 +86,39 @@ impl From<ConfigValues> for FileValues {
     }
 }
 
-/// The tables of keys and the values of the broker's file.
+/// The key definitions for each kind of resource, and the broker's static values.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigTables {
-    /// The keys of topics.
     pub topic: Arc<ConfigTable>,
-    /// The keys of brokers.
     pub broker: Arc<ConfigTable>,
-    /// Keys of brokers that only change at run time, and are described only when set.
+    /// Broker keys that can only be set dynamically, and are described only when set.
     pub broker_dynamic_only: Arc<ConfigTable>,
-    /// The keys of groups.
     pub group: Arc<ConfigTable>,
-    /// The keys of client-metrics subscriptions.
     pub client_metrics: Arc<ConfigTable>,
-    /// What the broker's file and command line set, by key.
     pub static_broker: FileValues,
 }
 
-/// One value a key has somewhere, strong or weak.
+/// The value of a key in one layer, whether or not it is in effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The key under which it is set there: the topic's own, the broker's, or an alias of that.
+    /// The name under which the value is set: the topic key, the broker key or an alias of that.
     pub name: &'static str,
-    /// The value as it is written there, in that key's unit.
+    /// The value as written, in the unit of `name`.
     pub value: String,
-    /// Where.
     pub source: ConfigSource,
 }
 
-/// The value of a key that counts, and all others it outranks.
+/// The effective value of a key, together with the values that it overrides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EffectiveValue {
-    /// The value in the unit of the key asked for; `None` is Kafka's null.
+    /// The value in the unit of the requested key; `None` is Kafka's null.
     pub value: Option<String>,
-    /// Where it came from.
     pub source: ConfigSource,
-    /// Every value there is, the one that counts first.
+    /// All values in order of precedence; the first one is in effect.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
-/// The values in force around one topic on one broker, strongest first.
+/// The configuration layers that apply to one topic on one broker, in order of precedence.
 #[derive(Debug, Clone)]
 pub struct ConfigLayers<'a> {
     tables: &'a ConfigTables,
@@ -138,7 +129,7 @@ pub struct ConfigLayers<'a> {
 }
 
 impl<'a> ConfigLayers<'a> {
-    /// The broker's file alone.
+    /// Returns the layers that consist of the broker's file only.
     pub fn of_file(tables: &'a ConfigTables) -> ConfigLayers<'a> {
         ConfigLayers {
             tables,
@@ -149,7 +140,7 @@ impl<'a> ConfigLayers<'a> {
         }
     }
 
-    /// The layers below any topic, as they are on `broker`.
+    /// Returns the broker-level layers of `broker`.
     pub fn of_broker(
         image: &'a Image,
         tables: &'a ConfigTables,
@@ -169,7 +160,7 @@ impl<'a> ConfigLayers<'a> {
         }
     }
 
-    /// The layers of a topic, as they are on `broker`.
+    /// Returns the layers of `topic` on `broker`.
     pub fn of_topic(
         image: &'a Image,
         tables: &'a ConfigTables,
@@ -183,19 +174,19 @@ impl<'a> ConfigLayers<'a> {
         layers
     }
 
-    /// The same layers under other values of the topic, for example those asked for.
+    /// Replaces the topic's values, for example with those of a request that is being validated.
     pub fn with_topic_values(mut self, values: &'a ConfigValues) -> ConfigLayers<'a> {
         self.topic = Some(values);
         self
     }
 
-    /// The same layers under other values of this broker.
+    /// Replaces this broker's dynamic values.
     pub fn with_broker_values(mut self, values: &'a ConfigValues) -> ConfigLayers<'a> {
         self.broker = Some(values);
         self
     }
 
-    /// The same layers under other values of all brokers.
+    /// Replaces the cluster-wide dynamic defaults.
     pub fn with_values_of_all_brokers(mut self, values: &'a ConfigValues) -> ConfigLayers<'a> {
         self.all_brokers = Some(values);
         self
@@ -203,7 +194,7 @@ impl<'a> ConfigLayers<'a> {
 
     /// The effective value of a topic key.
     pub fn topic_value(&self, key: &'static ConfigKey) -> EffectiveValue {
-        let mut found = Found::default();
+        let mut found = Synonyms::default();
         if let Some(value) = self.topic.and_then(|values| values.get(key.name)) {
             found.add(key.name, value, ConfigSource::DynamicTopic, 1);
         }
@@ -226,7 +217,8 @@ impl<'a> ConfigLayers<'a> {
         })
     }
 
-    /// The values set under exactly this name, strongest first. For names that are in no table.
+    /// Returns the broker values set under exactly this name, in order of precedence. For names
+    /// that are in no key table.
     pub fn values_named(&self, name: &str) -> Vec<(String, ConfigSource)> {
         self.broker_layers()
             .filter_map(|(values, source)| Some((values.get(name)?.clone(), source)))
@@ -235,13 +227,13 @@ impl<'a> ConfigLayers<'a> {
 
     /// The effective value of a broker key.
     pub fn broker_value(&self, key: &'static ConfigKey) -> EffectiveValue {
-        let mut found = Found::default();
+        let mut found = Synonyms::default();
         self.add_broker_values(key, &mut found);
         found.into_effective(key.default)
     }
 
-    /// Adds what the key's name and its aliases have, layer by layer.
-    fn add_broker_values(&self, key: &'static ConfigKey, found: &mut Found) {
+    /// Adds the values of the key and of its aliases, layer by layer.
+    fn add_broker_values(&self, key: &'static ConfigKey, found: &mut Synonyms) {
         for (values, source) in self.broker_layers() {
             for (name, units) in names(key) {
                 if let Some(value) = values.get(name) {
@@ -268,19 +260,19 @@ impl<'a> ConfigLayers<'a> {
     }
 }
 
-/// The name of a broker key and its aliases, strongest first, each with its unit.
+/// Returns a broker key's name and aliases in order of precedence, each with its unit factor.
 fn names(key: &'static ConfigKey) -> impl Iterator<Item = (&'static str, i64)> {
     std::iter::once((key.name, 1)).chain(key.aliases.iter().copied())
 }
 
-/// Synonyms found so far, and what the first of them means in the unit of the key asked for.
+/// The synonyms collected so far, and the first one's value in the unit of the requested key.
 #[derive(Default)]
-struct Found {
+struct Synonyms {
     synonyms: Vec<ConfigSynonym>,
     value: Option<String>,
 }
 
-impl Found {
+impl Synonyms {
     fn add(&mut self, name: &'static str, value: &str, source: ConfigSource, units: i64) {
         if self.synonyms.is_empty() {
             self.value = Some(in_units(value, units));
@@ -304,7 +296,8 @@ impl Found {
     }
 }
 
-/// A value of an alias in the unit of its key; negative ones mean "no limit" in every unit.
+/// Converts the value of an alias to the unit of its key. A negative value means "no limit" in
+/// every unit.
 pub fn in_units(value: &str, units: i64) -> String {
     match value.trim().parse::<i64>() {
         Ok(number) if units != 1 && number < 0 => "-1".to_owned(),

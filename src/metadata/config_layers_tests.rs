@@ -3,10 +3,10 @@ use crate::{ConfigResource, MetadataRecord, TopicSettings};
 use milena_wire::keys::{broker_table, topic_table};
 
 fn values(pairs: &[(&str, &str)]) -> ConfigValues {
-    let owned = pairs
+    pairs
         .iter()
-        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
-    owned.collect()
+        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
+        .collect()
 }
 
 fn tables(static_broker: &[(&str, &str)]) -> ConfigTables {
@@ -33,8 +33,8 @@ fn image(set: &[(ResourceKind, &str, &str, &str)]) -> Image {
     image
 }
 
-/// A topic key's value and source, then its synonyms.
-fn shown(image: &Image, tables: &ConfigTables, key: &str) -> String {
+/// Formats a topic key's value and source, followed by its synonyms.
+fn describe(image: &Image, tables: &ConfigTables, key: &str) -> String {
     let key = tables.topic.get(key).expect("a topic key");
     let effective = ConfigLayers::of_topic(image, tables, BrokerId(1), "t").topic_value(key);
     let synonyms: Vec<String> = effective
@@ -53,7 +53,7 @@ fn shown(image: &Image, tables: &ConfigTables, key: &str) -> String {
 use ResourceKind::{Broker, Topic};
 
 #[test]
-fn the_nearest_value_counts_and_all_others_are_told_in_order() {
+fn the_most_specific_value_wins_and_synonyms_are_in_precedence_order() {
     let tables = tables(&[("log.retention.hours", "168")]);
     let set = [
         (Topic, "t", "retention.ms", "7"),
@@ -65,17 +65,17 @@ fn the_nearest_value_counts_and_all_others_are_told_in_order() {
     let below = "log.retention.ms=100000:2 log.retention.ms=200000:3 log.retention.hours=168:4 \
                  log.retention.hours=168:5";
     assert_eq!(
-        shown(&image(&set), &tables, "retention.ms"),
+        describe(&image(&set), &tables, "retention.ms"),
         format!("7:1 <- retention.ms=7:1 {below}")
     );
     assert_eq!(
-        shown(&image(&set[1..]), &tables, "retention.ms"),
+        describe(&image(&set[1..]), &tables, "retention.ms"),
         format!("100000:2 <- {below}")
     );
 }
 
 #[test]
-fn a_value_in_another_unit_is_converted_and_no_limit_stays_none() {
+fn alias_units_are_converted_and_unlimited_stays_unlimited() {
     let hours = |hours| {
         let tables = tables(&[("log.retention.hours", hours)]);
         TopicSettings::resolve(&Image::default(), &tables, BrokerId(1), "t").retention_ms
@@ -86,7 +86,7 @@ fn a_value_in_another_unit_is_converted_and_no_limit_stays_none() {
 }
 
 #[test]
-fn a_stronger_alias_hides_a_weaker_one() {
+fn a_higher_precedence_alias_overrides_a_lower_one() {
     let set = [
         ("log.retention.hours", "168"),
         ("log.retention.minutes", "3"),
@@ -101,11 +101,11 @@ fn defaults_are_kafkas() {
     let image = Image::default();
     let tables = tables(&[]);
     assert_eq!(
-        shown(&image, &tables, "cleanup.policy"),
+        describe(&image, &tables, "cleanup.policy"),
         "delete:5 <- log.cleanup.policy=delete:5"
     );
     assert_eq!(
-        shown(&image, &tables, "preallocate"),
+        describe(&image, &tables, "preallocate"),
         "false:5 <- log.preallocate=false:5"
     );
     let settings = TopicSettings::resolve(&image, &tables, BrokerId(1), "t");

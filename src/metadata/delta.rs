@@ -1,7 +1,8 @@
-//! What changed from one image to the next, so that modules are told only what concerns them.
+//! The difference between two metadata images, so that each component handles only the changes that
+//! affect it.
 //!
-//! `actors::quorum::metadata` computes one per publication. Invariant: whoever held everything of the older
-//! image and carries out the delta holds everything of the newer.
+//! `actors::quorum::metadata` computes one delta per published image. Invariant: applying the delta
+//! to the state of the older image yields the state of the newer one.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -10,19 +11,18 @@ use super::image::{Image, PartitionImage, TopicImage};
 use super::records::{ConfigResource, MetadataRecord};
 use milena_wire::model::{BrokerId, TopicId};
 
-/// A partition that is new or changed, of a topic that was there before.
+/// A new or changed partition of a topic that is in both images.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionDelta {
-    /// The topic as it is now.
+    /// The topic in the newer image.
     pub topic: Arc<TopicImage>,
-    /// The partition's index.
     pub partition: i32,
-    /// How it was; `None` when it is new.
+    /// The previous state; `None` if the partition is new.
     pub before: Option<PartitionImage>,
 }
 
 impl PartitionDelta {
-    /// How it is now.
+    /// Returns the partition's state in the newer image.
     pub fn after(&self) -> Option<&PartitionImage> {
         self.topic.partition(self.partition)
     }
@@ -31,34 +31,34 @@ impl PartitionDelta {
 /// The difference between two images.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Delta {
-    /// Topics that are gone, as they were. A topic that was created again under the same name is
-    /// in both lists, with two ids; carry out deletions first.
+    /// Deleted topics in their last state. A topic that was recreated under the same name is in
+    /// both lists, with different ids; apply deletions first.
     pub topics_deleted: Vec<Arc<TopicImage>>,
     /// Topics that are new, with all their partitions.
     pub topics_created: Vec<Arc<TopicImage>>,
     /// Partitions that changed or were added, of topics in both images.
     pub partitions_changed: Vec<PartitionDelta>,
-    /// Resources whose set values changed, other than those of created and deleted topics.
+    /// Resources whose configuration changed, except for created and deleted topics.
     pub configs_changed: Vec<ConfigResource>,
-    /// Brokers that came, went or changed.
+    /// Brokers that were registered, unregistered or changed.
     pub brokers_changed: Vec<BrokerId>,
     /// Whether a finalized feature level changed.
     pub features_changed: bool,
 }
 
 impl Delta {
-    /// Whether nothing changed that anybody is told of.
     pub fn is_empty(&self) -> bool {
         *self == Delta::default()
     }
 
-    /// Compares two images wholly, however they came about: at start and after a snapshot.
+    /// Compares two images in full. Used at startup and after loading a snapshot.
     pub fn between(before: &Image, after: &Image) -> Delta {
         Touched::everything(before, after).delta(before, after)
     }
 }
 
-/// What a run of records may have changed: the places where two images are worth comparing.
+/// The topics, configurations and brokers that a sequence of records may have changed. Only these
+/// need to be compared.
 #[derive(Debug, Default)]
 pub struct Touched {
     topics: HashSet<TopicId>,
@@ -67,7 +67,7 @@ pub struct Touched {
 }
 
 impl Touched {
-    /// Notes what a record changes. `image` is the image before the record is replayed.
+    /// Adds the items that a record changes. `image` is the image before the record.
     pub fn note(&mut self, image: &Image, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic { id, .. } | MetadataRecord::RemoveTopic { id } => {
@@ -95,7 +95,7 @@ impl Touched {
             MetadataRecord::RaiseLeaderEpochs { .. } => {
                 self.topics.extend(image.topics.keys());
             }
-            // Who needs these reads them in the image.
+            // Components read these directly from the image.
             MetadataRecord::ProducerIds { .. }
             | MetadataRecord::FeatureLevel { .. }
             | MetadataRecord::Acl { .. }
@@ -132,7 +132,7 @@ impl Touched {
         }
     }
 
-    /// The delta between two images that differ only in the noted places.
+    /// Returns the delta between two images that differ only in the recorded items.
     pub fn delta(&self, before: &Image, after: &Image) -> Delta {
         let mut delta = Delta {
             features_changed: before.features != after.features,
@@ -146,7 +146,7 @@ impl Touched {
                 (None, None) => {}
             }
         }
-        // Whoever acts on a delta meets the topics in the same order on every broker and every run.
+        // Sort, so that topics are processed in the same order on every broker and in every run.
         delta.topics_created.sort_by(|a, b| a.name.cmp(&b.name));
         delta.topics_deleted.sort_by(|a, b| a.name.cmp(&b.name));
         delta
@@ -157,7 +157,7 @@ impl Touched {
             .configs
             .iter()
             .filter(|resource| set(before, resource) != set(after, resource))
-            .filter(|resource| lived_on(before, after, resource))
+            .filter(|resource| exists_in_both(before, after, resource))
             .cloned()
             .collect();
         delta.brokers_changed = self
@@ -170,8 +170,8 @@ impl Touched {
     }
 }
 
-/// Whether the resource is no topic, or one with the same id in both images.
-fn lived_on(before: &Image, after: &Image, resource: &ConfigResource) -> bool {
+/// Returns false for a topic that was created, deleted or recreated between the images.
+fn exists_in_both(before: &Image, after: &Image, resource: &ConfigResource) -> bool {
     if resource.kind != super::records::ResourceKind::Topic {
         return true;
     }

@@ -1,9 +1,9 @@
-//! The values in force, read as types.
+//! Typed access to effective configuration values.
 //!
-//! Whoever obeys a key reads it here: the settings of topics and groups, the cleaner, the start of a
-//! broker. Invariants: a key has one default, that of its table. Reading always succeeds: values are
-//! judged on their way in (`config_check`), and one that still cannot be read counts as the default,
-//! because a log must not stay closed for a setting.
+//! Topic and group settings, the cleaner and broker startup all read their keys here. Invariants: a
+//! key's only default is the one in its table. Reading never fails: values are validated when they
+//! are set (`config_check`), and an unparsable one falls back to the default, so that a setting
+//! cannot keep a log offline.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use super::records::ResourceKind;
 use milena_wire::model::BrokerId;
 use milena_wire::model::config_key::{ConfigKey, ConfigType};
 
-/// The configuration of a topic, a group or a broker, read by the names of its keys.
+/// The effective configuration of a topic, group or broker, read by key name.
 ///
-/// Names are those of this code, not of clients: each stands in the table of its resource.
+/// Names come from Milena's code, not from clients, and must be in the resource's key table.
 pub struct EffectiveConfig<'a> {
     kind: ResourceKind,
     layers: ConfigLayers<'a>,
@@ -24,7 +24,7 @@ pub struct EffectiveConfig<'a> {
 }
 
 impl<'a> EffectiveConfig<'a> {
-    /// What the broker's file says, for keys that do not change while it runs.
+    /// Returns the broker's static configuration, for keys that cannot change at run time.
     pub fn of_file(tables: &'a ConfigTables) -> EffectiveConfig<'a> {
         EffectiveConfig {
             kind: ResourceKind::Broker,
@@ -33,7 +33,7 @@ impl<'a> EffectiveConfig<'a> {
         }
     }
 
-    /// That of `broker` under an image.
+    /// Returns the configuration of `broker`, including the dynamic values in `image`.
     pub fn of_broker(
         image: &'a Image,
         tables: &'a ConfigTables,
@@ -46,7 +46,7 @@ impl<'a> EffectiveConfig<'a> {
         }
     }
 
-    /// That of a group as it is on `broker`.
+    /// Returns the configuration of a group on `broker`.
     pub fn of_group(
         image: &'a Image,
         tables: &'a ConfigTables,
@@ -65,7 +65,7 @@ impl<'a> EffectiveConfig<'a> {
         }
     }
 
-    /// That of the topic whose layers these are.
+    /// Returns the configuration of the topic with these layers.
     pub fn of_topic(layers: &ConfigLayers<'a>, tables: &'a ConfigTables) -> EffectiveConfig<'a> {
         EffectiveConfig {
             kind: ResourceKind::Topic,
@@ -80,7 +80,7 @@ impl<'a> EffectiveConfig<'a> {
             .expect("the keys that are read are in the tables, with defaults of their types")
     }
 
-    /// The value of a key that may be null, which is `None`.
+    /// The value of a nullable key.
     pub fn get<T: FromStr>(&self, name: &str) -> Option<T> {
         let (key, value) = self.value(name)?;
         let parse = |text: &str| match key.config_type {
@@ -96,7 +96,7 @@ impl<'a> EffectiveConfig<'a> {
         Some(self.read(name)).filter(|limit| *limit >= 0)
     }
 
-    /// A time in milliseconds; a negative one is none at all.
+    /// A duration in milliseconds; negative values become zero.
     pub fn millis(&self, name: &str) -> Duration {
         Duration::from_millis(self.read::<i64>(name).try_into().unwrap_or(0))
     }
@@ -122,7 +122,7 @@ impl<'a> EffectiveConfig<'a> {
     }
 }
 
-/// The entries of a list as it is written: separated by commas, blanks around them ignored.
+/// Splits a comma-separated list, trimming whitespace and skipping empty entries.
 pub(super) fn entries(text: &str) -> impl Iterator<Item = &str> {
     text.split(',')
         .map(str::trim)
@@ -136,7 +136,7 @@ mod tests {
     use milena_wire::keys::{broker_table, group_table, topic_table};
     use milena_wire::model::config_key::ConfigTable;
 
-    /// A table in which every whole number has another default.
+    /// Returns a copy of the table in which every integer key has the default 7.
     fn with_sevens(table: &ConfigTable) -> ConfigTable {
         let seven = |key: &ConfigKey| match key.config_type {
             ConfigType::Int | ConfigType::Long => ConfigKey {
@@ -165,14 +165,14 @@ mod tests {
     }
 
     #[test]
-    fn the_default_of_the_table_is_the_only_one() {
+    fn defaults_come_only_from_the_key_table() {
         let tables = ConfigTables {
             topic: with_sevens(&topic_table()).into(),
             broker: with_sevens(&broker_table()).into(),
             group: with_sevens(&group_table()).into(),
             ..ConfigTables::default()
         };
-        // Nothing that is judged on its way in can be like this.
+        // Validation would reject this value.
         let image = image_with(ResourceKind::Topic, &[("segment.bytes", "many")]);
         let topic = TopicSettings::resolve(&image, &tables, BrokerId(1), "a");
         assert_eq!((topic.segment_bytes, topic.max_message_bytes), (7, 7));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_obeys_its_own_values_above_those_of_the_file() {
+    fn group_values_override_the_brokers_file() {
         let own = ("consumer.session.timeout.ms", "50000");
         let image = image_with(ResourceKind::Group, &[own]);
         let set = ["session.timeout.ms", "heartbeat.interval.ms"]

@@ -1,7 +1,7 @@
-//! The cluster's metadata at one point of its log, immutable and cheap to copy.
+//! An immutable, cheaply cloned view of the cluster metadata at one index of the metadata log.
 //!
-//! Readers hold an `Arc<Image>`; `actors::quorum::metadata` is the only one that replays records
-//! into the next one. Invariant: an image is the sum of the records up to `version`, nothing else.
+//! Readers hold an `Arc<Image>`, and `actors::quorum::metadata` replays records into the next one.
+//! Invariant: an image is exactly the result of replaying the records up to `version`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,30 +15,30 @@ use milena_wire::model::{
     BrokerId, DirectoryId, LOST_DIRECTORY, LeaderEpoch, TopicId, Uuid, is_internal,
 };
 
-/// A listener of a broker, as clients reach it.
+/// An advertised listener of a broker.
 pub type Endpoint = EndpointRecord;
 
-/// One partition.
+/// The replica assignment and leadership of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionImage {
     /// The brokers that hold a replica, the preferred leader first.
     pub replicas: Arc<[BrokerId]>,
     /// The replicas' log directories, in the same order; zero means "the broker chooses".
     pub directories: Arc<[DirectoryId]>,
-    /// The replicas in sync.
+    /// The in-sync replicas.
     pub isr: Arc<[BrokerId]>,
     /// The leader, or `BrokerId::NONE`.
     pub leader: BrokerId,
-    /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with every change.
+    /// Incremented by every change of the partition.
     pub partition_epoch: i32,
     /// See [`PartitionImage::special`].
     pub(super) special: Option<Arc<SpecialReplicas>>,
 }
 
 impl PartitionImage {
-    /// The log directory of this broker's replica; zero while it is not known, and for no replica.
+    /// Returns the log directory of this broker's replica; zero if it is unassigned or the broker
+    /// has no replica.
     pub fn directory_of(&self, broker: BrokerId) -> DirectoryId {
         let at = self.replicas.iter().position(|replica| *replica == broker);
         at.and_then(|at| self.directories.get(at))
@@ -50,21 +50,18 @@ impl PartitionImage {
 /// One topic with its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicImage {
-    /// Its name.
     pub name: Arc<str>,
-    /// Its identity.
     pub id: TopicId,
     /// Its partitions; the index is the partition's number.
     pub partitions: Vec<PartitionImage>,
 }
 
 impl TopicImage {
-    /// Whether the topic belongs to the cluster itself.
+    /// Whether this is one of Kafka's internal topics.
     pub fn is_internal(&self) -> bool {
         is_internal(&self.name)
     }
 
-    /// The partition of this index.
     pub fn partition(&self, index: i32) -> Option<&PartitionImage> {
         usize::try_from(index)
             .ok()
@@ -95,43 +92,40 @@ impl TopicImage {
     }
 }
 
-/// One broker.
+/// The registration of one broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerImage {
-    /// Its id.
     pub id: BrokerId,
-    /// Identifies the run of its process.
+    /// Identifies one start of the broker's process.
     pub incarnation: Uuid,
-    /// Rises with every registration.
+    /// Increases with each new incarnation.
     pub broker_epoch: i64,
-    /// How clients reach it, by listener.
+    /// The advertised listeners.
     pub endpoints: Vec<Endpoint>,
-    /// Its rack.
     pub rack: Option<String>,
-    /// The log directories it can use.
+    /// The online log directories.
     pub directories: Vec<DirectoryId>,
-    /// Those of them that take no new replicas (KIP-1066).
+    /// The online directories that accept no new replicas (KIP-1066).
     pub cordoned: Vec<DirectoryId>,
-    /// A fenced broker leads nothing and is not shown to clients.
+    /// A fenced broker leads no partitions and is omitted from Metadata responses.
     pub fenced: bool,
 }
 
 impl BrokerImage {
-    /// The endpoint of a listener.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints
             .iter()
             .find(|endpoint| endpoint.listener == listener)
     }
 
-    /// Whether a replica in this directory can be served. One that is not known yet can; a broker
-    /// that names no directories has none that could be missing.
+    /// Whether a replica in this directory is online. An unassigned directory counts as online, and
+    /// so does every directory of a broker that registered none.
     pub fn has_online(&self, directory: DirectoryId) -> bool {
         let known = self.directories.is_empty() || self.directories.contains(&directory);
         directory != LOST_DIRECTORY && (directory.is_zero() || known)
     }
 
-    /// Whether every directory of it is cordoned from new replicas.
+    /// Whether all of the broker's directories are cordoned.
     pub fn is_cordoned(&self) -> bool {
         !self.directories.is_empty() && self.directories.iter().all(|d| self.cordoned.contains(d))
     }
@@ -154,9 +148,9 @@ impl BrokerImage {
             online: self.directories.clone(),
             cordoned: self.cordoned.clone(),
         };
-        let spares = !self.cordoned.is_empty();
+        let has_cordoned = !self.cordoned.is_empty();
         std::iter::once(registration)
-            .chain(spares.then_some(directories))
+            .chain(has_cordoned.then_some(directories))
             .chain(self.fenced.then_some(fence))
     }
 }
@@ -164,39 +158,35 @@ impl BrokerImage {
 /// The configuration values set on one resource, by key.
 pub type ConfigValues = BTreeMap<String, String>;
 
-/// The whole of it.
+/// The complete cluster metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
-    /// The place in the metadata log up to which records are in here.
+    /// The index of the last metadata log entry that this image includes.
     pub version: u64,
-    /// Topics by identity.
     pub topics: HashTrieMapSync<TopicId, Arc<TopicImage>>,
-    /// Identities by name, in order of name.
+    /// Topic ids by name.
     pub topic_ids: RedBlackTreeMapSync<Arc<str>, TopicId>,
-    /// Set values, by resource.
+    /// The dynamic configuration of each resource.
     pub configs: RedBlackTreeMapSync<ConfigResource, Arc<ConfigValues>>,
-    /// Brokers by id.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
     /// Finalized features and their levels.
     pub features: BTreeMap<String, i16>,
-    /// The first producer id not yet in a block that was handed out.
+    /// The first producer id of the next block to allocate.
     pub next_producer_id: i64,
-    /// What is known of users.
+    /// ACLs, credentials, quotas and delegation tokens.
     pub security: SecurityImage,
 }
 
 impl Image {
-    /// The topic of this name.
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topic_ids.get(name).and_then(|id| self.topics.get(id))
     }
 
-    /// The topic of this identity.
     pub fn topic_by_id(&self, id: &TopicId) -> Option<&Arc<TopicImage>> {
         self.topics.get(id)
     }
 
-    /// The values set on a resource.
+    /// Returns the dynamic configuration of a resource.
     pub fn config(&self, kind: ResourceKind, name: &str) -> Option<&Arc<ConfigValues>> {
         self.configs.get(&ConfigResource {
             kind,
@@ -209,15 +199,16 @@ impl Image {
         self.brokers.values().filter(|broker| !broker.fenced)
     }
 
-    /// Whether a broker cannot serve its replica because the replica's log directory is not online.
+    /// Whether the broker's replica of the partition is in an offline log directory.
     pub fn is_in_offline_directory(&self, partition: &PartitionImage, broker: BrokerId) -> bool {
         let directory = partition.directory_of(broker);
-        let known = self.brokers.get(&broker);
-        known.is_some_and(|known| !known.has_online(directory))
+        self.brokers
+            .get(&broker)
+            .is_some_and(|known| !known.has_online(directory))
     }
 
-    /// Records that add up to this image again, for a snapshot: in order of name, so that equal
-    /// images give equal snapshots.
+    /// Returns records that rebuild this image, for a snapshot. They are sorted by name, so that
+    /// equal images produce equal snapshots.
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for (name, level) in &self.features {
@@ -248,7 +239,7 @@ impl Image {
         records
     }
 
-    /// The image these records add up to.
+    /// Builds an image by replaying records.
     pub fn of_records<'a>(records: impl IntoIterator<Item = &'a MetadataRecord>) -> Image {
         let mut image = Image::default();
         for record in records {
@@ -257,8 +248,8 @@ impl Image {
         image
     }
 
-    /// Applies one record. Records about things that do not exist change nothing: the controller
-    /// never plans them, and a log that holds one must not stop a broker from starting.
+    /// Applies one record. A record that refers to a missing topic, partition or broker is ignored:
+    /// the controller never writes one, and it must not prevent a broker from starting.
     pub fn replay(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic { name, id } => self.replay_topic(name, *id),
@@ -532,8 +523,8 @@ impl Image {
     }
 }
 
-/// A list as an `Arc`, the neighbour's own when it holds the same: most partitions of a topic, and
-/// the replicas and those in sync, are equal, and a large cluster has many of them.
+/// Returns `list` as an `Arc`, reusing `neighbour` if it is equal. This saves memory in a large
+/// cluster, where most adjacent partitions have equal lists and most ISRs equal their replicas.
 fn shared<T: PartialEq + Clone>(list: &[T], neighbour: Option<&Arc<[T]>>) -> Arc<[T]> {
     match neighbour {
         Some(neighbour) if **neighbour == *list => Arc::clone(neighbour),

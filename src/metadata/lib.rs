@@ -1,8 +1,8 @@
-//! Cluster metadata, deciding only: records, the image they add up to, and the controller machine.
+//! Cluster metadata: the log records, the image built from them, and the controller state machine.
 //!
-//! `actors::quorum::controller` plans through the machine, `actors::quorum` makes the records durable,
-//! `actors::quorum::metadata` replays them into an [`Image`] and publishes it to every reader.
-//! Architecture invariant: nothing here knows an actor, a file or a clock.
+//! `actors::quorum::controller` drives the state machine, `actors::quorum` replicates the records,
+//! and `actors::quorum::metadata` replays them into an [`Image`] that it publishes to all readers.
+//! Invariant: this crate uses no actors, files or clocks.
 
 pub mod config_check;
 pub mod config_layers;

@@ -3,7 +3,6 @@
 use super::config_layers::ConfigTables;
 use milena_wire::model::config_key::ConfigKey;
 
-/// The prefix of such keys.
 pub const LISTENER_PREFIX: &str = "listener.name.";
 
 impl ConfigTables {

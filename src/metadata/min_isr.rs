@@ -7,7 +7,6 @@ use super::config_layers::ConfigTables;
 use super::image::Image;
 use super::records::ResourceKind;
 
-/// The name of the key.
 pub const MIN_ISR: &str = "min.insync.replicas";
 
 /// Returns the dynamic value of the broker with this id, or the cluster-wide one for `""`.

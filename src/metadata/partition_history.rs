@@ -1,9 +1,10 @@
-//! What became of partitions lately, and why: kept by each broker of what it sees in the metadata log, for
-//! people who ask why a partition is offline, or not fully in sync.
+//! The recent leader and ISR changes of all partitions, with their causes, for
+//! `milena why partition`.
 //!
-//! `actors::quorum::metadata` hands over each record before it is replayed. A change of a partition is
-//! explained by what the same entry of the log says about a broker; one that nothing else explains was asked
-//! for by the partition's leader. Invariant: at most [`CHANGES_MAX`] are kept, of all partitions together.
+//! Each broker keeps its own history: `actors::quorum::metadata` passes in each record before
+//! replaying it. A change is attributed to a broker event in the same log entry, and otherwise to
+//! the partition's leader. Invariant: at most [`CHANGES_MAX`] changes are kept across all
+//! partitions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display};
@@ -13,40 +14,40 @@ use super::image::{Image, PartitionImage};
 use super::records::{FencingReason, MetadataRecord};
 use milena_wire::model::{BrokerId, LOST_DIRECTORY, Timestamp, TopicId};
 
-/// How many changes are kept: a megabyte or two.
+/// The capacity of the history, which takes one or two megabytes.
 const CHANGES_MAX: usize = 16_384;
 
-/// What happened to a broker.
+/// A broker event that can cause partition changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum BrokerEvent {
     Fenced(Option<FencingReason>),
-    IsBack,
-    /// It was started again after it had stopped uncleanly.
+    Unfenced,
+    /// The broker registered a new incarnation.
     Restarted,
     LostDirectory,
     Unregistered,
 }
 
-/// Who led a partition, and who was in sync.
+/// The leader and ISR of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Held {
+struct LeaderAndIsr {
     leader: BrokerId,
     isr: Arc<[BrokerId]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum What {
-    /// Others lead, or are in sync.
-    Moved {
-        before: Held,
-        after: Held,
-        because: Option<(BrokerId, Fate)>,
-        /// Other brokers shall have it, so that they come and go without a fault.
+enum ChangeKind {
+    /// The leader or the ISR changed.
+    LeaderOrIsr {
+        before: LeaderAndIsr,
+        after: LeaderAndIsr,
+        cause: Option<(BrokerId, BrokerEvent)>,
+        /// The change is part of a reassignment, not the result of a fault.
         reassigned: bool,
-        /// The leader lacks records.
+        /// The new leader may lack committed records.
         unclean: bool,
     },
-    /// A reassignment is under way, or has ended when both are empty.
+    /// A reassignment started, or ended if both lists are empty.
     Reassigned {
         adding: Box<[BrokerId]>,
         removing: Box<[BrokerId]>,
@@ -59,70 +60,74 @@ struct Change {
     at: Timestamp,
     topic: TopicId,
     partition: i32,
-    what: What,
+    kind: ChangeKind,
 }
 
-/// See the module.
+/// A bounded log of recent partition changes.
 #[derive(Debug, Default)]
 pub struct PartitionHistory {
     /// Oldest first.
     changes: VecDeque<Change>,
-    /// When the first record came.
+    /// When the first log entry was seen.
     since: Option<Timestamp>,
-    has_forgotten: bool,
-    /// What the entry of the log that is being read says about brokers.
-    fates: BTreeMap<BrokerId, Fate>,
+    has_evicted: bool,
+    /// The broker events in the current log entry.
+    broker_events: BTreeMap<BrokerId, BrokerEvent>,
     now: Timestamp,
 }
 
-/// What is known of one partition.
+/// The recorded history of one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionChanges {
-    /// From when on, and a clause that says why not from earlier on.
+    /// The start of the history, and a clause that explains why it starts there.
     pub known_since: Option<(Timestamp, String)>,
-    /// A sentence each, oldest first.
+    /// One sentence per change, oldest first.
     pub changes: Vec<(Timestamp, String)>,
 }
 
 impl PartitionHistory {
-    /// An entry of the log comes at this time; its records follow.
+    /// Starts a log entry, seen at `now`. The caller then passes each record to [`Self::note`].
     pub fn begin(&mut self, now: Timestamp, records: &[MetadataRecord]) {
         self.now = now;
         self.since.get_or_insert(now);
-        self.fates.clear();
-        // This record alone stands behind what follows from it.
-        let gone = records.iter().filter_map(|record| match record {
-            MetadataRecord::UnregisterBroker { id } => Some((*id, Fate::Unregistered)),
+        self.broker_events.clear();
+        // Unlike other broker records, this one comes after the partition changes that it causes.
+        let unregistered = records.iter().filter_map(|record| match record {
+            MetadataRecord::UnregisterBroker { id } => Some((*id, BrokerEvent::Unregistered)),
             _ => None,
         });
-        self.fates.extend(gone);
+        self.broker_events.extend(unregistered);
     }
 
-    /// Notes what a record changes. `image` is the image before it.
+    /// Records the change that `record` makes. `image` is the image before the record.
     pub fn note(&mut self, image: &Image, record: &MetadataRecord) {
         match record {
             MetadataRecord::RegisterBroker { id, .. } => {
-                self.fates.insert(*id, Fate::Restarted);
+                self.broker_events.insert(*id, BrokerEvent::Restarted);
             }
             MetadataRecord::FencingReason { id, reason } => {
-                self.fates.insert(*id, Fate::Fenced(Some(*reason)));
+                self.broker_events
+                    .insert(*id, BrokerEvent::Fenced(Some(*reason)));
             }
             MetadataRecord::FenceBroker { id, fenced: true } => {
-                self.fates.entry(*id).or_insert(Fate::Fenced(None));
+                self.broker_events
+                    .entry(*id)
+                    .or_insert(BrokerEvent::Fenced(None));
             }
             MetadataRecord::FenceBroker { id, fenced: false } => {
-                self.fates.insert(*id, Fate::IsBack);
+                self.broker_events.insert(*id, BrokerEvent::Unfenced);
             }
             MetadataRecord::BrokerDirectories { id, online, .. } => {
                 let known = image.brokers.get(id);
                 if known.is_some_and(|known| online.len() < known.directories.len()) {
-                    self.fates.insert(*id, Fate::LostDirectory);
+                    self.broker_events.insert(*id, BrokerEvent::LostDirectory);
                 }
             }
             MetadataRecord::AssignDirectory {
                 broker, directory, ..
             } if *directory == LOST_DIRECTORY => {
-                self.fates.insert(*broker, Fate::LostDirectory);
+                self.broker_events
+                    .insert(*broker, BrokerEvent::LostDirectory);
             }
             MetadataRecord::PartitionChange {
                 topic_id,
@@ -133,14 +138,14 @@ impl PartitionHistory {
             } => {
                 let topic = image.topic_by_id(topic_id);
                 if let Some(before) = topic.and_then(|topic| topic.partition(*partition)) {
-                    let after = Held {
+                    let after = LeaderAndIsr {
                         leader: leader.unwrap_or(before.leader),
                         isr: isr
                             .as_deref()
                             .map_or_else(|| Arc::clone(&before.isr), Arc::from),
                     };
                     let moved = self.explain(before, after, replicas.is_some());
-                    self.keep(*topic_id, *partition, moved);
+                    self.push(*topic_id, *partition, moved);
                 }
             }
             MetadataRecord::PartitionReassignment {
@@ -151,76 +156,85 @@ impl PartitionHistory {
             } => {
                 let topic = image.topic_by_id(topic_id);
                 let known = topic.and_then(|topic| topic.partition(*partition));
-                let what = known.map(|known| What::Reassigned {
+                let kind = known.map(|known| ChangeKind::Reassigned {
                     adding: adding.as_slice().into(),
                     removing: removing.as_slice().into(),
                     replicas: Arc::clone(&known.replicas),
                 });
-                self.keep(*topic_id, *partition, what);
+                self.push(*topic_id, *partition, kind);
             }
             _ => {}
         }
     }
 
-    fn explain(&self, before: &PartitionImage, after: Held, reassigned: bool) -> Option<What> {
-        let (old, new) = (before.leader, after.leader);
+    fn explain(
+        &self,
+        before: &PartitionImage,
+        after: LeaderAndIsr,
+        reassigned: bool,
+    ) -> Option<ChangeKind> {
+        let old = before.leader;
+        let new = after.leader;
         if old == new && *before.isr == *after.isr {
             return None;
         }
         let left = before.isr.iter().filter(|id| !after.isr.contains(id));
-        let came = after.isr.iter().filter(|id| !before.isr.contains(id));
+        let joined = after.isr.iter().filter(|id| !before.isr.contains(id));
         let led = [old, new].into_iter().filter(|_| old != new);
-        let mut concerned = left.chain(came).copied().chain(led);
-        let because = concerned.find_map(|id| Some((id, *self.fates.get(&id)?)));
+        let mut involved = left.chain(joined).copied().chain(led);
+        let cause = involved.find_map(|id| Some((id, *self.broker_events.get(&id)?)));
         let has_all = before.isr.contains(&new) || before.special().eligible.contains(&new);
         let is_alone = *after.isr == [new];
-        Some(What::Moved {
-            before: Held {
+        Some(ChangeKind::LeaderOrIsr {
+            before: LeaderAndIsr {
                 leader: old,
                 isr: Arc::clone(&before.isr),
             },
             unclean: old != new && is_alone && !has_all && !reassigned,
             after,
-            because,
+            cause,
             reassigned,
         })
     }
 
-    fn keep(&mut self, topic: TopicId, partition: i32, what: Option<What>) {
-        let Some(what) = what else { return };
+    fn push(&mut self, topic: TopicId, partition: i32, kind: Option<ChangeKind>) {
+        let Some(kind) = kind else { return };
         if self.changes.len() >= CHANGES_MAX {
             self.changes.pop_front();
-            self.has_forgotten = true;
+            self.has_evicted = true;
         }
         self.changes.push_back(Change {
             at: self.now,
             topic,
             partition,
-            what,
+            kind,
         });
     }
 
-    /// What is known of a partition. `broker` is the one that keeps this.
+    /// Returns the history of a partition. `broker` is the local broker, named in the explanation.
     pub fn changes_of(&self, topic: TopicId, partition: i32, broker: BrokerId) -> PartitionChanges {
-        let changes = self.changes.iter();
-        let changes = changes.filter(|one| (one.topic, one.partition) == (topic, partition));
-        let oldest = self.changes.front().filter(|_| self.has_forgotten);
-        let forgotten = oldest.map(|oldest| {
-            let sentence =
-                format!("for broker {broker} keeps {CHANGES_MAX} changes of all partitions");
+        let changes = self
+            .changes
+            .iter()
+            .filter(|one| (one.topic, one.partition) == (topic, partition));
+        let oldest = self.changes.front().filter(|_| self.has_evicted);
+        let evicted = oldest.map(|oldest| {
+            let sentence = format!(
+                "because broker {broker} keeps only the last {CHANGES_MAX} partition changes"
+            );
             (oldest.at, sentence)
         });
         let since = self
             .since
             .map(|since| (since, format!("when broker {broker} started")));
         PartitionChanges {
-            known_since: forgotten.or(since),
-            changes: changes.map(|one| (one.at, one.what.to_string())).collect(),
+            known_since: evicted.or(since),
+            changes: changes.map(|one| (one.at, one.kind.to_string())).collect(),
         }
     }
 }
 
-/// Brokers as people list them.
+/// Formats broker ids as a comma-separated list, or `none`.
 pub(super) struct Listed<'a>(pub(super) &'a [BrokerId]);
 
 impl Display for Listed<'_> {
@@ -236,92 +250,97 @@ impl Display for Listed<'_> {
     }
 }
 
-/// Who is in sync.
-pub(super) struct InSync<'a>(pub(super) &'a [BrokerId]);
+/// Formats broker ids as `broker 1` or `brokers 1, 2`.
+pub(super) struct Brokers<'a>(pub(super) &'a [BrokerId]);
 
-impl Display for InSync<'_> {
+impl Display for Brokers<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.0.len() == 1 { "is" } else { "are" };
-        write!(f, "in sync {verb} {}", Listed(self.0))
+        let plural = if self.0.len() == 1 { "" } else { "s" };
+        write!(f, "broker{plural} {}", Listed(self.0))
     }
 }
 
 fn without(ids: &[BrokerId], others: &[BrokerId]) -> Vec<BrokerId> {
-    let rest = ids.iter().filter(|id| !others.contains(id));
-    rest.copied().collect()
+    ids.iter()
+        .filter(|id| !others.contains(id))
+        .copied()
+        .collect()
 }
 
-impl Display for What {
+impl Display for ChangeKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (before, after) = match self {
-            What::Reassigned {
+            ChangeKind::Reassigned {
                 adding,
                 removing,
                 replicas,
             } => return write_reassignment(f, adding, removing, replicas),
-            What::Moved { before, after, .. } => (before, after),
+            ChangeKind::LeaderOrIsr { before, after, .. } => (before, after),
         };
         self.write_cause(f, before, after)?;
+        let isr = Listed(&after.isr);
         match (before.leader == after.leader, after.leader) {
-            (true, _) => {}
-            (false, BrokerId::NONE) => {
-                return write!(
-                    f,
-                    "nobody leads, as only {} was in sync",
-                    Listed(&after.isr)
-                );
-            }
-            (false, leader) => write!(f, "{leader} leads, ")?,
+            (true, _) => write!(f, "ISR [{isr}]")?,
+            (false, BrokerId::NONE) => return write!(f, "no leader, last ISR [{isr}]"),
+            (false, leader) => write!(f, "new leader {leader}, ISR [{isr}]")?,
         }
-        write!(f, "{}", InSync(&after.isr))?;
-        if let What::Moved { unclean: true, .. } = self {
-            write!(f, "; records that {} lacked are lost", after.leader)?;
+        if let ChangeKind::LeaderOrIsr { unclean: true, .. } = self {
+            write!(
+                f,
+                "; the election was unclean, so records that broker {} lacked are lost",
+                after.leader
+            )?;
         }
         Ok(())
     }
 }
 
-impl What {
-    fn write_cause(&self, f: &mut fmt::Formatter<'_>, before: &Held, after: &Held) -> fmt::Result {
-        let What::Moved {
-            because,
-            reassigned,
-            ..
+impl ChangeKind {
+    fn write_cause(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        before: &LeaderAndIsr,
+        after: &LeaderAndIsr,
+    ) -> fmt::Result {
+        let ChangeKind::LeaderOrIsr {
+            cause, reassigned, ..
         } = self
         else {
             return Ok(());
         };
         let left = without(&before.isr, &after.isr);
-        let came = without(&after.isr, &before.isr);
-        match because {
-            Some((id, Fate::Fenced(reason))) => {
+        let joined = without(&after.isr, &before.isr);
+        match cause {
+            Some((id, BrokerEvent::Fenced(reason))) => {
                 let reason = match reason {
-                    Some(FencingReason::Ended) => ", because its process ended",
+                    Some(FencingReason::Ended) => " because its process exited",
                     Some(FencingReason::Silent) => {
-                        ", because it sent no heartbeat for broker.session.timeout.ms"
+                        " because it sent no heartbeat for broker.session.timeout.ms"
                     }
-                    Some(FencingReason::Stopped) => ", because it was stopped",
+                    Some(FencingReason::Stopped) => " because it was stopped",
                     None => "",
                 };
                 write!(f, "broker {id} was fenced{reason}: ")
             }
-            Some((id, Fate::Restarted)) if left.contains(id) => write!(
+            Some((id, BrokerEvent::Restarted)) if left.contains(id) => write!(
                 f,
-                "broker {id} was started again and may have lost its newest records: "
+                "broker {id} restarted and may have lost its newest records: "
             ),
-            Some((id, Fate::IsBack | Fate::Restarted)) => write!(f, "broker {id} is back: "),
-            Some((id, Fate::LostDirectory)) => {
+            Some((id, BrokerEvent::Unfenced | BrokerEvent::Restarted)) => {
+                write!(f, "broker {id} rejoined: ")
+            }
+            Some((id, BrokerEvent::LostDirectory)) => {
                 write!(f, "a log directory of broker {id} failed: ")
             }
-            Some((id, Fate::Unregistered)) => write!(f, "broker {id} was unregistered: "),
-            None if *reassigned => f.write_str("the reassignment goes on: "),
+            Some((id, BrokerEvent::Unregistered)) => write!(f, "broker {id} was unregistered: "),
+            None if *reassigned => f.write_str("the reassignment progressed: "),
             None if before.leader != after.leader => f.write_str("a leader was elected: "),
             None if !left.is_empty() => write!(
                 f,
-                "{} fell behind for replica.lag.time.max.ms, or ran out of space: ",
-                Listed(&left)
+                "{} lagged for more than replica.lag.time.max.ms or ran out of disk space: ",
+                Brokers(&left)
             ),
-            None => write!(f, "{} caught up: ", Listed(&came)),
+            None => write!(f, "{} caught up: ", Brokers(&joined)),
         }
     }
 }
@@ -333,16 +352,12 @@ fn write_reassignment(
     replicas: &[BrokerId],
 ) -> fmt::Result {
     match (adding, removing) {
-        ([], []) => write!(
-            f,
-            "the reassignment ended: replicas are {}",
-            Listed(replicas)
-        ),
-        (adding, []) => write!(f, "a reassignment began: it adds {}", Listed(adding)),
-        ([], removing) => write!(f, "a reassignment began: it removes {}", Listed(removing)),
+        ([], []) => write!(f, "the reassignment ended: replicas [{}]", Listed(replicas)),
+        (adding, []) => write!(f, "a reassignment started: adding [{}]", Listed(adding)),
+        ([], removing) => write!(f, "a reassignment started: removing [{}]", Listed(removing)),
         (adding, removing) => write!(
             f,
-            "a reassignment began: it adds {} and removes {}",
+            "a reassignment started: adding [{}], removing [{}]",
             Listed(adding),
             Listed(removing)
         ),

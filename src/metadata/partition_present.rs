@@ -1,12 +1,14 @@
-//! How a partition is now, in a sentence: who leads it, who is in sync, and why others are not.
+//! Describes the current state of a partition in one sentence: its leader, its ISR, and why other
+//! replicas are out of sync.
 //!
-//! Called for `milena why partition`, with the image that readers see.
+//! Called for `milena why partition` with the published image.
 
 use super::image::{Image, PartitionImage, TopicImage};
-use super::partition_history::{InSync, Listed};
+use super::partition_history::{Brokers, Listed};
 use milena_wire::model::BrokerId;
 
-/// How a partition is, and what helps. `min_isr` is the topic's `min.insync.replicas`.
+/// Returns the partition's state and, if there is one, the action that repairs it. `min_isr` is the
+/// topic's `min.insync.replicas`.
 pub fn present(
     image: &Image,
     topic: &TopicImage,
@@ -25,27 +27,32 @@ pub fn present(
     let mut sentence = match *leader {
         BrokerId::NONE => {
             faults.extend(isr.iter().map(|id| (*id, fault(image, partition, *id))));
-            format!("offline: nobody leads, as only {} was in sync", Listed(isr))
+            format!("offline: no leader, last ISR [{}]", Listed(isr))
         }
         leader if isr.len() == replicas.len() => {
-            format!("led by {leader}, all replicas are in sync: {}", Listed(isr))
+            format!(
+                "leader {leader}, ISR [{}]; all replicas are in sync",
+                Listed(isr)
+            )
         }
-        leader => format!("led by {leader}, {}", InSync(isr)),
+        leader => format!("leader {leader}, ISR [{}]", Listed(isr)),
     };
     faults.extend(others.map(|id| (*id, fault(image, partition, *id))));
     for (id, fault) in &faults {
-        sentence += &format!("; {id} {fault}");
+        sentence += &format!("; broker {id} {fault}");
     }
     let needed = min_isr.min(replicas.len());
     if *leader != BrokerId::NONE && isr.len() < needed {
         sentence += &format!(
-            "; that is fewer than min.insync.replicas={min_isr}, and writes with acks=all are refused"
+            "; the ISR is smaller than min.insync.replicas={min_isr}, so writes with acks=all are rejected"
         );
     }
     let special = partition.special();
     if special.is_reassigning() {
-        let (adding, removing) = (Listed(&special.adding), Listed(&special.removing));
-        sentence += &format!("; under reassignment, adding {adding}, removing {removing}");
+        let adding = Listed(&special.adding);
+        let removing = Listed(&special.removing);
+        sentence +=
+            &format!("; reassignment in progress: adding [{adding}], removing [{removing}]");
     }
     let advice = advice(partition, &faults, topic, index);
     Some((sentence, advice))
@@ -53,10 +60,10 @@ pub fn present(
 
 const FENCED: &str = "is fenced";
 const UNREGISTERED: &str = "is not registered";
-const OFFLINE: &str = "has the replica in a log directory that is offline";
-const BEHIND: &str = "is behind";
+const OFFLINE: &str = "has its replica in an offline log directory";
+const BEHIND: &str = "is lagging";
 
-/// Why a replica does not lead, or is not in sync.
+/// Returns why a replica is not the leader or not in the ISR.
 fn fault(image: &Image, partition: &PartitionImage, id: BrokerId) -> &'static str {
     match image.brokers.get(&id) {
         None => UNREGISTERED,
@@ -73,22 +80,24 @@ fn advice(
     index: i32,
 ) -> Option<String> {
     let with = |fault: &str| {
-        let ids = faults.iter().filter(|(_, one)| *one == fault);
-        let ids: Vec<BrokerId> = ids.map(|(id, _)| *id).collect();
-        let ending = if ids.len() == 1 { "" } else { "s" };
-        (!ids.is_empty()).then(|| format!("broker{ending} {}", Listed(&ids)))
+        let ids: Vec<BrokerId> = faults
+            .iter()
+            .filter(|(_, one)| *one == fault)
+            .map(|(id, _)| *id)
+            .collect();
+        (!ids.is_empty()).then(|| Brokers(&ids).to_string())
     };
     let start = with(FENCED)
-        .map(|ids| format!("start {ids}, or see why the controller hears nothing from there"));
-    let mend = with(OFFLINE)
-        .map(|ids| format!("mend the log directory of {ids} that is offline: its log names it"));
-    let advice = start.or(mend)?;
+        .map(|ids| format!("start {ids}, or check why no heartbeats reach the controller"));
+    let repair = with(OFFLINE)
+        .map(|ids| format!("repair the offline log directory of {ids}; the broker's log names it"));
+    let advice = start.or(repair)?;
     let is_behind = |(_, fault): &(BrokerId, &str)| *fault == BEHIND;
     if partition.leader != BrokerId::NONE || !faults.iter().any(is_behind) {
         return Some(advice);
     }
     Some(format!(
-        "{advice}; if that cannot be, milena elect-leaders --election-type unclean --topic {} --partition {index} has another replica lead, and what that lacks is lost",
+        "{advice}; as a last resort, `milena elect-leaders --election-type unclean --topic {} --partition {index}` elects another replica and loses the records that it lacks",
         topic.name
     ))
 }

@@ -1,15 +1,15 @@
-//! Why the controller refuses: one variant per error code a client is answered with.
+//! The errors with which the controller rejects a request, one variant per Kafka error code.
 //!
-//! `api/errors` maps each variant to its `ErrorCode`; the text is the sentence the client is shown.
-//! Brokers send them to each other: a new one comes last. Invariant: a refused request has planned
-//! nothing for the item it refuses.
+//! `api/errors` maps each variant to its `ErrorCode`; the text is the error message for the client.
+//! Nodes serialize this enum, so new variants go last. Invariant: a rejected item has planned no
+//! records.
 
 use serde::{Deserialize, Serialize};
 
-/// A refusal and its sentence. An empty sentence is Kafka's null message.
+/// A rejection with its error message. An empty message stands for Kafka's null.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// INVALID_TOPIC_EXCEPTION: the name is none, or collides with another.
+    /// INVALID_TOPIC_EXCEPTION: the name is invalid or collides with another.
     #[error("{0}")]
     InvalidTopic(String),
     /// TOPIC_ALREADY_EXISTS.
@@ -21,7 +21,7 @@ pub enum Refusal {
     /// UNKNOWN_TOPIC_ID.
     #[error("{0}")]
     UnknownTopicId(String),
-    /// INVALID_PARTITIONS: a count that is none, or not an increase.
+    /// INVALID_PARTITIONS: the count is not positive, or not an increase.
     #[error("{0}")]
     InvalidPartitions(String),
     /// INVALID_REPLICATION_FACTOR.
@@ -30,52 +30,52 @@ pub enum Refusal {
     /// INVALID_REPLICA_ASSIGNMENT.
     #[error("{0}")]
     InvalidReplicaAssignment(String),
-    /// INVALID_CONFIG: a key or value of a topic, group or subscription that does not fit.
+    /// INVALID_CONFIG: an invalid key or value of a topic, group or subscription.
     #[error("{0}")]
     InvalidConfig(String),
-    /// INVALID_REQUEST: parts that contradict each other.
+    /// INVALID_REQUEST: the request is malformed or contradicts itself.
     #[error("{0}")]
     InvalidRequest(String),
-    /// POLICY_VIOLATION: more than one request may ask for.
+    /// POLICY_VIOLATION: the request exceeds a size limit.
     #[error("{0}")]
     PolicyViolation(String),
-    /// INVALID_UPDATE_VERSION: a feature level, or a partition epoch, that does not follow.
+    /// INVALID_UPDATE_VERSION: an invalid feature level or a stale partition epoch.
     #[error("{0}")]
     InvalidUpdateVersion(String),
     /// BROKER_ID_NOT_REGISTERED.
     #[error("{0}")]
     BrokerIdNotRegistered(String),
-    /// STALE_BROKER_EPOCH: the broker was registered again since.
+    /// STALE_BROKER_EPOCH: the broker has a newer registration.
     #[error("{0}")]
     StaleBrokerEpoch(String),
-    /// FENCED_LEADER_EPOCH: the asker no longer leads, or knows an older epoch.
+    /// FENCED_LEADER_EPOCH: the sender's leader epoch is stale.
     #[error("{0}")]
     FencedLeaderEpoch(String),
-    /// NOT_CONTROLLER: the asker has seen a later epoch than this controller.
+    /// NOT_CONTROLLER: the sender has seen a later epoch than this controller.
     #[error("{0}")]
     NotController(String),
-    /// INELIGIBLE_REPLICA: a fenced or unregistered broker cannot be in sync.
+    /// INELIGIBLE_REPLICA: a fenced or unregistered broker cannot be in the ISR.
     #[error("{0}")]
     IneligibleReplica(String),
-    /// ELECTION_NOT_NEEDED: the partition has the leader it should have.
+    /// ELECTION_NOT_NEEDED: the election would not change the leader.
     #[error("Leader election not needed for topic partition.")]
     ElectionNotNeeded,
-    /// PREFERRED_LEADER_NOT_AVAILABLE: the first replica is not in sync, or cannot be reached.
+    /// PREFERRED_LEADER_NOT_AVAILABLE: the first replica is offline or not in the ISR.
     #[error("The preferred leader was not available.")]
     PreferredLeaderNotAvailable,
-    /// ELIGIBLE_LEADERS_NOT_AVAILABLE: no replica can be reached.
+    /// ELIGIBLE_LEADERS_NOT_AVAILABLE: all replicas are offline.
     #[error("Eligible topic partition leaders are not available.")]
     EligibleLeadersNotAvailable,
     /// NO_REASSIGNMENT_IN_PROGRESS.
     #[error("")]
     NoReassignmentInProgress,
-    /// UNKNOWN_SERVER_ERROR: an invariant of ours is in the way, for example no producer id is left.
+    /// UNKNOWN_SERVER_ERROR: a counter is exhausted, for example that of producer ids.
     #[error("{0}")]
     Exhausted(String),
-    /// DUPLICATE_BROKER_REGISTRATION: a broker of this id lives.
+    /// DUPLICATE_BROKER_REGISTRATION: a live broker has this id.
     #[error("{0}")]
     DuplicateBrokerRegistration(String),
-    /// UNSUPPORTED_VERSION: a feature's level does not allow it yet.
+    /// UNSUPPORTED_VERSION: the request needs a higher feature level.
     #[error("{0}")]
     UnsupportedVersion(String),
     /// RESOURCE_NOT_FOUND.
@@ -87,7 +87,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The sentence, or nothing where Kafka answers a null message.
+    /// Returns the error message, or `None` where Kafka sends a null message.
     pub fn message(&self) -> Option<String> {
         let text = self.to_string();
         (!text.is_empty()).then_some(text)

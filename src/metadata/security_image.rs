@@ -1,6 +1,5 @@
-//! What the cluster's metadata says of users: their ACLs, credentials, quotas and delegation tokens.
-//!
-//! A part of the [`Image`](super::Image), and like it the sum of its records.
+//! The security part of the metadata [`Image`](super::Image): ACLs, SCRAM credentials, client
+//! quotas and delegation tokens.
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
@@ -17,14 +16,13 @@ use milena_security::{
 /// The quotas of one entity, by key.
 pub type QuotaValues = BTreeMap<String, QuotaValue>;
 
-/// See the module.
+/// The state built from the security records of the metadata log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SecurityImage {
-    /// The ACLs.
     pub acls: RedBlackTreeSetSync<Acl>,
-    /// The same, for whoever asks what they say.
+    /// The same ACLs, indexed for authorization.
     pub acl_index: AclIndex,
-    /// The credentials of users.
+    /// SCRAM credentials by user and mechanism.
     pub scram: RedBlackTreeMapSync<(String, ScramMechanism), Arc<ScramCredential>>,
     /// The quotas, by entity.
     pub quotas: RedBlackTreeMapSync<QuotaEntity, Arc<QuotaValues>>,
@@ -33,7 +31,7 @@ pub struct SecurityImage {
 }
 
 impl SecurityImage {
-    /// Applies one record; those of other kinds change nothing.
+    /// Applies one record, ignoring records that are not about security.
     pub(super) fn replay(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::Acl { acl } => {
@@ -77,31 +75,29 @@ impl SecurityImage {
             Some(value) => values.insert(key.to_owned(), value),
             None => values.remove(key),
         };
-        match values.is_empty() {
-            true => {
-                self.quotas.remove_mut(entity);
-            }
-            false => {
-                let values = Arc::new(std::mem::take(values));
-                self.quotas.insert_mut(entity.clone(), values);
-            }
+        if values.is_empty() {
+            self.quotas.remove_mut(entity);
+        } else {
+            let values = Arc::new(std::mem::take(values));
+            self.quotas.insert_mut(entity.clone(), values);
         }
     }
 
-    /// How much a client may use in a second, and who uses that together. The closest entity that has such a
-    /// quota counts, a user before a client id (`ClientQuotaManager`).
+    /// Returns a client's quota per second, and the set of clients that share it. The most specific
+    /// entity with such a quota applies, and the user takes precedence over the client id
+    /// (`ClientQuotaManager`).
     pub fn client_quota(
         &self,
         user: &str,
         client_id: &str,
         key: QuotaKey,
     ) -> Option<(f64, QuotaShare)> {
-        let places = |name: &str| {
+        let candidates = |name: &str| {
             let named = QuotaName::Named(name.to_owned());
             [Some(named), Some(QuotaName::Default), None]
         };
-        let clients = places(client_id);
-        for of_user in places(user) {
+        let clients = candidates(client_id);
+        for of_user in candidates(user) {
             for of_client in &clients {
                 let entity = QuotaEntity {
                     user: of_user.clone(),
@@ -122,7 +118,7 @@ impl SecurityImage {
         None
     }
 
-    /// How often an address may connect in a second.
+    /// Returns the connection creation rate allowed for an address, per second.
     pub fn connection_quota(&self, address: IpAddr) -> Option<(f64, QuotaShare)> {
         let key = QuotaKey::ConnectionCreationRate;
         let of = |name| QuotaEntity {
@@ -145,10 +141,13 @@ impl SecurityImage {
         values.get(key.name()).map(|value| value.0)
     }
 
-    /// Records that add up to this again.
+    /// Returns records that rebuild this image.
     pub(super) fn to_records(&self) -> impl Iterator<Item = MetadataRecord> {
-        let acls = self.acls.iter().cloned();
-        let acls = acls.map(|acl| MetadataRecord::Acl { acl });
+        let acls = self
+            .acls
+            .iter()
+            .cloned()
+            .map(|acl| MetadataRecord::Acl { acl });
         let scram = self.scram.iter().map(|((user, mechanism), credential)| {
             MetadataRecord::ScramCredential {
                 user: user.clone(),
@@ -165,10 +164,12 @@ impl SecurityImage {
                     value: Some(*value),
                 })
         });
-        let tokens = self.tokens.values();
-        let tokens = tokens.map(|token| MetadataRecord::DelegationToken {
-            token: (**token).clone(),
-        });
+        let tokens = self
+            .tokens
+            .values()
+            .map(|token| MetadataRecord::DelegationToken {
+                token: (**token).clone(),
+            });
         acls.chain(scram).chain(quotas).chain(tokens)
     }
 }
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_closest_quota_counts_and_is_shared_by_whom_it_names() {
+    fn the_most_specific_quota_applies_and_is_shared_per_entity() {
         let default = Some(QuotaName::Default);
         let all = [
             (named("ann"), named("app"), 1.0),
@@ -221,12 +222,12 @@ mod tests {
             (false, true),
         ];
         let find = |image: &SecurityImage, key| image.client_quota("ann", "app", key);
-        for (gone, (by_user, by_client)) in shares.into_iter().enumerate() {
-            let image = image(&all[gone..]);
+        for (removed, (by_user, by_client)) in shares.into_iter().enumerate() {
+            let image = image(&all[removed..]);
             let (value, share) = find(&image, QuotaKey::ProducerByteRate).unwrap();
-            assert_eq!(value, (gone + 1) as f64);
-            assert_eq!(share.user.is_some(), by_user, "{gone}");
-            assert_eq!(share.client_id.is_some(), by_client, "{gone}");
+            assert_eq!(value, (removed + 1) as f64);
+            assert_eq!(share.user.is_some(), by_user, "{removed}");
+            assert_eq!(share.client_id.is_some(), by_client, "{removed}");
             assert_eq!(find(&image, QuotaKey::ConsumerByteRate), None);
         }
         assert_eq!(find(&image(&[]), QuotaKey::ProducerByteRate), None);

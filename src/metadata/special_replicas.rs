@@ -1,7 +1,8 @@
-//! What few partitions have: a reassignment under way, and eligible leader replicas.
+//! The rarely used state of a partition: a reassignment in progress, and eligible leader replicas.
 //!
-//! A [`PartitionImage`] has one pointer for all of it, because a cluster may have 100,000 partitions and
-//! nearly all of them have nothing of this. Invariant: who has nothing of it has no pointer.
+//! A [`PartitionImage`] keeps this behind one optional pointer, because a cluster can have 100,000
+//! partitions and almost none of them need it. Invariant: the pointer is `None` when all lists are
+//! empty.
 
 use std::sync::Arc;
 
@@ -9,16 +10,16 @@ use super::image::PartitionImage;
 use super::records::MetadataRecord;
 use milena_wire::model::{BrokerId, TopicId};
 
-/// The replicas of a partition that are more, or less, than replicas.
+/// The replicas of a partition that have a role in a reassignment or an election.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SpecialReplicas {
-    /// Those that were none before the reassignment under way (KIP-455).
+    /// The replicas that the current reassignment adds (KIP-455).
     pub adding: Vec<BrokerId>,
-    /// Those that will be none after it. One that was added and is not wanted any more is in both.
+    /// The replicas that it removes. A replica added by a superseded reassignment is in both lists.
     pub removing: Vec<BrokerId>,
-    /// Eligible leader replicas: not in sync, but with every committed record (KIP-966).
+    /// Eligible leader replicas: outside the ISR, but with every committed record (KIP-966).
     pub eligible: Vec<BrokerId>,
-    /// The last known ones: they were eligible, and stopped uncleanly since.
+    /// The last known eligible replicas, which were eligible until an unclean shutdown.
     pub last_known: Vec<BrokerId>,
 }
 
@@ -30,12 +31,11 @@ static NONE: SpecialReplicas = SpecialReplicas {
 };
 
 impl SpecialReplicas {
-    /// Whether a reassignment is under way.
     pub fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// The records that make this of what was `before`: none for what is the same.
+    /// Returns the records that change `before` into `self`; none if they are equal.
     pub(super) fn records_since(
         &self,
         before: &SpecialReplicas,
@@ -60,19 +60,19 @@ impl SpecialReplicas {
 }
 
 impl PartitionImage {
-    /// A reassignment under way, and eligible leader replicas.
+    /// Returns the reassignment state and the eligible leader replicas.
     pub fn special(&self) -> &SpecialReplicas {
         self.special.as_deref().unwrap_or(&NONE)
     }
 
-    /// How many replicas it has, or will have after the reassignment under way.
+    /// Returns the number of replicas after any reassignment in progress.
     pub fn replication_factor(&self) -> usize {
         self.replicas
             .len()
             .saturating_sub(self.special().removing.len())
     }
 
-    /// Replays one of the records about them.
+    /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
     pub(super) fn replay_special(&mut self, record: &MetadataRecord) {
         let mut special = self.special().clone();
         match record {

@@ -1,8 +1,8 @@
-//! The settings of one topic as code uses them: every key resolved and typed.
+//! The typed, effective settings of one topic.
 //!
-//! Built when a log is opened and whenever a value it depends on changes; `actors` makes
-//! `storage::LogConfig` and the produce rules from it. Invariant: `resolve` always succeeds, as
-//! [`EffectiveConfig`] does, and no default stands here.
+//! They are built when a log is opened and whenever a value that they depend on changes. `actors`
+//! derives `storage::LogConfig` and the produce validation rules from them. Invariant: like
+//! [`EffectiveConfig`], `resolve` never fails, and this module defines no defaults.
 
 use std::convert::Infallible;
 use std::str::FromStr;
@@ -12,96 +12,72 @@ use super::effective_config::{EffectiveConfig, entries};
 use super::image::Image;
 use milena_wire::model::BrokerId;
 
-/// Which codec a topic keeps its batches in (`compression.type`).
+/// The codec in which a topic stores batches (`compression.type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompressionType {
-    /// As they came.
+    /// Keeps the producer's codec.
     Producer,
-    /// None.
     Uncompressed,
-    /// gzip.
     Gzip,
-    /// snappy.
     Snappy,
-    /// lz4.
     Lz4,
-    /// zstd.
     Zstd,
 }
 
-/// Which replicas' traffic is throttled.
+/// The replicas whose replication traffic is throttled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ThrottledReplicas {
-    /// All of the topic.
+    /// All replicas of the topic.
     All,
-    /// These partitions on these brokers.
+    /// The listed pairs of partition index and broker.
     Listed(Vec<(i32, BrokerId)>),
 }
 
-/// The keys of a topic. Names are the keys'; `_ms` and `_bytes` are the units.
+/// The settings of a topic. Each field holds the topic key of the same name, unless noted
+/// otherwise.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicSettings {
-    /// `cleanup.policy` holds `delete`.
+    /// Whether `cleanup.policy` contains `delete`.
     pub deletes: bool,
-    /// `cleanup.policy` holds `compact`.
+    /// Whether `cleanup.policy` contains `compact`.
     pub compacts: bool,
-    /// `compression.type`.
     pub compression_type: CompressionType,
     /// `compression.gzip.level`; -1 is the codec's own default.
     pub compression_gzip_level: i32,
-    /// `compression.lz4.level`.
     pub compression_lz4_level: i32,
-    /// `compression.zstd.level`.
     pub compression_zstd_level: i32,
-    /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
-    /// `errors.deadletterqueue.group.enable`.
     pub errors_deadletterqueue_group_enable: bool,
-    /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: i64,
-    /// `flush.messages`.
     pub flush_messages: i64,
-    /// `flush.ms`.
     pub flush_ms: i64,
-    /// `follower.replication.throttled.replicas`.
     pub follower_throttled_replicas: ThrottledReplicas,
-    /// `leader.replication.throttled.replicas`.
     pub leader_throttled_replicas: ThrottledReplicas,
-    /// `index.interval.bytes`.
     pub index_interval_bytes: i32,
     /// `local.retention.bytes`; -2 follows `retention.bytes`.
     pub local_retention_bytes: i64,
     /// `local.retention.ms`; -2 follows `retention.ms`.
     pub local_retention_ms: i64,
-    /// `max.compaction.lag.ms`.
     pub max_compaction_lag_ms: i64,
-    /// `max.decompressed.message.bytes`: of one record.
+    /// The limit for one record.
     pub max_decompressed_message_bytes: i32,
-    /// `max.message.bytes`: of a whole batch.
+    /// The limit for a whole batch.
     pub max_message_bytes: i32,
-    /// `message.timestamp.after.max.ms`.
     pub message_timestamp_after_max_ms: i64,
-    /// `message.timestamp.before.max.ms`.
     pub message_timestamp_before_max_ms: i64,
     /// `message.timestamp.type` is `LogAppendTime`.
     pub log_append_time: bool,
-    /// `min.cleanable.dirty.ratio`.
     pub min_cleanable_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`.
     pub min_compaction_lag_ms: i64,
-    /// `min.insync.replicas`, as it is set: the replication factor may be smaller.
+    /// The configured value, which can exceed the replication factor.
     pub min_insync_replicas: i32,
-    /// `preallocate`.
     pub preallocate: bool,
     /// `remote.copy.lag.bytes`; -1 follows `local.retention.bytes`.
     pub remote_copy_lag_bytes: i64,
     /// `remote.copy.lag.ms`; -1 follows `local.retention.ms`.
     pub remote_copy_lag_ms: i64,
-    /// `remote.log.copy.disable`.
     pub remote_log_copy_disable: bool,
-    /// `remote.log.delete.on.disable`.
     pub remote_log_delete_on_disable: bool,
-    /// `remote.storage.enable`.
     pub remote_storage_enable: bool,
     /// `retention.bytes`; `None` is no limit (-1).
     pub retention_bytes: Option<i64>,
@@ -109,18 +85,14 @@ pub struct TopicSettings {
     pub retention_ms: Option<i64>,
     /// `internal.segment.bytes` if it is set, otherwise `segment.bytes`.
     pub segment_bytes: i32,
-    /// `segment.index.bytes`.
     pub segment_index_bytes: i32,
-    /// `segment.jitter.ms`.
     pub segment_jitter_ms: i64,
-    /// `segment.ms`.
     pub segment_ms: i64,
-    /// `unclean.leader.election.enable`.
     pub unclean_leader_election_enable: bool,
 }
 
 impl TopicSettings {
-    /// The settings of `topic` as they are on `broker`.
+    /// Resolves the settings of `topic` on `broker`.
     pub fn resolve(
         image: &Image,
         tables: &ConfigTables,
@@ -131,12 +103,12 @@ impl TopicSettings {
         TopicSettings::from_layers(&layers, tables)
     }
 
-    /// `max.decompressed.message.bytes` as validation takes it.
+    /// Returns `max.decompressed.message.bytes` as the `usize` that batch validation takes.
     pub fn record_bytes_max(&self) -> usize {
         usize::try_from(self.max_decompressed_message_bytes).unwrap_or(0)
     }
 
-    /// The settings these layers amount to.
+    /// Resolves the settings from a topic's layers.
     pub fn from_layers(layers: &ConfigLayers<'_>, tables: &ConfigTables) -> TopicSettings {
         let config = EffectiveConfig::of_topic(layers, tables);
         let policies = config.list("cleanup.policy");

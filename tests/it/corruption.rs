@@ -137,7 +137,7 @@ fn corruption_in_an_old_segment_is_reported_until_the_file_is_restored() {
     });
     let log = server.stop();
     assert!(log.contains("bytes 300072 to 600144 are damaged"), "{log}");
-    assert!(!log.contains("nothing of this broker's"), "{log}");
+    assert!(!log.contains("is not a file of this broker"), "{log}");
     let (status, output) = verify(&data);
     assert_eq!(status, Some(0), "{output}");
 }

@@ -181,7 +181,7 @@ fn a_voter_without_a_quorum_is_alive_and_reports_why_it_is_not_ready() {
     let (status, why) = get(address, "/health/ready", "");
     assert_eq!(status, 503);
     assert!(
-        why.starts_with("not ready: the broker serves nobody until "),
+        why.starts_with("not ready: the broker is starting and waits until "),
         "{why}"
     );
     let (_, text) = get(address, "/metrics", "");
@@ -198,7 +198,7 @@ fn an_http_port_in_use_is_logged_and_the_broker_still_serves() {
     let server = Server::start(dir.path(), &[&format!("milena.http.listener={address}")]);
     server.connect();
     let log = server.stop();
-    assert!(log.contains("metrics and health are not served"), "{log}");
+    assert!(log.contains("cannot serve metrics and health checks"), "{log}");
     let (status, message) = run(command(dir.path(), &["milena.http.listener=nowhere"]));
     assert_eq!(status, Some(1));
     assert!(message.contains("is not host:port"), "{message}");

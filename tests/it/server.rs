@@ -1,13 +1,17 @@
 //! Tests `milena serve`: startup, the ready line, shutdown and configuration errors.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Command;
+use std::sync::mpsc;
 
+use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
+use rustix::pty::{self, OpenptFlags};
 use tempfile::tempdir;
 
-use crate::binary::{Client, Server, array, command, request, run, text};
+use crate::binary::{Client, Server, TIMEOUT, array, command, request, run, text};
 
 const FETCH: i16 = 1;
 const METADATA: i16 = 3;
@@ -56,8 +60,66 @@ fn the_server_prints_a_ready_line_serves_and_shuts_down_cleanly() {
     let log = server.stop();
     assert!(data.join(".kafka_cleanshutdown").exists());
     assert!(log.contains("configuration in effect"), "{log}");
+    assert!(log.contains("\tlog.segment.bytes = "), "{log}");
     // The ready line is also logged.
     assert!(log.contains(ready.trim_end()), "{log}");
+}
+
+/// Starts a server on a new pseudo-terminal and returns its output up to the ready line.
+fn start_on_terminal(mut command: Command) -> Vec<String> {
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+    let master = pty::openpt(flags).expect("open a pseudo-terminal");
+    pty::unlockpt(&master).expect("unlock the terminal");
+    let name = pty::ptsname(&master, Vec::new()).expect("name the terminal");
+    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let terminal = rustix::fs::open(name, flags, Mode::empty()).expect("open the terminal");
+    command.stdout(terminal.try_clone().expect("duplicate the terminal"));
+    let mut child = command.stderr(terminal).spawn().expect("spawn the server");
+    // Close this process's copies, so that reading ends if the server exits.
+    drop(command);
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || {
+        let mut lines = Vec::new();
+        for line in BufReader::new(File::from(master))
+            .lines()
+            .map_while(Result::ok)
+        {
+            let is_ready = line.starts_with("milena ") && line.contains(" is ready: ");
+            lines.push(line);
+            if is_ready {
+                break;
+            }
+        }
+        sender.send(lines)
+    });
+    let lines = receiver.recv_timeout(TIMEOUT);
+    child.kill().expect("kill the server");
+    child.wait().expect("wait for the server");
+    lines.expect("the server prints a ready line or exits")
+}
+
+#[test]
+fn a_start_on_a_terminal_prints_the_address_the_directory_and_the_changed_settings() {
+    let dir = tempdir().unwrap();
+    let overrides = ["num.partitions=7", "delegation.token.secret.key=hunter2"];
+    let lines = start_on_terminal(command(dir.path(), &overrides));
+    let text = lines.join("\n");
+    assert!(lines.len() <= 20, "{text}");
+    assert!(text.contains("num.partitions = 7"), "{text}");
+    assert!(!text.contains("log.segment.bytes"), "{text}");
+    assert!(!text.contains("hunter2"), "{text}");
+    assert_eq!(text.matches(" is ready: ").count(), 1, "{text}");
+    assert!(
+        text.contains("listening on PLAINTEXT://127.0.0.1:"),
+        "{text}"
+    );
+    let data = format!("data in {}", dir.path().join("data").display());
+    assert!(text.ends_with(&data), "{text}");
+
+    let mut verbose = command(dir.path(), &[]);
+    verbose.args(["--log-level", "info,milena::cli=debug"]);
+    let text = start_on_terminal(verbose).join("\n");
+    assert!(text.contains("log.segment.bytes = "), "{text}");
 }
 
 #[test]
@@ -71,7 +133,7 @@ fn a_parked_fetch_does_not_delay_shutdown() {
     // A round trip on another connection gives the broker time to read the fetch.
     server.connect().call(API_VERSIONS, 0, &[]);
     let log = server.stop();
-    assert!(!log.contains("cut off"), "{log}");
+    assert!(!log.contains("before the shutdown timeout"), "{log}");
     assert!(client.is_closed());
 }
 

@@ -1,8 +1,9 @@
-//! What this node answers to other voters.
+//! Handles the Raft requests that this node receives from its peers.
 //!
-//! A node whose log is empty although its cluster is not new has lost what it promised: it may have
-//! voted, and may have been the second of three to hold an entry. Until the leader has taken its vote
-//! from it, it answers nothing else than that. Invariant: an emptied voter neither votes nor counts.
+//! A node with an empty log in an existing cluster has lost its Raft state: it may have voted, or
+//! been part of the majority that committed an entry. It responds to every request with `Emptied`
+//! until the leader has demoted it to a learner and admitted it. Invariant: a voter that lost its
+//! log neither votes nor counts towards a majority.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -25,46 +26,46 @@ use super::types::{LogId, QuorumTypes, Raft, Snapshot, Vote};
 use crate::runtime::probe::{self, Point};
 use milena_storage::quorum_log::codec::VALUE_LENGTH_MAX;
 
-/// A snapshot of which parts are missing.
+/// A partially received snapshot.
 #[derive(Debug)]
-struct Incoming {
+struct PartialSnapshot {
     leader: StoredVote,
     head: SnapshotHead,
     bytes: Vec<u8>,
 }
 
-/// See the module; clones are the same.
+/// The handler of peer requests. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Answers {
     raft: Raft,
     state: Rc<State>,
     /// Set while this node waits to be admitted.
     emptied: Rc<Cell<Option<Incarnation>>>,
-    incoming: Rc<RefCell<Option<Incoming>>>,
-    /// Counts those who ask for a vote, see [`super::peers::Network`].
+    incoming: Rc<RefCell<Option<PartialSnapshot>>>,
+    /// The number of vote requests received; shared with [`super::peers::Network`].
     asked_for_vote: Rc<Cell<u64>>,
     catch_up: Rc<CatchUp>,
     guard: Rc<CommitGuard>,
 }
 
-/// Why a question has no answer, as a sentence.
-struct Refusal(String);
+/// The reason for rejecting a request, which is sent to the peer.
+struct Rejection(String);
 
-impl From<Fatal<QuorumTypes>> for Refusal {
-    fn from(error: Fatal<QuorumTypes>) -> Refusal {
-        Refusal(error.to_string())
+impl From<Fatal<QuorumTypes>> for Rejection {
+    fn from(error: Fatal<QuorumTypes>) -> Rejection {
+        Rejection(error.to_string())
     }
 }
 
-impl From<RaftError<QuorumTypes>> for Refusal {
-    fn from(error: RaftError<QuorumTypes>) -> Refusal {
-        Refusal(error.to_string())
+impl From<RaftError<QuorumTypes>> for Rejection {
+    fn from(error: RaftError<QuorumTypes>) -> Rejection {
+        Rejection(error.to_string())
     }
 }
 
-impl From<DiskFailure> for Refusal {
-    fn from(error: DiskFailure) -> Refusal {
-        Refusal(error.0)
+impl From<DiskFailure> for Rejection {
+    fn from(error: DiskFailure) -> Rejection {
+        Rejection(error.0)
     }
 }
 
@@ -88,21 +89,21 @@ impl Answers {
         }
     }
 
-    /// Answers a message with one.
+    /// Decodes and handles one request.
     pub(super) async fn answer(&self, bytes: &[u8]) -> PeerResponse {
-        let answered = match PeerRequest::read(bytes) {
-            Ok(request) => self.answer_request(request).await,
-            Err(error) => Err(Refusal(error.to_string())),
+        let response = match PeerRequest::read(bytes) {
+            Ok(request) => self.handle_request(request).await,
+            Err(error) => Err(Rejection(error.to_string())),
         };
-        answered.unwrap_or_else(|Refusal(reason)| PeerResponse::Refused(reason))
+        response.unwrap_or_else(|Rejection(reason)| PeerResponse::Refused(reason))
     }
 
-    async fn answer_request(&self, request: PeerRequest) -> Result<PeerResponse, Refusal> {
+    async fn handle_request(&self, request: PeerRequest) -> Result<PeerResponse, Rejection> {
         if let Some(incarnation) = self.emptied.get() {
             if request != PeerRequest::Admit(incarnation) {
                 return Ok(PeerResponse::Emptied(incarnation));
             }
-            log::info!("the leader of the metadata quorum sends this node its log");
+            log::info!("admitted to the metadata quorum; replicating the log from the leader");
             self.emptied.set(None);
             probe::reach(Point::EmptyNodeAdmitted);
         }
@@ -117,23 +118,26 @@ impl Answers {
                 let voted = self.raft.vote(candidacy.into()).await?;
                 Ok(PeerResponse::Voted(voted.into()))
             }
-            PeerRequest::Snapshot(part) => self.take_snapshot(part).await,
+            PeerRequest::Snapshot(part) => self.receive_snapshot(part).await,
             PeerRequest::Transfer(Transfer { leader, to, last }) => {
                 let last = last.map(LogId::from);
                 let request = TransferLeaderRequest::new(leader.into(), to, last);
                 match self.raft.handle_transfer_leader(request).await? {
                     Ok(()) => Ok(PeerResponse::Done(())),
-                    Err(error) => Err(Refusal(error.to_string())),
+                    Err(error) => Err(Rejection(error.to_string())),
                 }
             }
             PeerRequest::Admit(_) => Ok(PeerResponse::Done(())),
         }
     }
 
-    async fn append(&self, append: Append) -> Result<PeerResponse, Refusal> {
-        let heard = Instant::now();
-        let entries = append.entries.into_iter().map(StoredEntry::into_entry);
-        let entries = entries.collect::<Result<Vec<_>, _>>();
+    async fn append(&self, append: Append) -> Result<PeerResponse, Rejection> {
+        let received_at = Instant::now();
+        let entries = append
+            .entries
+            .into_iter()
+            .map(StoredEntry::into_entry)
+            .collect::<Result<Vec<_>, _>>();
         let request = AppendEntriesRequest::<QuorumTypes> {
             vote: append.leader.into(),
             prev_log_id: append.previous.map(LogId::from),
@@ -162,7 +166,7 @@ impl Answers {
             AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
         };
         if !matches!(appended, Appended::HigherVote(_)) {
-            self.state.heard_leader(heard);
+            self.state.heard_leader(received_at);
         }
         Ok(PeerResponse::Appended(appended))
     }
@@ -173,48 +177,54 @@ impl Answers {
         self.guard.check(&self.raft, leader, entries, applied).await
     }
 
-    async fn take_snapshot(&self, part: SnapshotPart) -> Result<PeerResponse, Refusal> {
+    async fn receive_snapshot(&self, part: SnapshotPart) -> Result<PeerResponse, Rejection> {
         let leader = part.leader;
-        let Some(snapshot) = self.take_part(part)? else {
+        let Some(snapshot) = self.buffer_part(part)? else {
             return Ok(PeerResponse::SnapshotTaken(leader));
         };
         let last = snapshot.meta.last_log_id;
         self.check_leader(leader.into(), last.as_slice()).await?;
-        let taken = self.raft.install_full_snapshot(leader.into(), snapshot);
-        Ok(PeerResponse::SnapshotTaken(taken.await?.vote.into()))
+        let installed = self
+            .raft
+            .install_full_snapshot(leader.into(), snapshot)
+            .await?;
+        Ok(PeerResponse::SnapshotTaken(installed.vote.into()))
     }
 
-    /// The snapshot, when this was its last part.
-    fn take_part(&self, part: SnapshotPart) -> Result<Option<Snapshot>, Refusal> {
+    /// Buffers one part, and returns the snapshot once it is complete.
+    fn buffer_part(&self, part: SnapshotPart) -> Result<Option<Snapshot>, Rejection> {
         if part.length > VALUE_LENGTH_MAX as u64 {
-            return Err(Refusal(format!("{} bytes are too many", part.length)));
+            return Err(Rejection(format!(
+                "a snapshot of {} bytes is too large",
+                part.length
+            )));
         }
         let mut incoming = self.incoming.borrow_mut();
         if part.position == 0 {
-            *incoming = Some(Incoming {
+            *incoming = Some(PartialSnapshot {
                 leader: part.leader,
                 head: part.head.clone(),
                 bytes: Vec::new(),
             });
         }
-        let fits = |known: &Incoming| {
-            let have = known.bytes.len() as u64;
+        let is_next_part = |partial: &PartialSnapshot| {
+            let have = partial.bytes.len() as u64;
             let end = have.saturating_add(part.bytes.len() as u64);
-            (known.leader, &known.head) == (part.leader, &part.head)
+            (partial.leader, &partial.head) == (part.leader, &part.head)
                 && have == part.position
                 && end <= part.length
         };
-        let Some(mut known) = incoming.take().filter(fits) else {
-            return Err(Refusal("a part of the snapshot is missing".to_owned()));
+        let Some(mut partial) = incoming.take().filter(is_next_part) else {
+            return Err(Rejection("a part of the snapshot is missing".to_owned()));
         };
-        known.bytes.extend_from_slice(&part.bytes);
-        if (known.bytes.len() as u64) < part.length {
-            *incoming = Some(known);
+        partial.bytes.extend_from_slice(&part.bytes);
+        if (partial.bytes.len() as u64) < part.length {
+            *incoming = Some(partial);
             return Ok(None);
         }
         Ok(Some(Snapshot {
-            meta: known.head.into(),
-            snapshot: known.bytes,
+            meta: partial.head.into(),
+            snapshot: partial.bytes,
         }))
     }
 }

@@ -1,7 +1,8 @@
-//! The controller's shell: carries out the steps of its [`Pipeline`], and answers when it says so.
+//! The controller actor, which executes the steps of the controller's [`Pipeline`].
 //!
-//! Requests come from `api` and `broker`, entries of the log from the quorum. Invariant: an answer is
-//! given once this node's readers see what it tells of, or have had the time.
+//! Requests come from `api` and `broker`; committed entries come from the quorum actor. Invariant:
+//! a local caller gets its reply only after this node has published the change, or after
+//! [`PUBLICATION_DEADLINE`].
 
 mod liveness;
 mod sliced_requests;
@@ -25,52 +26,52 @@ pub use milena_metadata::controller::ControllerUnavailable;
 use milena_metadata::controller::{Controller, Leadership, Pipeline, Reply, Request, Step};
 use milena_metadata::{Image, MetadataRecord};
 
-/// A proposal takes a flush and a round trip; one that takes this long has an unknown fate.
+/// A proposal needs one flush and one round trip. After this long, its outcome counts as unknown.
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(30);
-/// How long an answer waits for this node's readers, once its records are committed.
+/// How long a reply waits for its committed records to be published on this node.
 const PUBLICATION_DEADLINE: Duration = Duration::from_secs(10);
-/// How long until the fate of a lost proposal is asked after once more.
+/// The delay before another attempt to resolve a proposal with an unknown outcome.
 const SETTLE_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Asks the controller. The asker brings the deadline; dropping the future takes nothing back.
+/// A request from a caller on this node. The caller applies its own timeout; dropping the future
+/// does not cancel the request.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<Reply, ControllerUnavailable>")]
 pub struct AskController(pub Request);
 
-/// As [`AskController`], for a broker elsewhere: answers as soon as the change is committed, with the
-/// index of the metadata log that holds all the reply tells of. Who asked waits for that on his own.
+/// A request from a broker, which may be on another node. The reply is sent as soon as the change
+/// is committed, with the log index that the broker must wait for in its own image.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct AskForBroker {
-    /// What is asked.
     pub request: Request,
-    /// Where the answer goes. It is dropped when the connection to the broker ends.
+    /// The reply channel. Its receiver is dropped when the broker's connection closes.
     pub told: oneshot::Sender<Result<(u64, Reply), ControllerUnavailable>>,
 }
 
-/// The quorum has ended. The controller's timers would keep it, whoever has forgotten it.
+/// Stops the actor after the quorum has stopped. Its timers would otherwise keep it alive.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct StopController;
 
-/// Answers once this node is the controller.
+/// Completes once this node is the active controller.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AwaitLeadership;
 
 type Outcome = Result<Reply, ControllerUnavailable>;
-/// With the index of the metadata log that holds what the reply tells of.
+/// An outcome with the metadata log index that the reply reflects.
 type IndexedOutcome = Result<(u64, Reply), ControllerUnavailable>;
 
-/// Somebody who waits for a reply.
+/// A caller that waits for a reply.
 struct Asker {
     told: oneshot::Sender<IndexedOutcome>,
-    /// It reads the metadata that this node publishes.
+    /// Whether the caller reads this node's image, so that its reply must wait for publication.
     reads_here: bool,
 }
 
 impl Asker {
-    /// What is asked by the controller itself.
+    /// The caller of the controller's own requests, whose replies are discarded.
     fn nobody() -> Asker {
         Asker {
             told: oneshot::channel().0,
@@ -79,36 +80,36 @@ impl Asker {
     }
 
     fn tell(self, outcome: IndexedOutcome) {
-        // The asker may have hung up; that is its right.
+        // The caller may have gone away.
         let _ = self.told.send(outcome);
     }
 }
 
-/// How the controller learns that the disk of the metadata log is full.
+/// Reports to the controller whether the disk of the metadata log is full.
 pub struct Space {
-    /// Set while it is.
+    /// Set while the disk is full.
     pub is_short: Arc<AtomicBool>,
-    /// Looks whether it still is.
+    /// Checks the free space again.
     pub quorum: Recipient<LookForSpace>,
 }
 
-/// See the module.
+/// Drives the controller state machine and replies to its callers.
 pub struct ControllerActor {
-    /// None where the metadata log never fills a disk.
+    /// `None` if the metadata log cannot run out of space.
     space: Option<Space>,
-    /// Who waits for the look at the disk that is under way.
+    /// The requests that wait for the free-space check in progress.
     awaiting_space: Vec<(Request, Asker)>,
     pipeline: Pipeline<Asker>,
     quorum: Recipient<Propose>,
     publication: Recipient<AwaitPublished>,
     random: Box<dyn FnMut() -> [u8; 16]>,
-    /// Who waits for this node to lead.
+    /// The senders of [`AwaitLeadership`].
     awaiting_leadership: Vec<oneshot::Sender<()>>,
-    /// How far this actor has heard of the metadata log.
+    /// The highest committed index that this actor has seen.
     heard: u64,
-    /// None where there is no other broker.
+    /// `None` in a single-node cluster.
     liveness: Option<Liveness>,
-    /// What it asks itself while it leads, and how often.
+    /// The requests that the active controller submits to itself, with their intervals.
     periodic: Vec<(Duration, fn() -> Request)>,
     unclean_elections: Counter,
     /// How many large requests are in progress.
@@ -117,7 +118,7 @@ pub struct ControllerActor {
 }
 
 impl ControllerActor {
-    /// With a disk that can be full: then nothing is begun that asks for more metadata.
+    /// Rejects requests that grow the metadata while the disk is full.
     pub fn on_a_disk(mut self, space: Space) -> ControllerActor {
         self.space = Some(space);
         self
@@ -129,13 +130,14 @@ impl ControllerActor {
         self
     }
 
-    /// Has it carry out a request again and again while it leads.
+    /// Submits a request at this interval while this node is the active controller.
     pub fn every(mut self, interval: Duration, request: fn() -> Request) -> ControllerActor {
         self.periodic.push((interval, request));
         self
     }
 
-    /// A controller that leads once the quorum says so. `random` gives sixteen random bytes.
+    /// Creates a controller that becomes active when the quorum reports leadership. `random`
+    /// returns 16 random bytes.
     pub fn new(
         machine: Controller,
         quorum: Recipient<Propose>,
@@ -175,25 +177,25 @@ impl ControllerActor {
                         actor.carry_out(step, ctx);
                     });
                 }
-                Step::Answer(None, replies) => answer(self.heard, replies),
+                Step::Answer(None, replies) => send_replies(self.heard, replies),
                 Step::Answer(Some(version), replies) => {
                     let reads_here = |(asker, reply): &(Asker, Reply)| {
                         asker.reads_here && !reply.is_to_stranger()
                     };
                     let (here, elsewhere): (Vec<_>, Vec<_>) =
                         replies.into_iter().partition(reads_here);
-                    answer(version, elsewhere);
+                    send_replies(version, elsewhere);
                     if !here.is_empty() {
-                        self.answer_when_published(version, here, ctx);
+                        self.reply_when_published(version, here, ctx);
                     }
                 }
                 Step::Report(election) => {
                     log::warn!("{election}");
                     self.unclean_elections.inc();
                 }
-                Step::Refuse(askers, why) => {
+                Step::Refuse(askers, reason) => {
                     for asker in askers {
-                        asker.tell(Err(why));
+                        asker.tell(Err(reason));
                     }
                 }
             }
@@ -206,12 +208,15 @@ impl ControllerActor {
         records: Vec<MetadataRecord>,
         ctx: &mut Context<Self>,
     ) {
-        let proposal = self.quorum.send(Propose(records)).into_actor(self);
-        let proposal = proposal.timeout(PROPOSE_DEADLINE);
+        let proposal = self
+            .quorum
+            .send(Propose(records))
+            .into_actor(self)
+            .timeout(PROPOSE_DEADLINE);
         ctx.spawn(proposal.map(move |outcome, actor, ctx| {
             let outcome = match outcome {
                 Ok(Ok(outcome)) => outcome,
-                // The quorum is gone, or too slow: nobody knows what it has done.
+                // The quorum actor stopped or timed out; the entry may or may not be written.
                 Ok(Err(_)) | Err(()) => Err(ProposeError::Undecided),
             };
             let steps = actor.pipeline.handle_proposed(leadership, outcome);
@@ -219,58 +224,62 @@ impl ControllerActor {
         }));
     }
 
-    /// Answers once this node's readers see the metadata of this version.
-    fn answer_when_published(
+    /// Sends the replies once this node has published this metadata version.
+    fn reply_when_published(
         &mut self,
         version: u64,
         replies: Vec<(Asker, Reply)>,
         ctx: &mut Context<Self>,
     ) {
-        let published = self.publication.send(AwaitPublished(version));
-        let published = published.into_actor(self).timeout(PUBLICATION_DEADLINE);
+        let published = self
+            .publication
+            .send(AwaitPublished(version))
+            .into_actor(self)
+            .timeout(PUBLICATION_DEADLINE);
         ctx.spawn(published.map(move |result, _, _| {
             if !matches!(result, Ok(Ok(()))) {
                 log::warn!("metadata version {version} is committed but not yet published here");
             }
-            answer(version, replies);
+            send_replies(version, replies);
         }));
     }
 
-    /// Answers everybody who came since the look began.
-    fn looked_for_space(&mut self, is_short: bool, ctx: &mut Context<Self>) {
+    /// Resumes or fails the requests that waited for the free-space check.
+    fn space_checked(&mut self, is_short: bool, ctx: &mut Context<Self>) {
         for (request, asker) in std::mem::take(&mut self.awaiting_space) {
-            match is_short {
-                true => asker.tell(Err(ControllerUnavailable::Full)),
-                false => self.plan_in_slices(request, asker, ctx),
+            if is_short {
+                asker.tell(Err(ControllerUnavailable::Full));
+            } else {
+                self.plan_in_slices(request, asker, ctx);
             }
         }
     }
 
-    /// Carries out what is due, once more as soon as that is committed when there was too much for once.
-    fn ask_itself(&mut self, request: fn() -> Request, ctx: &mut Context<Self>) {
+    /// Submits a periodic request, and repeats it after the commit if work is left.
+    fn submit_periodic(&mut self, request: fn() -> Request, ctx: &mut Context<Self>) {
         let (told, outcome) = oneshot::channel();
         let reads_here = false;
         self.ask(request(), Asker { told, reads_here }, ctx);
         ctx.spawn(outcome.into_actor(self).map(move |outcome, actor, ctx| {
             if let Ok(Ok((_, Reply::BalanceLeaders(true)))) = outcome {
-                actor.ask_itself(request, ctx);
+                actor.submit_periodic(request, ctx);
             }
         }));
     }
 
-    /// Begins to carry out a request; the asker is told when the outcome is there.
+    /// Starts processing a request. The caller receives the outcome later.
     fn ask(&mut self, request: Request, asker: Asker, ctx: &mut Context<Self>) {
         match (&self.space, request) {
             (_, Request::Heartbeat(heartbeat)) => self.hear(heartbeat, asker, ctx),
             (Some(space), request)
-                if grows(&request)
+                if grows_metadata(&request)
                     && self.pipeline.leads()
                     && space.is_short.load(Ordering::Acquire) =>
             {
                 if self.awaiting_space.is_empty() {
-                    let looked = space.quorum.send(LookForSpace).into_actor(self);
-                    ctx.spawn(looked.map(|is_short, actor, ctx| {
-                        actor.looked_for_space(!matches!(is_short, Ok(false)), ctx);
+                    let check = space.quorum.send(LookForSpace).into_actor(self);
+                    ctx.spawn(check.map(|is_short, actor, ctx| {
+                        actor.space_checked(!matches!(is_short, Ok(false)), ctx);
                     }));
                 }
                 self.awaiting_space.push((request, asker));
@@ -285,7 +294,7 @@ impl ControllerActor {
     }
 }
 
-fn answer(version: u64, replies: Vec<(Asker, Reply)>) {
+fn send_replies(version: u64, replies: Vec<(Asker, Reply)>) {
     for (asker, reply) in replies {
         asker.tell(Ok((version, reply)));
     }
@@ -298,7 +307,7 @@ impl Actor for ControllerActor {
         for (interval, request) in self.periodic.clone() {
             ctx.run_interval(interval, move |actor, ctx| {
                 if actor.pipeline.leads() {
-                    actor.ask_itself(request, ctx);
+                    actor.submit_periodic(request, ctx);
                 }
             });
         }
@@ -317,10 +326,11 @@ impl Handler<AskController> for ControllerActor {
         let reads_here = true;
         self.ask(request, Asker { told, reads_here }, ctx);
         Box::pin(async move {
-            // A sender that is dropped went down with this actor.
-            let outcome = outcome.await;
-            let outcome = outcome.unwrap_or(Err(ControllerUnavailable::Undecided));
-            outcome.map(|(_, reply)| reply)
+            // The sender is dropped only if this actor stops.
+            outcome
+                .await
+                .unwrap_or(Err(ControllerUnavailable::Undecided))
+                .map(|(_, reply)| reply)
         })
     }
 }
@@ -334,9 +344,9 @@ impl Handler<AskForBroker> for ControllerActor {
     }
 }
 
-/// Whether a request asks for more metadata than there was, so that it can wait for space. Others
-/// are small, and some of them make space.
-fn grows(request: &Request) -> bool {
+/// Whether a request grows the metadata, and is therefore rejected on a full disk. Other requests
+/// are small, and some of them free space.
+fn grows_metadata(request: &Request) -> bool {
     matches!(
         request,
         Request::CreateTopics { .. }
@@ -378,7 +388,7 @@ impl Handler<LeadershipChanged> for ControllerActor {
         self.look_after_brokers_since(changed, ctx);
         if leads {
             for waiting in self.awaiting_leadership.drain(..) {
-                // Who hung up does not wait any more.
+                // The receiver may have timed out.
                 let _ = waiting.send(());
             }
         }
@@ -402,7 +412,7 @@ impl Handler<AwaitLeadership> for ControllerActor {
             self.awaiting_leadership.push(told);
         }
         Box::pin(async move {
-            // An actor that is gone never leads; the asker has its own deadline.
+            // An error means that this actor stopped; the caller has its own timeout.
             let _ = leads.await;
         })
     }

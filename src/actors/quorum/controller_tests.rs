@@ -1,4 +1,4 @@
-//! The shell in stopped time, on a quorum that does as it is told.
+//! Tests the controller actor with paused time and a scripted quorum.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -11,19 +11,19 @@ use milena_metadata::controller::Heartbeat;
 use milena_metadata::controller::test_support::{controller, register, topic};
 use milena_wire::model::BrokerId;
 
-/// What becomes of a proposal.
+/// The scripted outcome of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Fate {
+enum ProposalOutcome {
     Committed,
     NotLeader,
-    /// Nobody is told, but it gets into the log.
+    /// The entry is committed, but the proposer gets `Undecided`.
     Lost,
 }
 
-/// Stands in for the quorum: one flush per proposal.
+/// A quorum that takes one flush per proposal.
 struct FakeQuorum {
     flush: Duration,
-    fates: VecDeque<Fate>,
+    outcomes: VecDeque<ProposalOutcome>,
     proposals: Arc<Mutex<Vec<usize>>>,
     index: u64,
     follower: Option<Addr<ControllerActor>>,
@@ -48,11 +48,14 @@ impl Handler<Propose> for FakeQuorum {
     type Result = ResponseActFuture<Self, Result<u64, ProposeError>>;
 
     fn handle(&mut self, Propose(records): Propose, _: &mut Context<Self>) -> Self::Result {
-        let fate = self.fates.pop_front().unwrap_or(Fate::Committed);
+        let outcome = self
+            .outcomes
+            .pop_front()
+            .unwrap_or(ProposalOutcome::Committed);
         self.proposals.lock().unwrap().push(records.len());
         let flushed = tokio::time::sleep(self.flush).into_actor(self);
         Box::pin(flushed.map(move |(), quorum, _| {
-            if fate == Fate::NotLeader {
+            if outcome == ProposalOutcome::NotLeader {
                 return Err(ProposeError::NotLeader { leader: None });
             }
             quorum.index += 1;
@@ -60,15 +63,15 @@ impl Handler<Propose> for FakeQuorum {
             let records = records.into();
             let follower = quorum.follower.as_ref().expect("followed");
             follower.do_send(Committed { index, records });
-            match fate {
-                Fate::Lost => Err(ProposeError::Undecided),
+            match outcome {
+                ProposalOutcome::Lost => Err(ProposeError::Undecided),
                 _ => Ok(index),
             }
         }))
     }
 }
 
-/// Stands in for the metadata actor: publishes after a while.
+/// A metadata actor that publishes after a fixed delay.
 struct FakePublication(Duration);
 
 impl Actor for FakePublication {
@@ -82,10 +85,10 @@ impl Handler<AwaitPublished> for FakePublication {
     }
 }
 
-/// Stands in for the quorum on a disk that is full, or was: looks for a while.
+/// Counts free-space checks, each of which takes one flush.
 struct FakeSpace {
     is_short: Arc<AtomicBool>,
-    looks: Arc<Mutex<usize>>,
+    checks: Arc<Mutex<usize>>,
 }
 
 impl Actor for FakeSpace {
@@ -95,7 +98,7 @@ impl Actor for FakeSpace {
 impl Handler<LookForSpace> for FakeSpace {
     type Result = ResponseFuture<bool>;
     fn handle(&mut self, _: LookForSpace, _: &mut Context<Self>) -> Self::Result {
-        *self.looks.lock().unwrap() += 1;
+        *self.checks.lock().unwrap() += 1;
         let is_short = Arc::clone(&self.is_short);
         Box::pin(async move {
             tokio::time::sleep(FLUSH).await;
@@ -113,21 +116,21 @@ const FLUSH: Duration = Duration::from_millis(5);
 const PUBLICATION: Duration = Duration::from_millis(2);
 
 impl Node {
-    /// A node that leads and has a broker; the fates are those of the proposals after that.
-    async fn start(fates: &[Fate]) -> Node {
-        Node::start_with(fates, |controller| controller).await
+    /// Starts a leader with one registered broker. The arguments script the later proposals.
+    async fn start(outcomes: &[ProposalOutcome]) -> Node {
+        Node::start_with(outcomes, |controller| controller).await
     }
 
     async fn start_with(
-        fates: &[Fate],
+        outcomes: &[ProposalOutcome],
         change: impl FnOnce(ControllerActor) -> ControllerActor,
     ) -> Node {
         tokio::time::pause();
         let proposals = Arc::new(Mutex::new(Vec::new()));
         let quorum = FakeQuorum {
             flush: FLUSH,
-            fates: std::iter::once(Fate::Committed)
-                .chain(fates.iter().copied())
+            outcomes: std::iter::once(ProposalOutcome::Committed)
+                .chain(outcomes.iter().copied())
                 .collect(),
             proposals: Arc::clone(&proposals),
             index: 0,
@@ -171,10 +174,10 @@ impl Node {
         self.controller.send(AskController(request)).await.unwrap()
     }
 
-    /// Asks without waiting: the question is in the mailbox when this returns.
+    /// Submits a request without waiting. It is in the mailbox when this returns.
     fn begin(&self, request: Request) -> tokio::task::JoinHandle<Outcome> {
-        let asking = self.controller.send(AskController(request));
-        actix::spawn(async move { asking.await.unwrap() })
+        let requests_in_flight = self.controller.send(AskController(request));
+        actix::spawn(async move { requests_in_flight.await.unwrap() })
     }
 
     fn proposals(&self) -> Vec<usize> {
@@ -189,8 +192,8 @@ fn create(name: &str) -> Request {
     }
 }
 
-/// What became of a creation.
-fn shown(outcome: &Outcome) -> &'static str {
+/// Summarizes the outcome of a CreateTopics request.
+fn summary(outcome: &Outcome) -> &'static str {
     match outcome {
         Ok(Reply::CreateTopics(results)) => match &results[..] {
             [Ok(_)] => "created",
@@ -206,7 +209,7 @@ fn shown(outcome: &Outcome) -> &'static str {
 }
 
 #[actix::test]
-async fn who_waits_for_it_to_lead_is_answered_when_it_does() {
+async fn await_leadership_completes_when_the_node_leads() {
     let node = Node::start(&[]).await;
     node.controller.send(AwaitLeadership).await.unwrap();
     node.lead(false).await;
@@ -218,31 +221,31 @@ async fn who_waits_for_it_to_lead_is_answered_when_it_does() {
 }
 
 #[actix::test]
-async fn what_is_asked_during_a_flush_shares_the_next() {
+async fn requests_during_a_flush_share_the_next_proposal() {
     let node = Node::start(&[]).await;
     let begun = tokio::time::Instant::now();
-    let asking: Vec<_> = (0..100)
+    let requests_in_flight: Vec<_> = (0..100)
         .map(|i| node.begin(create(&format!("t{i}"))))
         .collect();
-    for asked in asking {
-        assert_eq!(shown(&asked.await.unwrap()), "created");
+    for response in requests_in_flight {
+        assert_eq!(summary(&response.await.unwrap()), "created");
     }
-    // Two records each: the first went alone, all others together.
+    // Two records per topic: the first request is proposed alone, the others together.
     assert_eq!(node.proposals(), [2, 198]);
-    // The runtime's timers have a grain of a millisecond.
+    // The runtime's timers have a resolution of one millisecond.
     assert!(begun.elapsed() < FLUSH * 2 + PUBLICATION + Duration::from_millis(5));
 }
 
 #[actix::test]
-async fn an_answer_waits_for_the_commit_and_for_this_nodes_readers() {
+async fn a_reply_waits_for_commit_and_publication() {
     let node = Node::start(&[]).await;
     let begun = tokio::time::Instant::now();
     let first = node.begin(create("t"));
-    // This one writes nothing, but its answer tells of the first.
+    // This request writes nothing, but its reply depends on the first.
     let second = node.begin(create("t"));
-    assert_eq!(shown(&second.await.unwrap()), "exists");
+    assert_eq!(summary(&second.await.unwrap()), "exists");
     assert!(begun.elapsed() >= FLUSH + PUBLICATION);
-    assert_eq!(shown(&first.await.unwrap()), "created");
+    assert_eq!(summary(&first.await.unwrap()), "created");
     assert_eq!(node.proposals(), [2]);
 }
 
@@ -250,55 +253,55 @@ async fn an_answer_waits_for_the_commit_and_for_this_nodes_readers() {
 async fn a_node_that_does_not_lead_plans_nothing() {
     let node = Node::start(&[]).await;
     node.lead(false).await;
-    assert_eq!(shown(&node.ask(create("t")).await), "not the controller");
+    assert_eq!(summary(&node.ask(create("t")).await), "not the controller");
     node.lead(true).await;
-    assert_eq!(shown(&node.ask(create("t")).await), "created");
+    assert_eq!(summary(&node.ask(create("t")).await), "created");
 }
 
 #[actix::test]
-async fn who_loses_leadership_tells_everybody_and_forgets_its_plans() {
+async fn losing_leadership_fails_pending_requests_and_discards_plans() {
     let node = Node::start(&[]).await;
-    let under_way = node.begin(create("a"));
+    let in_flight = node.begin(create("a"));
     let pending = node.begin(create("b"));
     node.lead(false).await;
-    assert_eq!(shown(&under_way.await.unwrap()), "undecided");
-    assert_eq!(shown(&pending.await.unwrap()), "not the controller");
+    assert_eq!(summary(&in_flight.await.unwrap()), "undecided");
+    assert_eq!(summary(&pending.await.unwrap()), "not the controller");
     tokio::time::sleep(FLUSH * 2).await;
     node.lead(true).await;
-    // The first got into the log after all; the second never did.
-    assert_eq!(shown(&node.ask(create("a")).await), "exists");
-    assert_eq!(shown(&node.ask(create("b")).await), "created");
+    // The first request was committed after all; the second was never proposed.
+    assert_eq!(summary(&node.ask(create("a")).await), "exists");
+    assert_eq!(summary(&node.ask(create("b")).await), "created");
 }
 
 #[actix::test]
 async fn a_refused_proposal_makes_the_node_a_follower() {
-    let node = Node::start(&[Fate::NotLeader]).await;
+    let node = Node::start(&[ProposalOutcome::NotLeader]).await;
     let first = node.begin(create("a"));
     let second = node.begin(create("b"));
-    assert_eq!(shown(&first.await.unwrap()), "not the controller");
-    assert_eq!(shown(&second.await.unwrap()), "not the controller");
-    assert_eq!(shown(&node.ask(create("a")).await), "not the controller");
+    assert_eq!(summary(&first.await.unwrap()), "not the controller");
+    assert_eq!(summary(&second.await.unwrap()), "not the controller");
+    assert_eq!(summary(&node.ask(create("a")).await), "not the controller");
 }
 
 #[actix::test]
-async fn after_a_lost_proposal_nothing_is_planned_until_its_fate_is_known() {
-    let node = Node::start(&[Fate::Lost]).await;
+async fn planning_pauses_until_an_unknown_outcome_is_resolved() {
+    let node = Node::start(&[ProposalOutcome::Lost]).await;
     let lost = node.begin(create("a"));
-    assert_eq!(shown(&lost.await.unwrap()), "undecided");
-    assert_eq!(shown(&node.ask(create("a")).await), "busy");
+    assert_eq!(summary(&lost.await.unwrap()), "undecided");
+    assert_eq!(summary(&node.ask(create("a")).await), "busy");
     tokio::time::sleep(FLUSH * 2).await;
-    assert_eq!(node.proposals(), [2, 0], "an empty entry tells");
-    assert_eq!(shown(&node.ask(create("a")).await), "exists");
-    assert_eq!(shown(&node.ask(create("b")).await), "created");
+    assert_eq!(node.proposals(), [2, 0], "an empty entry resolves it");
+    assert_eq!(summary(&node.ask(create("a")).await), "exists");
+    assert_eq!(summary(&node.ask(create("b")).await), "created");
 }
 
 #[actix::test]
-async fn a_quorum_that_never_answers_does_not_hold_an_asker_for_ever() {
+async fn a_proposal_times_out_on_an_unresponsive_quorum() {
     let node = Node::start(&[]).await;
     // A flush longer than any deadline.
     let stuck = FakeQuorum {
         flush: Duration::from_secs(86_400),
-        fates: VecDeque::new(),
+        outcomes: VecDeque::new(),
         proposals: Arc::default(),
         index: 0,
         follower: None,
@@ -316,16 +319,17 @@ async fn a_quorum_that_never_answers_does_not_hold_an_asker_for_ever() {
     };
     node.lead(true).await;
     let begun = tokio::time::Instant::now();
-    assert_eq!(shown(&node.ask(register(1, 1, false)).await), "undecided");
+    assert_eq!(summary(&node.ask(register(1, 1, false)).await), "undecided");
     assert!(begun.elapsed() >= PROPOSE_DEADLINE);
 }
 
 #[actix::test]
-async fn whoever_asks_for_more_on_a_full_disk_waits_for_the_same_look_at_it() {
-    let (is_short, looks) = (Arc::new(AtomicBool::new(true)), Arc::default());
+async fn requests_on_a_full_disk_share_one_free_space_check() {
+    let is_short = Arc::new(AtomicBool::new(true));
+    let checks = Arc::default();
     let quorum = FakeSpace {
         is_short: Arc::clone(&is_short),
-        looks: Arc::clone(&looks),
+        checks: Arc::clone(&checks),
     };
     let space = Space {
         is_short: Arc::new(AtomicBool::new(true)),
@@ -333,12 +337,13 @@ async fn whoever_asks_for_more_on_a_full_disk_waits_for_the_same_look_at_it() {
     };
     let node = Node::start_with(&[], |controller| controller.on_a_disk(space)).await;
     for (round, expected) in [(1, "full"), (2, "created")] {
-        let names = (0..100).map(|i| format!("t{i}"));
-        let asking: Vec<_> = names.map(|name| node.begin(create(&name))).collect();
-        for asked in asking {
-            assert_eq!(shown(&asked.await.unwrap()), expected);
+        let requests_in_flight: Vec<_> = (0..100)
+            .map(|i| node.begin(create(&format!("t{i}"))))
+            .collect();
+        for response in requests_in_flight {
+            assert_eq!(summary(&response.await.unwrap()), expected);
         }
-        assert_eq!(*looks.lock().unwrap(), round);
+        assert_eq!(*checks.lock().unwrap(), round);
         is_short.store(false, Ordering::Release);
     }
 }
@@ -354,7 +359,7 @@ fn heartbeat() -> Request {
 
 const SESSION: Duration = Duration::from_secs(9);
 
-fn watching(controller: ControllerActor) -> ControllerActor {
+fn with_failure_detection(controller: ControllerActor) -> ControllerActor {
     controller.watching_brokers(
         BrokerId(9),
         Clock::system(),
@@ -364,8 +369,8 @@ fn watching(controller: ControllerActor) -> ControllerActor {
 }
 
 #[actix::test]
-async fn a_heartbeat_is_kept_until_the_next_one_comes_and_waits_for_no_write() {
-    let node = Node::start_with(&[], watching).await;
+async fn a_heartbeat_is_parked_until_the_next_and_waits_for_no_write() {
+    let node = Node::start_with(&[], with_failure_detection).await;
     let first = node.begin(heartbeat());
     tokio::time::sleep(SESSION / 2).await;
     assert!(!first.is_finished());
@@ -373,31 +378,31 @@ async fn a_heartbeat_is_kept_until_the_next_one_comes_and_waits_for_no_write() {
     let second = node.begin(heartbeat());
     assert_eq!(first.await.unwrap(), Ok(Reply::Heartbeat(Ok(()))));
     assert!(!write.is_finished() && !second.is_finished());
-    assert_eq!(shown(&write.await.unwrap()), "created");
-    // Who does not lead any more keeps nobody.
+    assert_eq!(summary(&write.await.unwrap()), "created");
+    // Losing leadership completes the parked heartbeats.
     node.lead(false).await;
     assert_eq!(second.await.unwrap(), Ok(Reply::Heartbeat(Ok(()))));
-    assert_eq!(shown(&node.ask(heartbeat()).await), "not the controller");
+    assert_eq!(summary(&node.ask(heartbeat()).await), "not the controller");
     assert_eq!(node.proposals(), [2]);
 }
 
 #[actix::test]
-async fn a_silent_broker_is_fenced_after_its_session_and_one_that_hangs_up_soon() {
-    let node = Node::start_with(&[], watching).await;
+async fn a_broker_is_fenced_on_session_timeout_and_soon_after_a_disconnect() {
+    let node = Node::start_with(&[], with_failure_detection).await;
     node.lead(true).await;
     tokio::time::sleep(SESSION - Duration::from_millis(10)).await;
     assert!(node.proposals().is_empty());
     tokio::time::sleep(Duration::from_millis(20)).await;
-    assert_eq!(node.proposals(), [2], "why, and that it is");
-    // It is let in again.
-    let kept = |told| AskForBroker {
+    assert_eq!(node.proposals(), [2], "the reason and the fencing record");
+    // The next heartbeat unfences the broker.
+    let parked = |told| AskForBroker {
         request: heartbeat(),
         told,
     };
     assert!(node.ask(heartbeat()).await.is_ok());
     assert_eq!(node.proposals(), [2, 1]);
     let (told, answer) = oneshot::channel();
-    node.controller.send(kept(told)).await.unwrap();
+    node.controller.send(parked(told)).await.unwrap();
     drop(answer);
     tokio::time::sleep(Duration::from_millis(250)).await;
     assert_eq!(node.proposals(), [2, 1]);
@@ -406,7 +411,7 @@ async fn a_silent_broker_is_fenced_after_its_session_and_one_that_hangs_up_soon(
 }
 
 #[actix::test]
-async fn what_is_periodic_is_done_while_it_leads() {
+async fn periodic_requests_run_only_on_the_leader() {
     let block = || Request::AllocateProducerIds {
         broker: BrokerId(1),
         length: 1,

@@ -1,9 +1,10 @@
-//! When this node stands for election, when it says that it leads, and how it hands over.
+//! The timers for elections and leader heartbeats, and leadership transfer.
 //!
-//! openraft has the rules: who hears a leader refuses to vote, and a candidate first asks whether it
-//! would win, so that a voter that comes back disturbs nobody. Here is only the time: openraft's own clock
-//! would wake every node 25 times a second. Each vote is flushed before it is given: an election is let
-//! alone for as long as the disks seem to need, or slow ones would elect nobody.
+//! openraft implements the rules: a voter with a live leader rejects vote requests, and a candidate
+//! runs a pre-vote first, so that a returning voter does not disrupt the leader. This module only
+//! supplies the timing, because openraft's own tick would wake every node 25 times per second.
+//! Votes are flushed before they are granted, so the election timeout grows with the measured flush
+//! time; otherwise slow disks would never elect a leader.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -19,30 +20,32 @@ use super::safeguards::CatchUp;
 use super::state::State;
 use super::types::{Metrics, Raft, ServerMetrics};
 
-/// Voters that miss their leader at the same moment stand at different ones, at most so many milliseconds
-/// apart.
-const SPREAD_MS: u64 = 120;
-/// How long an election takes on disks that take no time.
-const ELECTION: Duration = Duration::from_millis(100);
-/// How much longer it takes than one vote is written here: others are slower, and follow.
+/// The maximum random jitter of the election timer, which keeps voters from starting elections at
+/// the same time.
+const JITTER_MS: u64 = 120;
+/// The election timeout, excluding disk latency.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(100);
+/// The election timeout grows by this multiple of the local vote's flush time, because other voters
+/// flush later and may be slower.
 const VOTES_PER_ELECTION: u32 = 4;
-/// How long a leader that has handed over still refuses what is on its way to it. After a closed connection nobody would know
-/// what became of that.
+/// How long a former leader keeps rejecting in-flight requests after a transfer. If it closed the
+/// connections instead, their outcome would be unknown to the callers.
 const REDIRECT_TIME: Duration = Duration::from_millis(50);
 
-/// What a node does for its quorum to have a leader.
+/// This node's timer duty in its current Raft state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
-    /// Nothing before something changes.
+enum Duty {
+    /// Wait for a state change.
     None,
-    /// It leads, and gives the others signs of life.
-    Lead,
-    /// It stands for election when so much time has passed, unless it hears a leader.
-    Stand(Duration),
+    /// Send heartbeats as the leader.
+    SendHeartbeats,
+    /// Start an election after this delay, unless the leader makes contact.
+    Campaign(Duration),
 }
 
-/// Has this node give signs of life while it leads others, and stand for election whenever it is one of
-/// several voters and hears no leader, until the engine ends. A node that is still copying the log does not stand.
+/// Spawns the task that sends heartbeats while this node leads other nodes, and starts an election
+/// when it is one of several voters and the leader times out. A node that is still copying the log
+/// starts no election. The task ends with the engine.
 pub(super) fn take_part(
     raft: Raft,
     state: Rc<State>,
@@ -53,34 +56,38 @@ pub(super) fn take_part(
     let leader_timeout = config.leader_timeout;
     let spread = Config {
         election_timeout_min: 1,
-        election_timeout_max: SPREAD_MS,
+        election_timeout_max: JITTER_MS,
         ..Config::default()
     };
     Runtime::spawn(async move {
         let mut server = raft.server_metrics();
         let draw = || Duration::from_millis(spread.new_rand_election_timeout::<Runtime>());
-        let (mut more, mut stood) = (draw(), None);
+        let mut jitter = draw();
+        let mut last_campaign = None;
         loop {
-            let election = ELECTION + state.vote_took() * VOTES_PER_ELECTION;
-            let election = election.min(leader_timeout) + more;
-            let heard = state.leader_heard();
-            let missed = heard.map(|heard| heard + leader_timeout).max(stood);
-            let silence = missed.map_or(more, |missed| {
-                (missed + more).saturating_duration_since(Instant::now())
+            let election = ELECTION_TIMEOUT + state.vote_took() * VOTES_PER_ELECTION;
+            let election = election.min(leader_timeout) + jitter;
+            let last_contact = state.leader_heard();
+            let deadline = last_contact
+                .map(|last_contact| last_contact + leader_timeout)
+                .max(last_campaign);
+            let silence = deadline.map_or(jitter, |deadline| {
+                (deadline + jitter).saturating_duration_since(Instant::now())
             });
-            let part = part(&server.borrow_and_update(), election, silence);
-            let is_running = match part {
-                Part::None => server.changed().await.is_ok(),
-                Part::Lead => {
-                    let has_spoken = raft.trigger().heartbeat().await.is_ok();
+            let duty = duty(&server.borrow_and_update(), election, silence);
+            let is_running = match duty {
+                Duty::None => server.changed().await.is_ok(),
+                Duty::SendHeartbeats => {
+                    let heartbeat_sent = raft.trigger().heartbeat().await.is_ok();
                     let changed = timeout(heartbeat, server.changed()).await;
-                    has_spoken && changed.unwrap_or(Ok(())).is_ok()
+                    heartbeat_sent && changed.unwrap_or(Ok(())).is_ok()
                 }
-                Part::Stand(after) => match timeout(after, server.changed()).await {
+                Duty::Campaign(after) => match timeout(after, server.changed()).await {
                     Ok(changed) => changed.is_ok(),
-                    Err(_) if state.leader_heard() != heard => true,
+                    Err(_) if state.leader_heard() != last_contact => true,
                     Err(_) => {
-                        (more, stood) = (draw(), Some(Instant::now()));
+                        jitter = draw();
+                        last_campaign = Some(Instant::now());
                         catch_up.is_pending() || raft.trigger().elect(true).await.is_ok()
                     }
                 },
@@ -92,29 +99,37 @@ pub(super) fn take_part(
     });
 }
 
-/// What this node has to do, if it lets an election alone for so long, and a leader after so much more silence.
-fn part(now: &ServerMetrics, election: Duration, silence: Duration) -> Part {
+/// Returns this node's duty. `election` is the timeout of an election in progress, and `silence`
+/// the time left until the leader times out.
+fn duty(now: &ServerMetrics, election: Duration, silence: Duration) -> Duty {
     let members = now.membership_config.membership();
     if now.state == ServerState::Leader {
         let leads_others = members.nodes().count() > 1;
-        return if leads_others { Part::Lead } else { Part::None };
+        return if leads_others {
+            Duty::SendHeartbeats
+        } else {
+            Duty::None
+        };
     }
     let is_voter = members.voter_ids().any(|id| id == now.id);
     if !is_voter || members.voter_ids().count() < 2 {
-        return Part::None;
+        return Duty::None;
     }
-    // It has voted, for itself or another, and does not know yet who won.
-    let is_under_way = !now.vote.committed && now.vote.leader_id.term > 0;
-    Part::Stand(if is_under_way { election } else { silence })
+    // This node has voted, for itself or another, and the winner is not known yet.
+    let election_in_progress = !now.vote.committed && now.vote.leader_id.term > 0;
+    Duty::Campaign(if election_in_progress {
+        election
+    } else {
+        silence
+    })
 }
 
-/// Whether this node leads.
 pub(super) fn leads(raft: &Raft) -> bool {
     raft.metrics().borrow_watched().state == ServerState::Leader
 }
 
-/// If this node leads, has the voter that has most of the log lead instead, and waits for that, but
-/// not longer than `deadline`.
+/// If this node leads, transfers leadership to the most up-to-date voter and waits for the
+/// transfer, at most for `deadline`.
 pub(super) async fn hand_over(raft: &Raft, deadline: Duration) {
     let mut metrics = raft.metrics();
     let handed_over = async {
@@ -128,7 +143,7 @@ pub(super) async fn hand_over(raft: &Raft, deadline: Duration) {
                 return;
             }
         };
-        // An engine that has ended leads nobody.
+        // An error means that the engine has stopped, so this node no longer leads.
         let _ = raft.trigger().transfer_leader(successor).await;
         while metrics.borrow_and_update().state == ServerState::Leader {
             if metrics.changed().await.is_err() {
@@ -138,13 +153,15 @@ pub(super) async fn hand_over(raft: &Raft, deadline: Duration) {
         tokio::time::sleep(REDIRECT_TIME).await;
     };
     if timeout(deadline, handed_over).await.is_err() {
-        log::info!("no other voter took over the metadata quorum: too few of them run");
+        log::info!(
+            "leadership transfer of the metadata quorum timed out: too few voters are running"
+        );
     }
 }
 
 enum Successor {
     None,
-    /// It lacks entries.
+    /// The best candidate has not replicated the whole log yet.
     Behind,
     Ready(u64),
 }

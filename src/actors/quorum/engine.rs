@@ -1,7 +1,7 @@
-//! Starting openraft, watching it, and reading its state.
+//! Starts openraft, watches it, and reads its state.
 //!
-//! Called by [`super::QuorumActor`]. Invariant: a node that is the only voter leads as soon as its
-//! vote is on the disk; it waits for no timeout. A node that is still copying the log never does.
+//! Called by [`super::QuorumActor`]. Invariant: a sole voter leads as soon as its vote is flushed,
+//! without waiting for a timeout, unless it is still copying the log.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -24,9 +24,9 @@ use super::types::{Raft, broker_id};
 use super::{QuorumConfig, QuorumDescription, QuorumReplica, elections, members, voter_id};
 use milena_wire::model::BrokerId;
 
-const ENGINE_PANICKED: &str = "its engine panicked";
+const ENGINE_PANICKED: &str = "the Raft engine panicked";
 
-/// Starts the engine, whose random numbers follow the seed. The error is a sentence.
+/// Starts the engine, with random numbers derived from `seed`.
 pub(super) async fn start(
     config: QuorumConfig,
     disk: QuorumDisk,
@@ -35,12 +35,16 @@ pub(super) async fn start(
     seed: u64,
 ) -> Result<(Raft, Answers), String> {
     Runtime::seeded(seed, async {
-        let engine_config = engine_config(&config).validate();
-        let engine_config = engine_config.map_err(|error| error.to_string())?;
-        let catch_up = CatchUp::load(disk.clone()).await;
-        let catch_up = Rc::new(catch_up.map_err(|error| error.to_string())?);
-        let guard = CommitGuard::load(disk.clone()).await;
-        let guard = guard.map_err(|error| error.to_string())?;
+        let engine_config = engine_config(&config)
+            .validate()
+            .map_err(|error| error.to_string())?;
+        let catch_up = CatchUp::load(disk.clone())
+            .await
+            .map(Rc::new)
+            .map_err(|error| error.to_string())?;
+        let guard = CommitGuard::load(disk.clone())
+            .await
+            .map_err(|error| error.to_string())?;
         let log_store = LogStore::new(disk.clone(), Rc::clone(&state));
         let network = Network {
             peers,
@@ -54,19 +58,21 @@ pub(super) async fn start(
             network.clone(),
             log_store,
             StateMachine::new(disk, Rc::clone(&state)),
-        );
-        let raft = raft.await.map_err(|error| error.to_string())?;
-        let has_begun = begin(&raft, &config, &catch_up).await?;
+        )
+        .await
+        .map_err(|error| error.to_string())?;
+        let has_log = initialize_or_elect(&raft, &config, &catch_up).await?;
         elections::take_part(
             raft.clone(),
             Rc::clone(&state),
             Rc::clone(&catch_up),
             &config,
         );
-        let voters = config.voters.keys().map(|id| voter_id(*id));
-        voters.for_each(|id| state.is_to_vote(id));
+        for id in config.voters.keys() {
+            state.is_to_vote(voter_id(*id));
+        }
         members::look_after(raft.clone(), network, Rc::clone(&state));
-        let emptied = (!has_begun).then_some(Incarnation(seed));
+        let emptied = (!has_log).then_some(Incarnation(seed));
         let answers = Answers::new(
             raft.clone(),
             state,
@@ -86,13 +92,13 @@ fn engine_config(config: &QuorumConfig) -> Config {
     Config {
         cluster_name: "metadata".to_owned(),
         heartbeat_interval: ms(config.heartbeat),
-        // `elections` says when to speak and when to stand. This is how long a vote may take, and how long a voter that heard a
-        // leader refuses every other.
+        // `elections` triggers heartbeats and elections. Here, the timeout only bounds vote
+        // requests and sets how long a voter with a live leader rejects other candidates.
         enable_tick: false,
         enable_elect: false,
         election_timeout_min: leader_timeout.saturating_sub(1),
         election_timeout_max: leader_timeout,
-        // The state counts entries and bytes, and asks.
+        // `State` counts entries and bytes, and triggers snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: config.kept_entries,
         replication_lag_threshold: config.snapshot_entries.saturating_add(config.kept_entries),
@@ -100,47 +106,59 @@ fn engine_config(config: &QuorumConfig) -> Config {
     }
 }
 
-/// The first start makes the cluster; a later one of a single voter elects it at once. A single
-/// voter leads when this returns. False when this node has nothing although its cluster is not new.
-async fn begin(raft: &Raft, config: &QuorumConfig, catch_up: &CatchUp) -> Result<bool, String> {
+/// Initializes a new cluster, or elects a restarted sole voter immediately; a sole voter leads when
+/// this returns. Returns false if this node has an empty log in an existing cluster.
+async fn initialize_or_elect(
+    raft: &Raft,
+    config: &QuorumConfig,
+    catch_up: &CatchUp,
+) -> Result<bool, String> {
     let own_id = voter_id(config.node_id);
-    let known = raft.with_raft_state(|state| {
-        let members = state.membership_state.effective();
-        members.membership().voter_ids().collect::<Vec<u64>>()
-    });
-    let known = known.await.map_err(|error| error.to_string())?;
+    let known = raft
+        .with_raft_state(|state| {
+            let members = state.membership_state.effective();
+            members.membership().voter_ids().collect::<Vec<u64>>()
+        })
+        .await
+        .map_err(|error| error.to_string())?;
     if raft.is_initialized().await.map_err(|e| e.to_string())? {
         if known == [own_id] && !catch_up.is_pending() {
-            let elected = raft.trigger().elect(false).await;
-            elected.map_err(|error| error.to_string())?;
+            raft.trigger()
+                .elect(false)
+                .await
+                .map_err(|error| error.to_string())?;
             wait_to_lead(raft).await?;
         }
         return Ok(true);
     }
-    let marked = catch_up.set_pending(!config.is_new_cluster).await;
-    marked.map_err(|error| error.to_string())?;
+    catch_up
+        .set_pending(!config.is_new_cluster)
+        .await
+        .map_err(|error| error.to_string())?;
     if !config.is_new_cluster {
-        log::info!("the metadata log is empty: it comes from the leader of the quorum");
+        log::info!("the metadata log is empty; waiting to replicate it from the quorum leader");
         return Ok(false);
     }
-    let voters = config.voters.iter();
-    let voters: BTreeMap<u64, BasicNode> = voters
+    let voters: BTreeMap<u64, BasicNode> = config
+        .voters
+        .iter()
         .map(|(id, address)| (voter_id(*id), BasicNode::new(address)))
         .collect();
     if !voters.contains_key(&own_id) {
         return Ok(true);
     }
-    log::info!("a new cluster begins");
+    log::info!("initializing a new cluster");
     let is_single = voters.len() == 1;
-    let initialized = raft.initialize(voters).await;
-    initialized.map_err(|error| error.to_string())?;
+    raft.initialize(voters)
+        .await
+        .map_err(|error| error.to_string())?;
     if is_single {
         wait_to_lead(raft).await?;
     }
     Ok(true)
 }
 
-/// Nobody votes against a single voter: only its disk can keep it from leading.
+/// Waits until a sole voter leads. Only a storage failure can prevent that.
 async fn wait_to_lead(raft: &Raft) -> Result<(), String> {
     let mut metrics = raft.metrics();
     loop {
@@ -159,11 +177,12 @@ async fn wait_to_lead(raft: &Raft) -> Result<(), String> {
     }
 }
 
-/// Tells the state who leads, until the engine ends; returns why it did.
+/// Reports leader changes to `state` until the engine stops, and returns the reason for the stop.
 pub(super) async fn watch(state: Rc<State>, raft: Raft) -> String {
-    // All else changes with every sign of life.
-    let (mut server, metrics) = (raft.server_metrics(), raft.metrics());
-    // It would keep the engine from ending.
+    // Watch only the server metrics; the full metrics change with every heartbeat.
+    let mut server = raft.server_metrics();
+    let metrics = raft.metrics();
+    // The handle would keep the engine alive.
     drop(raft);
     loop {
         state.saw_metrics(&server.borrow_and_update());
@@ -175,10 +194,10 @@ pub(super) async fn watch(state: Rc<State>, raft: Raft) -> String {
     }
 }
 
-/// Waits until this node is not known to lead any more, or the engine has ended.
+/// Waits until `leader` is no longer the known leader, or the engine has stopped.
 pub(super) async fn another_leads(raft: Raft, leader: BrokerId) {
     let mut server = raft.server_metrics();
-    // It would keep the engine from ending.
+    // The handle would keep the engine alive.
     drop(raft);
     while server.borrow_and_update().current_leader == Some(voter_id(leader)) {
         if server.changed().await.is_err() {
@@ -187,7 +206,7 @@ pub(super) async fn another_leads(raft: Raft, leader: BrokerId) {
     }
 }
 
-/// What DescribeQuorum tells.
+/// Returns the state that DescribeQuorum reports.
 pub(super) fn describe(raft: &Raft) -> QuorumDescription {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -204,8 +223,11 @@ pub(super) fn describe(raft: &Raft) -> QuorumDescription {
     };
     let members = metrics.membership_config.membership();
     let nodes = members.nodes();
-    let heard = metrics.heartbeat.iter().flatten();
-    let heard = heard.filter_map(|(id, heard)| Some((id, heard.as_ref()?)));
+    let last_ack = metrics
+        .heartbeat
+        .iter()
+        .flatten()
+        .filter_map(|(id, last_ack)| Some((id, last_ack.as_ref()?)));
     QuorumDescription {
         leader: metrics.current_leader.map(broker_id),
         leader_epoch: metrics.current_term,
@@ -215,8 +237,8 @@ pub(super) fn describe(raft: &Raft) -> QuorumDescription {
         addresses: nodes
             .map(|(id, node)| (broker_id(*id), node.addr.clone()))
             .collect(),
-        silent_ms: heard
-            .map(|(id, heard)| (broker_id(*id), heard.elapsed().as_millis()))
+        silent_ms: last_ack
+            .map(|(id, last_ack)| (broker_id(*id), last_ack.elapsed().as_millis()))
             .map(|(id, silent)| (id, u64::try_from(silent).unwrap_or(u64::MAX)))
             .collect(),
     }

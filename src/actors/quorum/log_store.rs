@@ -1,9 +1,9 @@
-//! The log as openraft sees it, on top of `storage::quorum_log`.
+//! Implements openraft's log storage on top of `storage::quorum_log`.
 //!
-//! Owned by openraft's core task, which never waits for a flush of entries: a leader goes on giving
-//! signs of life, and sends them to others meanwhile. The newest entries are kept in memory, because
-//! openraft reads every entry back to send and to apply it. Invariant: what is not on the disk yet is
-//! in memory.
+//! Owned by openraft's core task, which does not wait for appends to be flushed: a leader keeps
+//! sending heartbeats and replicating meanwhile. The newest entries are cached, because openraft
+//! reads every entry back to replicate and to apply it. Invariant: an entry that is not flushed yet
+//! is in the cache.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,12 +23,11 @@ use super::types::{Entry, LogId, QuorumTypes, Vote};
 use crate::runtime::probe::{self, Point};
 use milena_storage::quorum_log::codec::{decode, encode};
 
-/// Bytes of entries kept in memory; the newest one is kept whatever its size.
+/// The size of the entry cache. The newest entry is cached regardless of its size.
 const CACHE_BYTES: usize = 4 << 20;
-/// openraft asks for as many entries as there are; followers are sent at most so many at once.
+/// The size limit of one read for replication; openraft itself requests the whole range.
 const READ_BYTES_MAX: usize = 8 << 20;
 
-/// The newest entries.
 #[derive(Debug, Default)]
 struct Cache {
     entries: BTreeMap<u64, (Entry, usize)>,
@@ -41,7 +40,8 @@ impl Cache {
         self.entries.insert(entry.log_id.index, (entry, bytes));
     }
 
-    /// Makes room; only what is in front of `flushed_to` is on the disk, too.
+    /// Evicts the oldest entries until the cache fits. Only entries below `flushed_to` are on disk
+    /// and can be evicted.
     fn evict(&mut self, flushed_to: u64) {
         while self.bytes > CACHE_BYTES
             && self.entries.len() > 1
@@ -58,7 +58,7 @@ impl Cache {
         self.bytes = self.entries.values().map(|(_, bytes)| bytes).sum();
     }
 
-    /// The entries of a range, if all of them are here.
+    /// Returns the entries of a range, or `None` if its start is not cached.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         let (oldest, _) = self.entries.first_key_value()?;
         if *oldest > from {
@@ -106,14 +106,17 @@ impl LogStore {
             .await
     }
 
-    /// Begins to write entries, which can be read when this returns; the future ends with the flush.
+    /// Starts appending entries. They are readable when this returns; the future completes after
+    /// the flush.
     fn write(
         &self,
         entries: Vec<Entry>,
     ) -> Result<impl Future<Output = Result<(), DiskFailure>> + use<>, DiskFailure> {
         let first = entries.first().map_or(0, |entry| entry.log_id.index);
-        let encoded = entries.iter().map(StoredEntry::write);
-        let encoded = encoded.collect::<Result<Vec<Vec<u8>>, _>>()?;
+        let encoded = entries
+            .iter()
+            .map(StoredEntry::write)
+            .collect::<Result<Vec<Vec<u8>>, _>>()?;
         let end = first.saturating_add(encoded.len() as u64);
         for (entry, bytes) in entries.into_iter().zip(encoded.iter().map(Vec::len)) {
             self.state.wrote(bytes);
@@ -152,7 +155,7 @@ impl LogStore {
     }
 }
 
-/// The bounds of a range as `from..to`.
+/// Converts a range to the half-open bounds `from..to`.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
@@ -173,7 +176,7 @@ impl RaftLogReader<QuorumTypes> for LogStore {
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
         let (from, to) = bounds(&range);
-        // openraft wants all of them here; what it sends to others goes through the other method.
+        // This method must return the whole range. Replication uses the limited one below.
         Ok(self.read(from, to, usize::MAX).await?)
     }
 
@@ -193,8 +196,9 @@ impl RaftLogReader<QuorumTypes> for LogStore {
             Some(bytes) => Ok(Some(decode::<StoredVote>(&bytes)?)),
             None => Ok(None),
         });
-        let vote = vote.await?.map(Vote::from);
-        let vote = vote.map(|vote| self.state.without_own_leadership(vote));
+        let vote = vote
+            .await?
+            .map(|vote| self.state.without_own_leadership(vote.into()));
         if let Some(vote) = vote {
             self.state.set_vote(vote);
         }
@@ -248,8 +252,9 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
             committed.is_none_or(|committed| committed.index < from),
             "the metadata log would be truncated from {from}, below committed entry {committed:?}"
         );
-        let truncated = self.disk.run(move |log| Ok(log.truncate_from(from)?));
-        truncated.await?;
+        self.disk
+            .run(move |log| Ok(log.truncate_from(from)?))
+            .await?;
         probe::reach(Point::MetadataTruncated);
         self.cache.borrow_mut().retain(|index| index < from);
         Ok(())
@@ -258,8 +263,9 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let upto = log_id.index;
         let stamp = encode(&StoredLogId::from(log_id)).map_err(DiskFailure::from)?;
-        let purged = self.disk.run(move |log| Ok(log.purge_to(upto, &stamp)?));
-        purged.await?;
+        self.disk
+            .run(move |log| Ok(log.purge_to(upto, &stamp)?))
+            .await?;
         self.cache.borrow_mut().retain(|index| index > upto);
         Ok(())
     }

@@ -1,8 +1,9 @@
-//! What the leader of the quorum is asked about its members: who is there, who is to vote, who no more.
+//! Handles membership requests on the quorum leader: node announcements, AddRaftVoter and
+//! RemoveRaftVoter.
 //!
-//! Nodes say again and again that they are there, so that a new leader needs to know nothing of it. Who is
-//! no member yet becomes a learner; one that is to vote does once it has caught up, as `members` has it.
-//! Invariant: a change that was not committed is an error, and may be asked for again.
+//! Nodes announce themselves periodically, so a new leader needs no stored state about them. An
+//! unknown node becomes a learner, and `members` promotes an intended voter once it has caught up.
+//! Invariant: a change that was not committed returns an error and can be retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -20,82 +21,73 @@ use super::types::{Membership, Metrics, Raft, broker_id};
 use super::{QuorumActor, elections, members, voter_id};
 use milena_wire::model::BrokerId;
 
-/// How long a node may take to catch up before it votes.
+/// How long a new voter may take to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often it is looked whether it has.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// How long the voters that stay may take to answer, and to lead.
+/// How often its progress is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the remaining voters may take to respond, or to take over the leadership.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A change of the members.
+/// A request to change the quorum's membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Message)]
 #[rtype(result = "Result<(), MemberError>")]
 pub enum ChangeMember {
-    /// This node runs, and follows the quorum at least.
+    /// Announces a running node, which becomes at least a learner.
     Attend {
-        /// Which one.
         node: BrokerId,
-        /// Where others reach it, `host:port`; empty for one that asks and is not asked.
+        /// Its controller listener as `host:port`; empty for an observer without one.
         address: String,
-        /// Its configuration has it vote.
+        /// Whether its configuration makes it a voter.
         votes: bool,
     },
-    /// This node is to vote from now on (AddRaftVoter).
+    /// Promotes a node to a voter (AddRaftVoter).
     AddVoter {
-        /// Which one.
         node: BrokerId,
-        /// Where others reach it.
+        /// Its controller listener as `host:port`.
         address: String,
     },
-    /// This node votes no more (RemoveRaftVoter).
-    RemoveVoter {
-        /// Which one.
-        node: BrokerId,
-    },
+    /// Removes a voter (RemoveRaftVoter).
+    RemoveVoter { node: BrokerId },
 }
 
-/// Why the members are as they were.
+/// Why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MemberError {
-    /// Somebody else has to be asked.
+    /// The request must be sent to the leader.
     #[error("another node leads the metadata quorum")]
-    NotLeader {
-        /// Who, if known.
-        leader: Option<BrokerId>,
-    },
-    /// It is what it should become.
-    #[error("node {0} votes already")]
+    NotLeader { leader: Option<BrokerId> },
+    #[error("node {0} is already a voter")]
     VotesAlready(BrokerId),
-    /// There is no such voter.
-    #[error("node {0} does not vote")]
+    #[error("node {0} is not a voter")]
     NoVoter(BrokerId),
-    /// There is no way to other nodes.
+    /// This node has no transport to other nodes.
     #[error(
-        "this node has no controller listener that others could reach; add one, and restart it"
+        "this node has no controller listener that other nodes can reach; add one and restart the node"
     )]
     Alone,
-    /// It did not get the metadata log in time.
-    #[error("node {0} has not caught up with the metadata quorum in time; look whether it runs")]
+    /// The new voter did not replicate the metadata log in time.
+    #[error(
+        "node {0} has not caught up with the metadata quorum in time; check that it is running"
+    )]
     Behind(BrokerId),
-    /// Something else is to be done first.
+    /// A precondition is not met; the message names it.
     #[error("{0}")]
     NotDone(String),
-    /// Another change is under way.
-    #[error("another change of the voters is under way; try again")]
+    #[error("another voter change is in progress; try again")]
     Busy,
-    /// It may take effect, or not.
-    #[error("the fate of the change is not known; look who votes before you try again")]
+    /// The change may or may not take effect.
+    #[error("the outcome of the change is unknown; check the current voters before retrying")]
     Undecided,
 }
 
-/// The members, as the leader may change them.
-struct Members {
+/// Applies membership changes on the leader.
+struct MembershipChanger {
     raft: Raft,
     state: Rc<State>,
 }
 
-impl Members {
-    async fn carry_out(&self, change: ChangeMember) -> Result<(), MemberError> {
+impl MembershipChanger {
+    async fn apply(&self, change: ChangeMember) -> Result<(), MemberError> {
         {
             let metrics = self.raft.metrics();
             let now = metrics.borrow_watched();
@@ -108,7 +100,9 @@ impl Members {
             ChangeMember::AddVoter { node, .. } | ChangeMember::RemoveVoter { node }
                 if node.0 < 0 =>
             {
-                Err(MemberError::NotDone(format!("{node} is no node.id")))
+                Err(MemberError::NotDone(format!(
+                    "{node} is not a valid node.id"
+                )))
             }
             ChangeMember::Attend {
                 node,
@@ -137,14 +131,14 @@ impl Members {
             .membership()
             .get_node(&id)
             .map(|node| node.addr.clone());
-        let itself = BTreeMap::from([(id, BasicNode::new(address))]);
+        let nodes = BTreeMap::from([(id, BasicNode::new(address))]);
         match known {
             None => {
-                log::info!("node {node} follows the metadata quorum");
-                self.commit(ChangeMembers::AddNodes(itself)).await
+                log::info!("node {node} joins the metadata quorum as an observer");
+                self.commit(ChangeMembers::AddNodes(nodes)).await
             }
             Some(known) if known != address && !(address.is_empty() && self.is_voter(id)) => {
-                self.commit(ChangeMembers::SetNodes(itself)).await
+                self.commit(ChangeMembers::SetNodes(nodes)).await
             }
             Some(_) => Ok(()),
         }
@@ -159,12 +153,12 @@ impl Members {
         let known = members.get_node(&id);
         if known.map_or(address, |known| &known.addr).is_empty() {
             return Err(MemberError::NotDone(format!(
-                "node {node} has no controller listener, on which others would ask for its vote; add one, and restart it"
+                "node {node} has no controller listener, which a voter needs; add one and restart the node"
             )));
         }
         if known.is_none() {
-            let itself = BTreeMap::from([(id, BasicNode::new(address))]);
-            self.commit(ChangeMembers::AddNodes(itself)).await?;
+            let nodes = BTreeMap::from([(id, BasicNode::new(address))]);
+            self.commit(ChangeMembers::AddNodes(nodes)).await?;
         }
         self.state.is_to_vote(id);
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
@@ -173,7 +167,7 @@ impl Members {
                 self.state.is_not_to_vote(id);
                 return Err(MemberError::Behind(node));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -194,51 +188,64 @@ impl Members {
         let attends = self.state.attendance(id);
         if attends == Some(true) {
             return Err(MemberError::NotDone(format!(
-                "node {node} runs, and its configuration would have it vote again; stop it first, and ask again five seconds later"
+                "node {node} is running and configured as a voter, so it would be added again; stop it first, wait five seconds and retry"
             )));
         }
-        // The change counts from when it is written, and cannot be taken back without that majority.
-        let enough_run = |now: &Metrics| {
-            let voters = now.membership_config.membership().voter_ids();
-            let stay = voters.filter(|voter| *voter != id);
-            let (run, silent): (Vec<_>, Vec<_>) =
-                stay.partition(|id| *id == now.id || members::answers(now, *id));
-            run.len() > silent.len()
+        // A membership takes effect when it is appended, and reverting it needs its majority.
+        let majority_is_reachable = |now: &Metrics| {
+            let (reachable, unreachable): (Vec<_>, Vec<_>) = now
+                .membership_config
+                .membership()
+                .voter_ids()
+                .filter(|voter| *voter != id)
+                .partition(|id| *id == now.id || members::answers(now, *id));
+            reachable.len() > unreachable.len()
         };
         let waiting = self.raft.wait(Some(VOTER_TIMEOUT));
-        if waiting.metrics(enough_run, "enough run").await.is_err() {
+        if waiting
+            .metrics(majority_is_reachable, "enough run")
+            .await
+            .is_err()
+        {
             return Err(MemberError::NotDone(format!(
-                "without node {node} too few voters would answer; start the others, or remove first who is gone"
+                "without node {node}, too few voters would be reachable; start the other voters, or remove the failed ones first"
             )));
         }
         self.state.is_not_to_vote(id);
-        let gone = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
-        self.change(gone, attends.is_some()).await
+        let removal = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
+        self.change(removal, attends.is_some()).await
     }
 
-    /// Two voters decide only together, this as well: the one that goes has to run, and goes on as a learner.
+    /// Removes one of two voters. Both must be running to commit the change; the removed one
+    /// becomes a learner.
     async fn remove_one_of_two(&self, node: BrokerId) -> Result<(), MemberError> {
         let id = voter_id(node);
-        let both_run = |now: &Metrics| {
-            let voters = now.membership_config.membership().voter_ids();
-            let mut others = voters.filter(|voter| *voter != now.id);
-            others.all(|other| members::answers(now, other))
+        let both_are_reachable = |now: &Metrics| {
+            now.membership_config
+                .membership()
+                .voter_ids()
+                .filter(|voter| *voter != now.id)
+                .all(|other| members::answers(now, other))
         };
         let waiting = self.raft.wait(Some(VOTER_TIMEOUT));
-        if waiting.metrics(both_run, "both run").await.is_err() {
+        if waiting
+            .metrics(both_are_reachable, "both run")
+            .await
+            .is_err()
+        {
             return Err(MemberError::NotDone(format!(
-                "two voters decide only together, and one does not answer; start it, and remove node {node} while both run"
+                "a quorum of two needs both voters, and one is not responding; start it, then remove node {node} while both are running"
             )));
         }
         if id == *self.raft.node_id() {
             return Err(self.hand_over().await);
         }
         self.state.removes_running(id);
-        let gone = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
-        self.change(gone, true).await
+        let removal = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
+        self.change(removal, true).await
     }
 
-    /// Has another voter lead, who is to be asked then.
+    /// Transfers the leadership, and returns the error that redirects the caller to the new leader.
     async fn hand_over(&self) -> MemberError {
         elections::hand_over(&self.raft, VOTER_TIMEOUT).await;
         let own_id = self.raft.node_id();
@@ -255,7 +262,7 @@ impl Members {
         self.change(change, true).await
     }
 
-    /// With `retain` a voter that is removed goes on as a learner.
+    /// Commits a membership change. With `retain`, a removed voter becomes a learner.
     async fn change(
         &self,
         change: ChangeMembers<u64, BasicNode>,
@@ -282,14 +289,15 @@ impl Handler<ChangeMember> for QuorumActor {
     type Result = ResponseFuture<Result<(), MemberError>>;
 
     fn handle(&mut self, change: ChangeMember, _: &mut Context<Self>) -> Self::Result {
-        let (raft, state) = (self.raft.clone(), Rc::clone(&self.state));
+        let raft = self.raft.clone();
+        let state = Rc::clone(&self.state);
         let reaches_others = self.peers.reaches_others();
         Box::pin(async move {
             if !reaches_others {
                 return Err(MemberError::Alone);
             }
             let raft = raft.ok_or(MemberError::NotLeader { leader: None })?;
-            Members { raft, state }.carry_out(change).await
+            MembershipChanger { raft, state }.apply(change).await
         })
     }
 }

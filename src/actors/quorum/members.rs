@@ -1,8 +1,10 @@
-//! What a leader does for nodes that have nothing: those that lost their disk, and new ones.
+//! The leader's background task that reconciles the quorum's membership: it admits nodes with an
+//! empty log, promotes learners and removes departed ones.
 //!
-//! One that voted is made a learner, which takes a majority of the others; only then it is let in, and
-//! when it has caught up it votes again. Until then what it promised before counts for nobody, and
-//! what it knows now cannot elect a leader that lacks committed entries.
+//! A voter that lost its disk is first demoted to a learner, which needs a majority of the other
+//! voters. Only then is it admitted, and it is promoted again once it has caught up. Until then its
+//! earlier votes and acknowledgements do not count, and its partial log cannot help to elect a
+//! leader that lacks committed entries.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,34 +19,34 @@ use super::runtime::Runtime;
 use super::state::State;
 use super::types::{Metrics, Raft};
 
-/// How often a leader looks after the others.
-const ROUND: Duration = Duration::from_millis(500);
-/// How long a node may take to answer that it takes part again.
+/// The interval between reconciliation rounds.
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
+/// The timeout of an `Admit` request.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Who has not answered for so long may be gone.
-const SILENCE: Duration = Duration::from_secs(1);
-/// A node that does not vote is no member any more when it was silent for so long, and is no broker.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
-/// A learner that lacks at most so many entries is made a voter.
+/// A node that has not responded for this long counts as unreachable.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
+/// A learner that is not a registered broker is removed after being unreachable for this long.
+const REMOVE_AFTER: Duration = Duration::from_secs(300);
+/// A learner counts as caught up when it lags by at most this many entries.
 const ENTRIES_BEHIND_MAX: u64 = 10;
 
-/// The one thing that is due next.
+/// The next reconciliation step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Due {
-    /// Who changed the voters has ended in the middle of it: until it is done, a majority of the old ones is
-    /// needed as well.
+enum Action {
+    /// Complete a joint membership that an earlier leader left behind. Until then, commits also
+    /// need a majority of the old voters.
     FinishChange,
-    /// It has lost its log, and still votes.
-    TakeVote(u64),
-    /// It has lost its log, and votes no more.
+    /// Demote a voter that has lost its log.
+    Demote(u64),
+    /// Admit a learner with an empty log.
     Admit(u64, Incarnation, BasicNode),
-    /// It has caught up.
-    GiveVote(u64),
-    /// It is gone for good. Should it come back, it becomes a member again.
-    Forget(u64),
+    /// Promote a learner that has caught up.
+    Promote(u64),
+    /// Remove a departed learner. If it returns, it joins again.
+    Remove(u64),
 }
 
-/// Looks after the others whenever this node leads some, until the engine ends.
+/// Spawns the task, which is active while this node leads other nodes and ends with the engine.
 pub(super) fn look_after(raft: Raft, network: Network, state: Rc<State>) {
     Runtime::spawn(async move {
         let mut server = raft.server_metrics();
@@ -63,34 +65,41 @@ pub(super) fn look_after(raft: Raft, network: Network, state: Rc<State>) {
                 }
             }
             let leads_since = *leads_since.get_or_insert_with(|| {
-                // Another leader may have admitted them since. Who is empty says so at the next sign of life.
+                // Another leader may have admitted these nodes since. A node that is still empty
+                // reports that in its next heartbeat response.
                 network.emptied.borrow_mut().clear();
                 tokio::time::Instant::now()
             });
-            tokio::time::sleep(ROUND).await;
-            let due = {
+            tokio::time::sleep(RECONCILE_INTERVAL).await;
+            let action = {
                 let metrics = raft.metrics();
                 let now = metrics.borrow_watched();
                 if now.running_state.is_err() {
                     return;
                 }
-                due(&now, &network, &state, leads_since.elapsed())
+                next_action(&now, &network, &state, leads_since.elapsed())
             };
-            if let Some(due) = due {
-                carry_out(&raft, &network, &state, due).await;
+            if let Some(action) = action {
+                execute(&raft, &network, &state, action).await;
             }
         }
     });
 }
 
-/// Whether another node has answered this leader lately.
+/// Whether a node has responded to this leader recently.
 pub(super) fn answers(now: &Metrics, id: u64) -> bool {
-    let heard = now.heartbeat.as_ref().and_then(|heard| heard.get(&id));
-    let heard = heard.and_then(Option::as_ref);
-    heard.is_some_and(|heard| heard.elapsed() < SILENCE)
+    now.heartbeat
+        .as_ref()
+        .and_then(|acks| acks.get(&id)?.as_ref())
+        .is_some_and(|last_ack| last_ack.elapsed() < UNREACHABLE_AFTER)
 }
 
-fn due(now: &Metrics, network: &Network, state: &State, led_for: Duration) -> Option<Due> {
+fn next_action(
+    now: &Metrics,
+    network: &Network,
+    state: &State,
+    led_for: Duration,
+) -> Option<Action> {
     let members = now.membership_config.membership();
     let is_settled = now.membership_config == now.committed_membership_config;
     let replication = now.replication.as_ref()?;
@@ -98,57 +107,61 @@ fn due(now: &Metrics, network: &Network, state: &State, led_for: Duration) -> Op
         return None;
     }
     if members.get_joint_config().len() > 1 {
-        return Some(Due::FinishChange);
+        return Some(Action::FinishChange);
     }
     let is_voter = |peer: u64| members.voter_ids().any(|id| id == peer);
     let emptied = network.emptied.borrow();
     for (peer, incarnation) in emptied.iter() {
         if is_voter(*peer) {
-            return Some(Due::TakeVote(*peer));
+            return Some(Action::Demote(*peer));
         }
         if let Some(node) = members.get_node(peer) {
-            return Some(Due::Admit(*peer, *incarnation, node.clone()));
+            return Some(Action::Admit(*peer, *incarnation, node.clone()));
         }
     }
     let has_caught_up = |learner: &u64| {
-        let reached = replication.get(learner).and_then(|last| last.as_ref());
-        let reached = reached.map(|last| last.index.saturating_add(ENTRIES_BEHIND_MAX));
+        let reached = replication
+            .get(learner)
+            .and_then(|last| last.as_ref())
+            .map(|last| last.index.saturating_add(ENTRIES_BEHIND_MAX));
         reached.is_some() && reached >= now.last_log_index
     };
-    // One that is gone would have everything, too, where nothing is written.
+    // Also require a recent response: while nothing is written, a dead learner looks caught up.
     let listens = |id: &u64| members.get_node(id).is_some_and(|at| !at.addr.is_empty());
     let mut learners = members
         .learner_ids()
         .filter(|id| state.should_vote(*id) && answers(now, *id) && listens(id));
     if let Some(learner) = learners.find(has_caught_up) {
-        return Some(Due::GiveVote(learner));
+        return Some(Action::Promote(learner));
     }
     let is_forgotten = |id: &u64| {
-        led_for >= FORGOTTEN_AFTER && !answers(now, *id) && state.is_forgotten(*id, FORGOTTEN_AFTER)
+        led_for >= REMOVE_AFTER && !answers(now, *id) && state.is_forgotten(*id, REMOVE_AFTER)
     };
-    members.learner_ids().find(is_forgotten).map(Due::Forget)
+    members.learner_ids().find(is_forgotten).map(Action::Remove)
 }
 
-/// What fails is due again in the next round.
-async fn carry_out(raft: &Raft, network: &Network, state: &State, due: Due) {
-    match due {
-        Due::FinishChange => {
+/// Executes one step. A failed step is retried in the next round.
+async fn execute(raft: &Raft, network: &Network, state: &State, action: Action) {
+    match action {
+        Action::FinishChange => {
             let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
             if let Err(error) = raft.change_membership(nothing_more, true).await {
-                log::warn!("a change of the voters cannot be finished: {error}");
+                log::warn!("cannot complete the voter change of the metadata quorum: {error}");
             }
         }
-        Due::TakeVote(peer) => {
-            log::warn!("voter {peer} of the metadata quorum has lost its log: it starts over");
+        Action::Demote(peer) => {
+            log::warn!(
+                "voter {peer} of the metadata quorum has lost its log; demoting it until it has caught up"
+            );
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([peer]));
             if let Err(error) = raft.change_membership(change, true).await {
-                log::warn!("voter {peer} cannot be made a learner: {error}");
+                log::warn!("cannot demote voter {peer} to an observer: {error}");
             }
-            // Only now: who loses his vote is to have none.
+            // This must follow the change, because applying a demotion clears the flag.
             state.is_to_vote(peer);
         }
-        Due::Admit(peer, incarnation, node) => {
-            // What it had is sent again from the beginning.
+        Action::Admit(peer, incarnation, node) => {
+            // Allow its replication progress to reset, so that the whole log is sent again.
             if !matches!(
                 raft.trigger().allow_next_revert(&peer, true).await,
                 Ok(Ok(()))
@@ -159,20 +172,20 @@ async fn carry_out(raft: &Raft, network: &Network, state: &State, due: Due) {
             let admit = PeerRequest::Admit(incarnation);
             let _ = connection.ask(&admit, ADMIT_TIMEOUT).await;
         }
-        Due::Forget(peer) => {
+        Action::Remove(peer) => {
             let change = ChangeMembers::RemoveNodes(BTreeSet::from([peer]));
             match raft.change_membership(change, true).await {
                 Ok(_) => {
-                    log::info!("node {peer} is gone, and no member of the metadata quorum any more")
+                    log::info!("removed unreachable observer {peer} from the metadata quorum")
                 }
-                Err(error) => log::warn!("node {peer}, which is gone, cannot be removed: {error}"),
+                Err(error) => log::warn!("cannot remove unreachable observer {peer}: {error}"),
             }
         }
-        Due::GiveVote(peer) => {
+        Action::Promote(peer) => {
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([peer]));
             match raft.change_membership(change, true).await {
-                Ok(_) => log::info!("node {peer} votes in the metadata quorum"),
-                Err(error) => log::warn!("node {peer} cannot be made a voter: {error}"),
+                Ok(_) => log::info!("node {peer} is now a voter of the metadata quorum"),
+                Err(error) => log::warn!("cannot promote node {peer} to a voter: {error}"),
             }
         }
     }
@@ -188,8 +201,8 @@ mod tests {
     use super::super::types::{Membership, StoredMembership};
     use super::*;
 
-    /// What is due under these voters, of three nodes, for a leader that has led for so long.
-    fn due_with(voters: &[&[u64]], led_for: Duration) -> Option<Due> {
+    /// Returns the next step for three nodes with these voter sets, after leading for `led_for`.
+    fn next_action_with(voters: &[&[u64]], led_for: Duration) -> Option<Action> {
         let voters = voters.iter().map(|ids| ids.iter().copied().collect());
         let members = Membership::new_with_defaults(voters.collect(), [1, 2, 3]);
         let members = Arc::new(StoredMembership::new(None, members));
@@ -208,19 +221,22 @@ mod tests {
             entries: 1,
             bytes: 1,
         };
-        due(&now, &network, &State::new(1, None, limits), led_for)
+        next_action(&now, &network, &State::new(1, None, limits), led_for)
     }
 
     #[test]
-    fn a_change_of_voters_is_finished_by_whoever_leads_next() {
-        let between = due_with(&[&[1, 2], &[1, 2, 3]], Duration::ZERO);
-        assert_eq!(between, Some(Due::FinishChange));
-        assert_eq!(due_with(&[&[1, 2, 3]], FORGOTTEN_AFTER), None);
+    fn the_next_leader_completes_a_joint_membership() {
+        let between = next_action_with(&[&[1, 2], &[1, 2, 3]], Duration::ZERO);
+        assert_eq!(between, Some(Action::FinishChange));
+        assert_eq!(next_action_with(&[&[1, 2, 3]], REMOVE_AFTER), None);
     }
 
     #[test]
-    fn a_node_that_does_not_vote_is_forgotten_when_nobody_has_heard_of_it_for_long() {
-        assert_eq!(due_with(&[&[1, 2]], Duration::ZERO), None);
-        assert_eq!(due_with(&[&[1, 2]], FORGOTTEN_AFTER), Some(Due::Forget(3)));
+    fn a_long_unreachable_learner_is_removed() {
+        assert_eq!(next_action_with(&[&[1, 2]], Duration::ZERO), None);
+        assert_eq!(
+            next_action_with(&[&[1, 2]], REMOVE_AFTER),
+            Some(Action::Remove(3))
+        );
     }
 }

@@ -1,11 +1,12 @@
-//! Follows the metadata log, tells everybody who must act on it, and has each new image published.
+//! The metadata actor, which replays the metadata log, notifies listeners and publishes images.
 //!
-//! The quorum tells it every committed entry; it replays them, works out the delta and tells the
-//! listeners stage by stage (log directories, partitions, whoever uses them). What is committed while they are
-//! told is in the next change; what they begin, as opening logs, the next change does not wait for.
-//! When readers see an image, which `api` routes by, [`publications`] decides.
-//! Invariants: listeners are told of every change, in order; and what happened before this run of the
-//! broker they hear of as one change, when it is registered.
+//! It replays each committed entry, computes the delta and delivers it stage by stage: log
+//! directories, then partitions, then the components that use partitions. Entries committed during
+//! a delivery are coalesced into the next one, which does not wait for work that listeners started,
+//! such as opening logs. [`publications`] decides when an image becomes visible to `api`.
+//!
+//! Invariants: listeners receive every change, in order. Everything before this incarnation's
+//! registration is delivered as one change.
 
 mod history;
 mod publications;
@@ -30,94 +31,92 @@ use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
 use milena_metadata::{ConfigResource, Delta, Image, MetadataRecord, ResourceKind, Touched};
 use milena_wire::model::{BrokerId, TopicId, Uuid};
 
-/// Listeners act at once. One whose thread stands still, as behind a disk that hangs, does not keep
-/// the change from the others for longer; it finds it in its mailbox.
+/// How long a stage may take to handle a change. A listener whose thread is stalled, for example by
+/// a hanging disk, delays later stages at most this long, and still finds the change in its
+/// mailbox.
 const LISTENER_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long an image waits for what it began, as opening the logs of a new topic, once the broker has
-/// started.
-const UNFINISHED_WAITED_FOR: Duration = Duration::from_millis(200);
+/// After startup, how long publication waits for the work that a change started, such as opening
+/// the logs of a new topic.
+const PUBLICATION_DELAY_MAX: Duration = Duration::from_millis(200);
 
-/// The metadata changed. Whoever is told acts on it while handling this, and keeps `unfinished` for
-/// what takes longer.
+/// A change of the metadata. A listener applies it in its handler, and holds `unfinished` during
+/// any work that continues afterwards.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct MetadataChanged {
-    /// What it is now.
     pub image: Arc<Image>,
-    /// What changed.
     pub delta: Arc<Delta>,
-    /// Kept by whoever has begun something because of the change, until it is done.
+    /// Delays the publication of the image while a clone of it is alive.
     pub unfinished: Unfinished,
-    /// Dropped with the message.
-    _unheard: Unfinished,
+    /// Dropped with the message, which signals that it was handled.
+    _unhandled: Unfinished,
 }
 
 impl MetadataChanged {
-    /// The message, and when everybody who is sent a clone of it has handled that.
+    /// Returns the message, and a signal that fires when all of its clones have been handled.
     pub fn new(
         image: Arc<Image>,
         delta: Arc<Delta>,
         unfinished: Unfinished,
     ) -> (MetadataChanged, Finished) {
-        let (unheard, heard) = self::unfinished();
+        let (unhandled, handled) = self::unfinished();
         let changed = MetadataChanged {
             image,
             delta,
             unfinished,
-            _unheard: unheard,
+            _unhandled: unhandled,
         };
-        (changed, heard)
+        (changed, handled)
     }
 }
 
-/// Answers once an image that holds the log up to this index is published, and what that index began
-/// is done: the topic it made can be used.
+/// Completes once an image with this log index is published and the work for that index has
+/// finished, so that a topic created by it is usable.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AwaitPublished(pub u64);
 
-/// The broker has started: its partitions are open, and changes from now on are news, which are
-/// written to the log.
+/// Signals that the broker's partitions are open. Later topic changes are logged.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct BrokerStarted;
 
-/// The topics that were deleted before this run of the broker was registered, as far back as the log has
-/// records of that. Answered once.
+/// Returns the topics deleted before this incarnation registered, as far back as the log reaches.
+/// Later calls return an empty set.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "BTreeSet<TopicId>")]
 pub struct TakeDeletedTopics;
 
-/// The broker's file was reloaded: whatever is read there may be another now.
+/// Signals that the broker's file was reloaded, so that listeners re-read their settings.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct FileReloaded;
 
-/// See the module.
+/// Builds metadata images from committed entries and distributes them within the node.
 pub struct MetadataActor {
-    /// What the log holds, with what nobody was told yet.
+    /// The replayed log, including changes that are not delivered yet.
     image: Image,
-    /// What the listeners were told last.
-    told: Arc<Image>,
-    /// Where the two may differ.
+    /// The image that was last delivered to the listeners.
+    delivered: Arc<Image>,
+    /// The items in which the two images may differ.
     changes: Changes,
-    telling: bool,
-    /// The broker's file was reloaded, and nobody was told yet.
+    is_delivering: bool,
+    /// Whether a reload of the broker's file has not been delivered yet.
     is_reloaded: bool,
-    /// The run of the broker that is not registered yet.
+    /// The incarnation whose registration must be replayed before the first delivery.
     awaited: Option<(BrokerId, Uuid)>,
     /// See [`TakeDeletedTopics`].
     deleted: BTreeSet<TopicId>,
     has_started: bool,
     remembering: Option<Remembering>,
     publications: Publications,
-    /// Who is told, stage after stage; all of one stage at once.
+    /// The listeners. Stages are notified in order, and the listeners within a stage concurrently.
     stages: Vec<Vec<Recipient<MetadataChanged>>>,
     _watch: PanicWatch,
 }
 
-/// What to compare when listeners are told next.
+/// The items to compare for the next delta.
 enum Changes {
     Touched(Touched),
     Everything,
@@ -130,8 +129,8 @@ impl Default for Changes {
 }
 
 impl MetadataActor {
-    /// An actor that has images published into `published`, which holds the empty one, and tells
-    /// `stages`.
+    /// Creates an actor that notifies `stages` and publishes into `published`, which must hold the
+    /// empty image.
     pub fn new(
         published: Arc<ArcSwap<Image>>,
         stages: Vec<Vec<Recipient<MetadataChanged>>>,
@@ -139,10 +138,10 @@ impl MetadataActor {
     ) -> MetadataActor {
         MetadataActor {
             image: Image::default(),
-            told: Arc::default(),
+            delivered: Arc::default(),
             publications: Publications::new(published),
             changes: Changes::default(),
-            telling: false,
+            is_delivering: false,
             is_reloaded: false,
             awaited: None,
             deleted: BTreeSet::new(),
@@ -153,32 +152,36 @@ impl MetadataActor {
         }
     }
 
-    /// Has it tell nobody before this run of the broker is registered. What comes until then is history,
-    /// from a snapshot on, and in the middle of it a topic may be the one of that name before it:
-    /// whoever opened that would set today's log aside.
+    /// Suppresses notifications until this incarnation's registration is replayed. An earlier image
+    /// can contain a deleted topic with the name of a current one, and opening that topic would set
+    /// the current log aside.
     pub fn after_registration(mut self, broker: BrokerId, incarnation: Uuid) -> MetadataActor {
         self.awaited = Some((broker, incarnation));
         self
     }
 
-    /// Whether history goes on.
+    /// Whether the replay has not reached this incarnation's registration yet.
     fn awaits_registration(&mut self) -> bool {
         let brokers = &self.image.brokers;
         self.awaited = self.awaited.filter(|(broker, incarnation)| {
-            let known = brokers.get(broker);
-            known.is_none_or(|known| known.incarnation != *incarnation)
+            brokers
+                .get(broker)
+                .is_none_or(|known| known.incarnation != *incarnation)
         });
         self.awaited.is_some()
     }
 
-    /// Tells the listeners what has changed, unless they are being told: then that comes next.
-    fn tell(&mut self, ctx: &mut Context<Self>) {
-        let is_news = self.told.version != self.image.version;
-        if self.telling || !(is_news || self.is_reloaded) || self.awaits_registration() {
+    /// Delivers the accumulated changes. If a delivery is in progress, they follow when it ends.
+    fn notify_listeners(&mut self, ctx: &mut Context<Self>) {
+        let has_new_version = self.delivered.version != self.image.version;
+        if self.is_delivering
+            || !(has_new_version || self.is_reloaded)
+            || self.awaits_registration()
+        {
             return;
         }
         let image = Arc::new(self.image.clone());
-        let before = mem::replace(&mut self.told, Arc::clone(&image));
+        let before = mem::replace(&mut self.delivered, Arc::clone(&image));
         debug_assert!(
             before.version <= image.version,
             "listeners receive images in log order"
@@ -188,7 +191,7 @@ impl MetadataActor {
             Changes::Everything => Delta::between(&before, &image),
         };
         if self.has_started {
-            topic_changes::tell(&delta, &before, &image);
+            topic_changes::log_changes(&delta, &before, &image);
             probe::reach_if(Point::MetadataCoalesced, || {
                 image.version > before.version + 1
             });
@@ -199,18 +202,18 @@ impl MetadataActor {
                 name: String::new(),
             });
         }
-        self.telling = true;
-        let told = tell(self.stages.clone(), Arc::clone(&image), delta);
-        ctx.spawn(told.into_actor(self).map(move |finished, actor, ctx| {
-            actor.telling = false;
-            if is_news {
+        self.is_delivering = true;
+        let delivery = notify_stages(self.stages.clone(), Arc::clone(&image), delta);
+        ctx.spawn(delivery.into_actor(self).map(move |finished, actor, ctx| {
+            actor.is_delivering = false;
+            if has_new_version {
                 actor.publish(image, before.version, finished, ctx);
             }
-            actor.tell(ctx);
+            actor.notify_listeners(ctx);
         }));
     }
 
-    /// Has an image published that everybody was told of.
+    /// Queues a delivered image for publication.
     fn publish(
         &mut self,
         image: Arc<Image>,
@@ -219,11 +222,11 @@ impl MetadataActor {
         ctx: &mut Context<Self>,
     ) {
         let version = image.version;
-        self.publications.told(image, before);
+        self.publications.delivered(image, before);
         let Some(finished) = finished else {
             return self.publications.finish(version);
         };
-        ctx.run_later(UNFINISHED_WAITED_FOR, move |actor, _| {
+        ctx.run_later(PUBLICATION_DELAY_MAX, move |actor, _| {
             actor.publications.fall_due(version);
         });
         let finished = finished.wait().into_actor(self);
@@ -231,9 +234,9 @@ impl MetadataActor {
     }
 }
 
-/// Tells each stage, and waits until all of it has heard before the next is told. Comes back with the
-/// end of what they began, if it concerned anybody.
-async fn tell(
+/// Sends the change to each stage, waiting for one stage to handle it before the next. Returns the
+/// completion signal of the listeners' work, or `None` for an empty delta.
+async fn notify_stages(
     stages: Vec<Vec<Recipient<MetadataChanged>>>,
     image: Arc<Image>,
     delta: Delta,
@@ -245,21 +248,23 @@ async fn tell(
     let delta = Arc::new(delta);
     for stage in stages {
         let unfinished = unfinished.clone();
-        let (changed, heard) =
+        let (changed, handled) =
             MetadataChanged::new(Arc::clone(&image), Arc::clone(&delta), unfinished);
         for listener in stage {
             if !listener.connected() {
-                // Its panic was reported where it happened, or the broker is stopping.
-                log::debug!("an actor that follows the metadata is gone");
+                // Its panic is reported elsewhere, or the broker is stopping.
+                log::debug!("a metadata listener has stopped");
             }
-            // However full its mailbox is: nobody may miss a change, or hear of a later one first.
+            // `do_send` ignores the mailbox capacity, so no change is lost or reordered.
             listener.do_send(changed.clone());
         }
         drop(changed);
-        let heard = tokio::time::timeout(LISTENER_DEADLINE, heard.wait());
-        if heard.await.is_err() {
+        if tokio::time::timeout(LISTENER_DEADLINE, handled.wait())
+            .await
+            .is_err()
+        {
             log::error!(
-                "an actor has not heard of metadata version {} within {} s",
+                "a metadata listener did not handle version {} within {} s; its thread may be blocked by a disk",
                 image.version,
                 LISTENER_DEADLINE.as_secs()
             );
@@ -279,8 +284,11 @@ impl Handler<Committed> for MetadataActor {
         if committed.index <= self.image.version {
             return;
         }
-        let remembering = self.remembering.as_mut().filter(|_| self.awaited.is_none());
-        let mut history = remembering.map(|it| it.begin(&committed.records));
+        let mut history = self
+            .remembering
+            .as_mut()
+            .filter(|_| self.awaited.is_none())
+            .map(|it| it.begin(&committed.records));
         for record in committed.records.iter() {
             if let Some(history) = &mut history {
                 history.note(&self.image, record);
@@ -294,7 +302,7 @@ impl Handler<Committed> for MetadataActor {
             self.image.replay(record);
         }
         self.image.version = committed.index;
-        self.tell(ctx);
+        self.notify_listeners(ctx);
     }
 }
 
@@ -305,7 +313,7 @@ impl Handler<SnapshotInstalled> for MetadataActor {
         self.image = Image::of_records(snapshot.records.iter());
         self.image.version = snapshot.index;
         self.changes = Changes::Everything;
-        self.tell(ctx);
+        self.notify_listeners(ctx);
     }
 }
 
@@ -331,7 +339,7 @@ impl Handler<FileReloaded> for MetadataActor {
 
     fn handle(&mut self, _: FileReloaded, ctx: &mut Context<Self>) {
         self.is_reloaded = true;
-        self.tell(ctx);
+        self.notify_listeners(ctx);
     }
 }
 
@@ -343,10 +351,10 @@ impl Handler<AwaitPublished> for MetadataActor {
         AwaitPublished(index): AwaitPublished,
         _: &mut Context<Self>,
     ) -> Self::Result {
-        let (told, published) = oneshot::channel();
-        self.publications.wait_for(index, told);
+        let (sender, published) = oneshot::channel();
+        self.publications.wait_for(index, sender);
         Box::pin(async move {
-            // An actor that is gone publishes nothing more; the asker has its own deadline.
+            // An error means that this actor stopped; the caller has its own timeout.
             let _ = published.await;
         })
     }

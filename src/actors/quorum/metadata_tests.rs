@@ -1,18 +1,18 @@
-//! The shell in stopped time, with subscribers that take their time.
+//! Tests the metadata actor with paused time and slow listeners.
 
 use std::sync::Mutex;
 
 use super::*;
 use milena_metadata::MetadataRecord;
 
-type Diary = Arc<Mutex<Vec<String>>>;
+type EventLog = Arc<Mutex<Vec<String>>>;
 
-/// Begins something at each change that creates a topic, and writes down when it heard and when that
-/// is done.
+/// Starts timed work for each change that creates a topic, and records when it received the change
+/// and when the work finished.
 struct Subscriber {
     name: &'static str,
     takes: Duration,
-    diary: Diary,
+    events: EventLog,
     published: Arc<ArcSwap<Image>>,
 }
 
@@ -24,24 +24,30 @@ impl Handler<MetadataChanged> for Subscriber {
     type Result = ();
 
     fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
-        let (name, takes, diary) = (self.name, self.takes, Arc::clone(&self.diary));
+        let name = self.name;
+        let takes = self.takes;
+        let events = Arc::clone(&self.events);
         let published = Arc::clone(&self.published);
-        let created = changed.delta.topics_created.iter();
-        let topics: Vec<&str> = created.map(|topic| &*topic.name).collect();
+        let topics: Vec<&str> = changed
+            .delta
+            .topics_created
+            .iter()
+            .map(|topic| &*topic.name)
+            .collect();
         let topics = topics.join("+");
-        let note = move |what: &str| {
+        let note = move |event: &str| {
             let seen = published.load().version;
-            let line = format!("{name} {what} {topics}, readers see {seen}");
-            diary.lock().unwrap().push(line);
+            let line = format!("{name} {event} {topics}, readers see {seen}");
+            events.lock().unwrap().push(line);
         };
-        note("hears of");
+        note("received");
         if changed.delta.topics_created.is_empty() || takes.is_zero() {
             return;
         }
         let unfinished = changed.unfinished;
         actix_rt::spawn(async move {
             tokio::time::sleep(takes).await;
-            note("has");
+            note("finished");
             drop(unfinished);
         });
     }
@@ -50,7 +56,7 @@ impl Handler<MetadataChanged> for Subscriber {
 struct Subscribers {
     metadata: Addr<MetadataActor>,
     published: Arc<ArcSwap<Image>>,
-    diary: Diary,
+    events: EventLog,
     subscribers: Vec<Addr<Subscriber>>,
 }
 
@@ -65,16 +71,16 @@ impl Handler<Leave> for Subscriber {
     }
 }
 
-/// One subscriber in the first stage, which is done at once, and two in the second.
+/// Starts one instant subscriber in the first stage, and two with these delays in the second.
 fn start(takes: [u64; 2]) -> Subscribers {
     tokio::time::pause();
     let published: Arc<ArcSwap<Image>> = Arc::default();
-    let diary = Diary::default();
+    let events = EventLog::default();
     let subscriber = |name, takes| {
         let subscriber = Subscriber {
             name,
             takes: Duration::from_millis(takes),
-            diary: Arc::clone(&diary),
+            events: Arc::clone(&events),
             published: Arc::clone(&published),
         };
         subscriber.start()
@@ -97,12 +103,12 @@ fn start(takes: [u64; 2]) -> Subscribers {
     Subscribers {
         metadata: metadata.start(),
         published,
-        diary,
+        events,
         subscribers,
     }
 }
 
-/// A change that listeners hear of and begin nothing for.
+/// A record that listeners receive but start no work for.
 fn register(id: i32) -> MetadataRecord {
     MetadataRecord::RegisterBroker {
         id: milena_wire::model::BrokerId(id),
@@ -134,54 +140,54 @@ impl Subscribers {
         self.metadata.send(AwaitPublished(index)).await.unwrap();
     }
 
-    fn diary(&self) -> Vec<String> {
-        std::mem::take(&mut *self.diary.lock().unwrap())
+    fn events(&self) -> Vec<String> {
+        std::mem::take(&mut *self.events.lock().unwrap())
     }
 }
 
 #[actix::test]
-async fn everybody_hears_of_a_topic_in_order_and_readers_see_it_when_it_is_there() {
+async fn stages_are_notified_in_order_and_publication_waits_for_their_work() {
     let subscribers = start([5, 2]);
     subscribers.commit(1, vec![topic(1, "a")]).await;
     assert_eq!(subscribers.published.load().version, 0);
     subscribers.published(1).await;
     assert_eq!(
-        subscribers.diary(),
+        subscribers.events(),
         [
-            "directories hears of a, readers see 0",
-            "host 1 hears of a, readers see 0",
-            "host 2 hears of a, readers see 0",
-            "host 2 has a, readers see 0",
-            "host 1 has a, readers see 0",
+            "directories received a, readers see 0",
+            "host 1 received a, readers see 0",
+            "host 2 received a, readers see 0",
+            "host 2 finished a, readers see 0",
+            "host 1 finished a, readers see 0",
         ]
     );
     assert!(subscribers.published.load().topic("a").is_some());
 }
 
 #[actix::test]
-async fn a_broker_that_starts_publishes_nothing_before_all_is_there_and_tells_of_it_at_once() {
+async fn during_startup_delivery_continues_but_publication_waits_for_all_work() {
     let subscribers = start([600_000, 0]);
     subscribers.commit(1, vec![topic(1, "a")]).await;
     let begun = tokio::time::Instant::now();
     tokio::time::sleep(Duration::from_secs(300)).await;
     subscribers.commit(2, vec![register(1)]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let diary = subscribers.diary();
-    assert_eq!(diary.last().unwrap(), "host 2 hears of , readers see 0");
+    let events = subscribers.events();
+    assert_eq!(events.last().unwrap(), "host 2 received , readers see 0");
     subscribers.published(2).await;
     assert_eq!(subscribers.published.load().version, 2);
     assert_eq!(begun.elapsed().as_secs(), 600);
 }
 
 #[actix::test]
-async fn what_one_listener_still_does_holds_back_no_later_change_of_a_broker_that_runs() {
+async fn after_startup_slow_work_does_not_delay_later_changes() {
     let subscribers = start([600_000, 0]);
     subscribers.metadata.do_send(BrokerStarted);
     let begun = tokio::time::Instant::now();
     subscribers.commit(1, vec![topic(1, "slow")]).await;
     subscribers.commit(2, vec![register(1)]).await;
     subscribers.published(2).await;
-    // Who sees the newer one sees the topic, too; but who made it is not told that it is there.
+    // The newer image includes the topic, but the topic's creator keeps waiting.
     assert!(subscribers.published.load().topic("slow").is_some());
     assert_eq!(begun.elapsed().as_millis(), 0);
     subscribers.published(1).await;
@@ -189,18 +195,18 @@ async fn what_one_listener_still_does_holds_back_no_later_change_of_a_broker_tha
 }
 
 #[actix::test]
-async fn a_topic_that_is_slow_to_come_is_published_after_a_short_while() {
+async fn a_slow_topic_is_published_after_the_timeout() {
     let subscribers = start([600_000, 0]);
     subscribers.metadata.do_send(BrokerStarted);
     subscribers.commit(1, vec![topic(1, "slow")]).await;
-    tokio::time::sleep(UNFINISHED_WAITED_FOR - Duration::from_millis(1)).await;
+    tokio::time::sleep(PUBLICATION_DELAY_MAX - Duration::from_millis(1)).await;
     assert_eq!(subscribers.published.load().version, 0);
     tokio::time::sleep(Duration::from_millis(2)).await;
     assert_eq!(subscribers.published.load().version, 1);
 }
 
 #[actix::test]
-async fn an_entry_that_concerns_nobody_is_published_at_once() {
+async fn an_empty_delta_is_published_without_notifications() {
     let subscribers = start([0, 0]);
     subscribers.commit(1, Vec::new()).await;
     subscribers
@@ -208,7 +214,7 @@ async fn an_entry_that_concerns_nobody_is_published_at_once() {
         .await;
     subscribers.published(2).await;
     assert_eq!(subscribers.published.load().next_producer_id, 1000);
-    assert_eq!(subscribers.diary(), Vec::<String>::new());
+    assert_eq!(subscribers.events(), Vec::<String>::new());
 }
 
 #[actix::test]
@@ -227,7 +233,7 @@ async fn a_thousand_changes_in_one_entry_are_one_message_for_each_listener() {
     }));
     subscribers.commit(1, records).await;
     subscribers.published(1).await;
-    subscribers.diary();
+    subscribers.events();
     let moved = (0..1000).map(|partition| MetadataRecord::PartitionChange {
         topic_id: Uuid([1; 16]),
         partition,
@@ -237,11 +243,11 @@ async fn a_thousand_changes_in_one_entry_are_one_message_for_each_listener() {
     });
     subscribers.commit(2, moved.collect()).await;
     subscribers.published(2).await;
-    assert_eq!(subscribers.diary().len(), subscribers.subscribers.len());
+    assert_eq!(subscribers.events().len(), subscribers.subscribers.len());
 }
 
 #[actix::test]
-async fn an_entry_told_twice_counts_once() {
+async fn an_entry_below_the_current_version_is_ignored() {
     let subscribers = start([0, 0]);
     subscribers.commit(2, vec![topic(1, "a")]).await;
     subscribers.commit(1, vec![topic(2, "older")]).await;
@@ -250,12 +256,12 @@ async fn an_entry_told_twice_counts_once() {
 }
 
 #[actix::test]
-async fn a_listener_that_is_gone_does_not_stop_the_others() {
+async fn a_stopped_listener_does_not_block_the_others() {
     let subscribers = start([0, 0]);
     subscribers.subscribers[0].send(Leave).await.unwrap();
     subscribers.commit(1, vec![topic(1, "a")]).await;
     subscribers.published(1).await;
-    assert_eq!(subscribers.diary().len(), 2);
+    assert_eq!(subscribers.events().len(), 2);
     assert_eq!(subscribers.published.load().version, 1);
 }
 
@@ -266,7 +272,7 @@ async fn a_snapshot_replaces_everything() {
         .commit(1, vec![topic(1, "old"), topic(2, "both")])
         .await;
     subscribers.published(1).await;
-    subscribers.diary();
+    subscribers.events();
     let records = vec![topic(2, "both"), topic(3, "new")].into();
     let snapshot = SnapshotInstalled { index: 9, records };
     subscribers.metadata.send(snapshot).await.unwrap();
@@ -274,7 +280,7 @@ async fn a_snapshot_replaces_everything() {
     let image = subscribers.published.load();
     assert!(image.topic("old").is_none() && image.topic("new").is_some());
     assert_eq!(
-        subscribers.diary()[0],
-        "directories hears of new, readers see 1"
+        subscribers.events()[0],
+        "directories received new, readers see 1"
     );
 }

@@ -1,10 +1,10 @@
-//! The actor of the metadata quorum: makes what the controller plans durable on a majority.
+//! The quorum actor, which replicates the controller's records to a majority of the voters.
 //!
-//! Drives openraft, whose tasks run on the same arbiter. The controller sends [`Propose`]; everyone
-//! who subscribed hears [`Committed`] in the order of the log, and of leadership. Proposals that
-//! come while an entry is on its way are made one entry together, so that any number of them share
-//! a write and a flush. Invariant: a proposal is answered with an index only after its records were
-//! committed and told.
+//! It drives openraft, whose tasks run on the same arbiter. The controller sends [`Propose`];
+//! subscribers receive [`messages::Committed`] in log order, and leadership changes. Proposals that
+//! arrive while an entry is in flight are batched into the next entry and share its write and
+//! flush. Invariant: a proposal returns an index only after its records are committed and sent to
+//! the subscribers.
 
 mod answers;
 pub mod controller;
@@ -61,32 +61,34 @@ use milena_storage::StorageError;
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::BrokerId;
 
-/// Messages that may wait before senders do.
+/// The mailbox capacity, beyond which senders wait.
 const MAILBOX_MESSAGES: usize = 1024;
-/// How often another voter may lead because there is no space here.
-const GIVES_WAY_EVERY: Duration = Duration::from_secs(60);
+/// The minimum interval between leadership transfers caused by a full disk.
+const TRANSFER_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
-/// How the quorum works.
+/// The configuration of the metadata quorum on one node.
 #[derive(Debug, Clone)]
 pub struct QuorumConfig {
-    /// This node.
     pub node_id: BrokerId,
-    /// The voters a new cluster starts with, each with its address if the transport needs one. From then on the log says
-    /// who votes; one of these that lost its disk votes again once it has caught up.
+    /// The initial voters of a new cluster, with their addresses if the transport needs them.
+    /// Afterwards the log defines the membership, but one of these voters that loses its disk is
+    /// promoted again once it has caught up.
     pub voters: BTreeMap<BrokerId, String>,
-    /// No voter knows of this cluster: a node without a log begins it. Otherwise such a node
-    /// has lost its log, and does nothing before the other voters have given it theirs.
+    /// Whether no voter knows of an existing cluster, so that a node without a log initializes one.
+    /// Otherwise such a node has lost its log, and waits to replicate it from the other voters.
     pub is_new_cluster: bool,
-    /// How often a leader gives a sign of life.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// A voter that has not heard of a leader for so long stands for election. Votes are waited for
-    /// as long: it must be longer than two flushes take, or nobody is ever elected.
+    /// A voter starts an election after this long without a leader. It is also the timeout of vote
+    /// requests, so it must exceed two flushes, or no election can succeed.
     pub leader_timeout: Duration,
-    /// A snapshot is built after so many entries.
+    /// The number of entries after which a snapshot is built.
     pub snapshot_entries: u64,
-    /// Or after so many bytes of entries (`metadata.log.max.record.bytes.between.snapshots`).
+    /// The bytes of entries after which a snapshot is built
+    /// (`metadata.log.max.record.bytes.between.snapshots`).
     pub snapshot_bytes: u64,
-    /// Entries kept behind a snapshot, so that a voter that was away briefly needs none.
+    /// The entries retained before a snapshot, so that a briefly absent voter does not need the
+    /// snapshot.
     pub kept_entries: u64,
 }
 
@@ -95,37 +97,36 @@ pub struct QuorumConfig {
 #[rtype(result = "()")]
 pub struct Subscribe(pub Subscriber);
 
-/// Asks how the quorum is (DescribeQuorum).
+/// Returns the state of the quorum (DescribeQuorum).
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "QuorumDescription")]
 pub struct QuorumStatus;
 
-/// Asks to be answered when this node, as far as it knows, does not lead the quorum any more.
+/// Completes when the given node is no longer the leader known to this node.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AwaitAnotherLeader(pub BrokerId);
 
-/// How the quorum is, seen from this node. Nodes send it to each other as it is.
+/// The state of the quorum as this node sees it. Nodes serialize this type as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumDescription {
-    /// Who leads, if known.
+    /// The leader, if known.
     pub leader: Option<BrokerId>,
-    /// The leader's epoch: the term.
+    /// The Raft term.
     pub leader_epoch: u64,
-    /// The offset behind the last committed entry.
+    /// The offset after the last committed entry.
     pub high_watermark: u64,
-    /// The voters.
     pub voters: Vec<QuorumReplica>,
-    /// Those who only listen.
+    /// The non-voting members (Raft learners).
     pub observers: Vec<QuorumReplica>,
-    /// Where all of them are reached, `host:port`; empty where that is not known.
+    /// Each member's `host:port`; empty if it has no known address.
     pub addresses: BTreeMap<BrokerId, String>,
-    /// How many milliseconds ago each answered last, as far as this node knows: only the leader does.
+    /// The milliseconds since each member's last response. Known only on the leader.
     pub silent_ms: BTreeMap<BrokerId, u64>,
 }
 
 impl QuorumDescription {
-    /// Host and port at which a member is reached, if it is.
+    /// Returns the host and port of a member, if it has an address.
     pub fn address(&self, node: BrokerId) -> Option<(&str, u16)> {
         let (host, port) = self.addresses.get(&node)?.rsplit_once(':')?;
         Some((host.trim_matches(['[', ']']), port.parse().ok()?))
@@ -135,54 +136,51 @@ impl QuorumDescription {
 /// One replica of the metadata log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumReplica {
-    /// Which node.
     pub id: BrokerId,
-    /// The offset behind its last entry, as far as this node knows: only the leader does.
+    /// The offset after its last entry. Only the leader knows this for other nodes.
     pub log_end_offset: Option<u64>,
 }
 
-/// The bytes of another voter's question, as they were given to its [`Peers`]; answered with those of
-/// the answer. At most [`PEER_MESSAGE_BYTES_MAX`] are read.
+/// An encoded request that a peer passed to its [`Peers`]. Returns the encoded response. Requests
+/// above [`PEER_MESSAGE_BYTES_MAX`] are rejected.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<Vec<u8>, PeerUnreachable>")]
 pub struct AnswerPeer(pub Vec<u8>);
 
-/// Stops; answered once everything on its way to the disk is there, and another voter leads if there
-/// is one.
+/// Stops the quorum. Completes after pending writes are flushed and the leadership, if held, is
+/// transferred to another voter.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Shutdown;
 
-/// The quorum cannot go on, and neither can this broker: restarted, it reads its log and is right
-/// again, or says what is wrong with it.
+/// A fatal failure of the quorum, which stops the broker. After a restart, the broker either
+/// recovers from its log or reports the damage.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct QuorumFailed {
-    /// Why, as a sentence.
     pub reason: String,
 }
 
-/// What the actor is made of.
+/// The arguments of [`QuorumActor::new`].
 pub struct QuorumParts {
-    /// How it works.
     pub config: QuorumConfig,
-    /// Its log, opened: whatever is wrong with it was told to the one who opened it.
+    /// The open metadata log. Errors from opening it were already returned to the caller.
     pub log: QuorumLog,
-    /// A thread of its own for the log, or none to use the log on the actor's thread.
+    /// A dedicated thread for the log, or `None` to do I/O on the actor's thread.
     pub disk_thread: Option<DiskThreads>,
     /// The transport to other voters.
     pub peers: Rc<dyn Peers>,
-    /// Where its random numbers begin, another one at each start: the same seed gives the same run.
+    /// The random seed, which must differ at each start. The same seed reproduces a run.
     pub seed: u64,
-    /// Told from the beginning on.
+    /// The initial subscribers.
     pub subscribers: Vec<Subscriber>,
-    /// Told when the quorum fails.
+    /// Notified when the quorum fails.
     pub failed: Recipient<QuorumFailed>,
-    /// Speaks when the actor panics.
+    /// Reports a panic of the actor.
     pub panic_watch: Option<PanicWatch>,
 }
 
-/// The actor.
+/// Owns this node's Raft engine and metadata log.
 pub struct QuorumActor {
     config: QuorumConfig,
     disk: QuorumDisk,
@@ -193,24 +191,24 @@ pub struct QuorumActor {
     raft: Option<Raft>,
     answers: Option<Answers>,
     proposals: Proposals,
-    /// The end of the last entry's way.
+    /// Signals that the last proposed entry has been committed or has failed.
     written: Option<Finished>,
     stopping: bool,
-    /// When another voter led last because there was no space here.
-    gave_way: Option<Instant>,
+    /// When this node last transferred its leadership because of a full disk.
+    last_transfer: Option<Instant>,
     _panic_watch: Option<PanicWatch>,
 }
 
-/// The number openraft knows a node by.
+/// Converts a broker id to openraft's node id.
 fn voter_id(id: BrokerId) -> u64 {
     u64::try_from(id.0).unwrap_or_default()
 }
 
 impl QuorumActor {
-    /// Reads the newest snapshot.
+    /// Creates the actor and loads the newest snapshot.
     ///
     /// # Errors
-    /// When it cannot be read, or says nothing that this version understands.
+    /// Fails if the snapshot cannot be read or decoded.
     pub fn new(parts: QuorumParts) -> Result<QuorumActor, StorageError> {
         let snapshot = read_snapshot(&parts.log)
             .map_err(|failure| StorageError::corrupt(parts.log.directory(), failure.0))?;
@@ -235,7 +233,7 @@ impl QuorumActor {
             proposals: Proposals::default(),
             written: None,
             stopping: false,
-            gave_way: None,
+            last_transfer: None,
             _panic_watch: parts.panic_watch,
         })
     }
@@ -248,7 +246,7 @@ impl QuorumActor {
         self.write_next(ctx);
     }
 
-    /// Tells the owner, once, unless the engine ended because it was asked to.
+    /// Reports a failure to the owner once, unless the engine stopped on request.
     fn fail(&mut self, reason: &str) {
         if std::mem::replace(&mut self.stopping, true) {
             return;
@@ -263,7 +261,7 @@ impl QuorumActor {
         self.failed.do_send(QuorumFailed { reason });
     }
 
-    /// Writes the proposals that wait as one entry, unless one is on its way.
+    /// Writes the queued proposals as one entry, unless an entry is in flight.
     fn write_next(&mut self, ctx: &mut Context<Self>) {
         let Some(raft) = self.raft.clone().filter(|_| !self.stopping) else {
             return;
@@ -271,7 +269,7 @@ impl QuorumActor {
         let Some((records, waiting)) = self.proposals.take_next(self.state.records_level()) else {
             return;
         };
-        let (on_its_way, written) = unfinished();
+        let (in_flight, written) = unfinished();
         self.written = Some(written);
         let written = async move { raft.client_write(Records(records)).await }.into_actor(self);
         ctx.spawn(written.map(move |result, actor, ctx| {
@@ -283,11 +281,12 @@ impl QuorumActor {
                     let leader = to.leader_id.map(broker_id);
                     Err(ProposeError::NotLeader { leader })
                 }
-                // A leader that has not heard a majority lately refuses, too, and may go on to lead.
+                // A leader that has lost contact with the majority also fails here, and may remain
+                // the leader.
                 Err(_) => Err(ProposeError::Undecided),
             };
             actor.proposals.answer(waiting, &answer);
-            drop(on_its_way);
+            drop(in_flight);
             actor.write_next(ctx);
         }));
     }
@@ -305,8 +304,8 @@ impl Actor for QuorumActor {
             Rc::clone(&self.state),
             Rc::clone(&self.peers),
             self.seed,
-        );
-        let engine = engine.into_actor(self);
+        )
+        .into_actor(self);
         ctx.spawn(engine.map(|result, actor, ctx| match result {
             Ok((raft, answers)) => actor.engine_started(raft, answers, ctx),
             Err(reason) => actor.fail(&reason),
@@ -320,7 +319,7 @@ impl Handler<Propose> for QuorumActor {
     fn handle(&mut self, Propose(records): Propose, ctx: &mut Context<Self>) -> Self::Result {
         let (reply, answer) = oneshot::channel();
         if self.stopping {
-            // The receiver is here.
+            // Cannot fail: the receiver is still in scope.
             let _ = reply.send(Err(ProposeError::NotLeader { leader: None }));
         } else {
             self.proposals.push(Proposal { records, reply });
@@ -370,7 +369,7 @@ impl Handler<SnapshotDue> for QuorumActor {
     fn handle(&mut self, _: SnapshotDue, ctx: &mut Context<Self>) {
         if let Some(raft) = self.raft.clone() {
             let triggered = async move {
-                // An engine that has ended says so by its metrics.
+                // A stopped engine is reported through its metrics.
                 let _ = raft.trigger().snapshot().await;
             };
             ctx.spawn(triggered.into_actor(self));
@@ -382,10 +381,12 @@ impl Handler<AnswerPeer> for QuorumActor {
     type Result = ResponseFuture<Result<Vec<u8>, PeerUnreachable>>;
 
     fn handle(&mut self, AnswerPeer(request): AnswerPeer, _: &mut Context<Self>) -> Self::Result {
-        let (answers, peer) = (self.answers.clone(), voter_id(self.config.node_id));
+        let answers = self.answers.clone();
+        let peer = voter_id(self.config.node_id);
         Box::pin(async move {
             let unreachable = |reason: String| PeerUnreachable { peer, reason };
-            let answers = answers.ok_or_else(|| unreachable("it is starting".to_owned()))?;
+            let answers =
+                answers.ok_or_else(|| unreachable("the node is still starting".to_owned()))?;
             let answer = answers.answer(&request).await.write();
             answer.map_err(|error| unreachable(error.to_string()))
         })
@@ -395,34 +396,36 @@ impl Handler<AnswerPeer> for QuorumActor {
 impl Handler<LookForSpace> for QuorumActor {
     type Result = ResponseActFuture<Self, bool>;
 
-    /// Another voter may have space, and leads then. If that has none either, they do not take turns.
+    /// Transfers the leadership if the disk is still full, since another voter may have space.
+    /// Transfers are rate-limited in case all disks are full.
     fn handle(&mut self, _: LookForSpace, _: &mut Context<Self>) -> Self::Result {
         let disk = self.disk.clone();
-        let may_give_way = self
-            .gave_way
-            .is_none_or(|at| at.elapsed() > GIVES_WAY_EVERY);
-        let (raft, deadline) = (self.raft.clone(), self.config.leader_timeout);
-        let looked = async move {
-            let looked = disk.run(|log| {
+        let may_transfer = self
+            .last_transfer
+            .is_none_or(|at| at.elapsed() > TRANSFER_INTERVAL_MIN);
+        let raft = self.raft.clone();
+        let deadline = self.config.leader_timeout;
+        let check = async move {
+            let check = disk.run(|log| {
                 log.keep_space_back();
                 Ok(log.is_short().load(Ordering::Acquire))
             });
-            // A thread that has ended was told of where it happened.
-            let is_short = looked.await.unwrap_or(true);
+            // A failure of the disk thread is reported elsewhere.
+            let is_short = check.await.unwrap_or(true);
             let Some(raft) = raft.filter(|_| is_short) else {
                 return (is_short, false);
             };
-            let gives_way = may_give_way && elections::leads(&raft);
-            if gives_way {
+            let transfers = may_transfer && elections::leads(&raft);
+            if transfers {
                 elections::hand_over(&raft, deadline).await;
             }
-            (elections::leads(&raft), gives_way)
+            (elections::leads(&raft), transfers)
         };
-        let looked = looked.into_actor(self);
-        Box::pin(looked.map(|(is_short, gives_way), actor, _| {
-            if gives_way && !is_short {
-                log::warn!("no space for the metadata log: another voter leads the quorum");
-                actor.gave_way = Some(Instant::now());
+        let check = check.into_actor(self);
+        Box::pin(check.map(|(is_short, transfers), actor, _| {
+            if transfers && !is_short {
+                log::warn!("no space for the metadata log; transferred the quorum leadership to another voter");
+                actor.last_transfer = Some(Instant::now());
             }
             is_short
         }))
@@ -434,16 +437,18 @@ impl Handler<Shutdown> for QuorumActor {
 
     fn handle(&mut self, _: Shutdown, _: &mut Context<Self>) -> Self::Result {
         self.stopping = true;
-        let (raft, deadline) = (self.raft.take(), self.config.leader_timeout);
-        let (written, heartbeat) = (self.written.take(), self.config.heartbeat);
+        let raft = self.raft.take();
+        let deadline = self.config.leader_timeout;
+        let written = self.written.take();
+        let heartbeat = self.config.heartbeat;
         let stopped = async move {
             if let Some(written) = written {
-                // Without a majority its fate stays unknown.
+                // Without a majority the entry never completes, and its outcome stays unknown.
                 let _ = tokio::time::timeout(heartbeat, written.wait()).await;
             }
             if let Some(raft) = raft {
                 elections::hand_over(&raft, deadline).await;
-                // The engine's task panicked before; that was told by its metrics.
+                // An error means that the engine panicked earlier, which its metrics reported.
                 let _ = raft.shutdown().await;
             }
         };

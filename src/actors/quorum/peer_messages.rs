@@ -1,24 +1,23 @@
-//! What voters ask each other and answer, as bytes: a version and a kind, the fields, a CRC-32C.
+//! The wire format of Raft requests and responses: a version, a kind, the fields and a CRC-32C.
 //!
-//! Apart from openraft's types and from those in memory, so that both can change while nodes of two
-//! releases talk to each other. Entries, votes and members are written as they are stored. Whoever
-//! adds a field writes the message as the next version, and only to nodes that know it; a new question
-//! is a new kind. Invariant: bytes that are no message are an error that names them, and allocate
-//! nothing beyond their own length.
+//! These types are separate from openraft's, so that openraft can change while nodes of two
+//! releases communicate. Entries, votes and memberships use their stored encoding. A new field
+//! needs a new message version, sent only to nodes that support it; a new request needs a new kind.
+//! Invariant: invalid input returns a descriptive error and allocates no more than its own length.
 
 use serde::{Deserialize, Serialize};
 
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId, StoredVote};
 use milena_storage::quorum_log::codec::{CodecError, decode, digest, encode};
 
-/// No message is longer: a proposal may have 64 MiB, and smaller entries go with it.
+/// The maximum message size: a proposal can have 64 MiB, and smaller entries can accompany it.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 80 << 20;
 
-/// The version of every message there is.
+/// The version of all current messages.
 const VERSION: u8 = 1;
 
-/// Bytes that are no field.
-const AROUND_FIELDS: usize = 2 + CHECKSUM_BYTES;
+/// The bytes of a message other than its fields.
+const FRAMING_BYTES: usize = 2 + CHECKSUM_BYTES;
 const CHECKSUM_BYTES: usize = 4;
 
 fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
@@ -26,20 +25,19 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     [a, b, c, d]
 }
 
-/// Why bytes are no message.
+/// Why a message cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum UnreadableMessage {
-    #[error("a message between voters has {0} bytes")]
+    #[error("Raft message has an invalid length of {0} bytes")]
     Length(usize),
-    #[error("a message between voters was garbled on its way")]
-    Garbled,
-    /// A later broker wrote it.
+    #[error("Raft message has an invalid checksum")]
+    Checksum,
+    /// The message comes from a newer release.
     #[error(
-        "a message between voters is of kind {kind}, version {version}, which this broker does not \
-         know: it comes from a newer one"
+        "Raft message has unknown kind {kind}, version {version}; the sender runs a newer release"
     )]
     Unknown { kind: u8, version: u8 },
-    #[error("a message between voters, kind {kind}: {error}")]
+    #[error("malformed Raft message of kind {kind}: {error}")]
     Damaged { kind: u8, error: CodecError },
 }
 
@@ -59,7 +57,7 @@ macro_rules! messages {
                 let (kind, fields) = match self {
                     $($name::$kind(fields) => ($number, encode(fields)?),)*
                 };
-                let mut bytes = Vec::with_capacity(fields.len().saturating_add(AROUND_FIELDS));
+                let mut bytes = Vec::with_capacity(fields.len().saturating_add(FRAMING_BYTES));
                 bytes.extend([VERSION, kind]);
                 bytes.extend(fields);
                 bytes.extend(checksum(&bytes));
@@ -76,9 +74,10 @@ macro_rules! messages {
                     return Err(length());
                 };
                 if *sum != checksum(message) {
-                    return Err(UnreadableMessage::Garbled);
+                    return Err(UnreadableMessage::Checksum);
                 }
-                let (version, kind) = (*version, *kind);
+                let version = *version;
+                let kind = *kind;
                 let damaged = |error| UnreadableMessage::Damaged { kind, error };
                 match (version, kind) {
                     $((VERSION, $number) => decode(fields).map($name::$kind).map_err(damaged),)*
@@ -90,43 +89,43 @@ macro_rules! messages {
 }
 
 messages! {
-    /// A question of one voter to another.
+    /// A Raft request.
     PeerRequest
-    /// Entries to append, or none, as a sign of life.
+    /// AppendEntries; without entries, a heartbeat.
     1 Append(Append)
-    /// Whether a vote would be given, if there was an election.
+    /// Tests whether a vote would be granted, without starting an election.
     2 PreVote(Candidacy)
-    /// A candidate asks for a vote.
+    /// RequestVote.
     3 Vote(Candidacy)
     /// A part of a snapshot.
     4 Snapshot(SnapshotPart)
-    /// The leader goes, and names who is to be the next.
+    /// Transfers the leadership to the named voter.
     5 Transfer(Transfer)
-    /// The leader has made an emptied voter a learner, which may take part again.
+    /// Admits a node with an empty log, after the leader has made it a learner.
     6 Admit(Incarnation)
 }
 
 messages! {
-    /// The answer to a question.
+    /// The response to a [`PeerRequest`].
     PeerResponse
-    /// To entries.
+    /// The response to `Append`.
     1 Appended(Appended)
-    /// To a candidate, also to one that only asks whether.
+    /// The response to `Vote` and `PreVote`.
     2 Voted(Voted)
-    /// To a part of a snapshot: the vote of who took it.
+    /// The response to `Snapshot`, with the receiver's vote.
     3 SnapshotTaken(StoredVote)
-    /// To what needs no other answer.
+    /// The response to `Transfer` and `Admit`.
     4 Done(())
-    /// Nothing was done: this node has lost what it had promised, and waits to be admitted.
+    /// The request was ignored: this node has lost its log and waits to be admitted.
     5 Emptied(Incarnation)
-    /// Nothing was done, for a reason that people can read.
+    /// The request was rejected, with a human-readable reason.
     6 Refused(String)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Append {
     pub(super) leader: StoredVote,
-    /// The entry in front of the first.
+    /// The entry before the first one in `entries`.
     pub(super) previous: Option<StoredLogId>,
     pub(super) entries: Vec<StoredEntry>,
     pub(super) committed: Option<StoredLogId>,
@@ -136,7 +135,7 @@ pub(super) struct Append {
 pub(super) struct Candidacy {
     pub(super) vote: StoredVote,
     pub(super) last: Option<StoredLogId>,
-    /// The leader itself asked for this election.
+    /// Whether the leader requested this election to transfer its leadership.
     pub(super) is_transfer: bool,
 }
 
@@ -144,9 +143,9 @@ pub(super) struct Candidacy {
 pub(super) struct SnapshotPart {
     pub(super) leader: StoredVote,
     pub(super) head: SnapshotHead,
-    /// Of all parts together.
+    /// The length of the whole snapshot.
     pub(super) length: u64,
-    /// Where the bytes belong.
+    /// The offset of `bytes` within the snapshot.
     pub(super) position: u64,
     pub(super) bytes: Vec<u8>,
 }
@@ -158,18 +157,18 @@ pub(super) struct Transfer {
     pub(super) last: Option<StoredLogId>,
 }
 
-/// One start of a node that found its log empty: what was said to an earlier one does not count.
+/// Identifies one start of a node with an empty log. An `Admit` for an earlier start is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Incarnation(pub(super) u64);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Appended {
     All,
-    /// Up to this entry.
+    /// Only the entries up to this one were appended.
     UpTo(Option<StoredLogId>),
-    /// The entry in front of the first is another one here.
+    /// The follower's log does not contain the `previous` entry.
     Conflict,
-    /// A later vote was given.
+    /// The follower has a higher vote.
     HigherVote(StoredVote),
 }
 

@@ -1,4 +1,5 @@
-//! Every message in the bytes that go between nodes of two releases, and bytes that are none.
+//! Pins the encoding of every Raft message, which nodes of different releases share, and tests
+//! invalid input.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::quorum::types::{
     Entry, LeaderId, LogId, Membership, Records, SnapshotMeta, StoredMembership, Vote,
 };
 use milena_metadata::MetadataRecord;
-use milena_storage::disk::seeded::Random;
+use milena_wire::random::SplitMix64;
 
 fn at(index: u64) -> LogId {
     let leader_id = LeaderId {
@@ -33,12 +34,15 @@ fn entries() -> Vec<StoredEntry> {
         EntryPayload::Normal(Records(Arc::from(records))),
         EntryPayload::Membership(members()),
     ];
-    let entries = payloads.into_iter().zip(700..);
-    let entries = entries.map(|(payload, index)| Entry {
-        log_id: at(index),
-        payload,
-    });
-    entries.map(|e| StoredEntry::of(&e).unwrap()).collect()
+    payloads
+        .into_iter()
+        .zip(700..)
+        .map(|(payload, index)| Entry {
+            log_id: at(index),
+            payload,
+        })
+        .map(|entry| StoredEntry::of(&entry).unwrap())
+        .collect()
 }
 
 fn requests() -> Vec<PeerRequest> {
@@ -106,7 +110,7 @@ fn check(written: Vec<Vec<u8>>, expected: &Expect) {
 }
 
 #[test]
-fn questions_and_answers_keep_their_bytes() {
+fn the_encoding_is_stable() {
     let written = requests().iter().map(|r| r.write().unwrap()).collect();
     check(
         written,
@@ -137,7 +141,7 @@ fn questions_and_answers_keep_their_bytes() {
 }
 
 #[test]
-fn what_is_sent_is_what_arrives() {
+fn messages_round_trip() {
     for request in requests() {
         assert_eq!(PeerRequest::read(&request.write().unwrap()), Ok(request));
     }
@@ -151,7 +155,7 @@ fn what_is_sent_is_what_arrives() {
 }
 
 #[test]
-fn a_message_that_ends_early_is_an_error() {
+fn truncated_messages_are_rejected() {
     for request in requests() {
         let bytes = request.write().unwrap();
         for length in 0..bytes.len() {
@@ -162,15 +166,15 @@ fn a_message_that_ends_early_is_an_error() {
 }
 
 #[test]
-fn garbled_messages_are_refused() {
-    let mut random = Random::new(7);
+fn corrupt_messages_are_rejected() {
+    let mut random = SplitMix64::new(7);
     for request in requests() {
         let sent = request.write().unwrap();
         for _ in 0..2_000 {
             let mut bytes = sent.clone();
             for _ in 0..=random.below(3) {
                 let place = random.index(bytes.len());
-                bytes[place] = random.next().to_le_bytes()[0];
+                bytes[place] = random.next_u64().to_le_bytes()[0];
             }
             let read = PeerRequest::read(&bytes);
             assert!(bytes == sent || read.is_err(), "{bytes:?}");
@@ -178,42 +182,42 @@ fn garbled_messages_are_refused() {
     }
 }
 
-/// With the checksum of a sender that means it.
-fn sealed(message: &[u8]) -> Vec<u8> {
+/// Appends a valid checksum.
+fn with_checksum(message: &[u8]) -> Vec<u8> {
     [message, &checksum(message)].concat()
 }
 
 #[test]
-fn fields_that_make_no_sense_are_refused() {
-    let mut random = Random::new(7);
+fn random_fields_are_rejected_or_round_trip() {
+    let mut random = SplitMix64::new(7);
     for _ in 0..20_000 {
-        let kind = random.next().to_le_bytes()[0] % 8;
+        let kind = random.next_u64().to_le_bytes()[0] % 8;
         let mut message = vec![VERSION, kind];
-        message.extend((0..random.below(40)).map(|_| random.next().to_le_bytes()[0]));
-        if let Ok(request) = PeerRequest::read(&sealed(&message)) {
+        message.extend((0..random.below(40)).map(|_| random.next_u64().to_le_bytes()[0]));
+        if let Ok(request) = PeerRequest::read(&with_checksum(&message)) {
             assert_eq!(PeerRequest::read(&request.write().unwrap()), Ok(request));
         }
     }
 }
 
 #[test]
-fn what_a_later_broker_asks_is_named() {
-    let newer = PeerRequest::read(&sealed(&[1, 99, 0]))
+fn the_error_names_an_unknown_kind_or_version() {
+    let newer = PeerRequest::read(&with_checksum(&[1, 99, 0]))
         .unwrap_err()
         .to_string();
     assert!(newer.contains("kind 99, version 1"), "{newer}");
-    let newer = PeerResponse::read(&sealed(&[2, 1, 0]))
+    let newer = PeerResponse::read(&with_checksum(&[2, 1, 0]))
         .unwrap_err()
         .to_string();
     assert!(newer.contains("kind 1, version 2"), "{newer}");
 }
 
 #[test]
-fn a_length_that_is_not_there_allocates_nothing() {
-    // 253 announces eight bytes of length: so many entries follow, it says.
+fn a_false_length_allocates_nothing() {
+    // 253 marks an eight-byte varint, here the claimed number of entries.
     let mut hostile = vec![1, 1, 3, 1, 1, 0, 253];
     hostile.extend_from_slice(&(1u64 << 40).to_le_bytes());
-    let read = PeerRequest::read(&sealed(&hostile));
+    let read = PeerRequest::read(&with_checksum(&hostile));
     assert!(matches!(
         read,
         Err(UnreadableMessage::Damaged { kind: 1, .. })

@@ -1,7 +1,7 @@
-//! The other voters as openraft sees them.
+//! Implements openraft's network traits on top of a byte transport.
 //!
-//! A transport implements [`Peers`] and carries bytes; a quorum of one has [`NoPeers`]. Invariant: an
-//! unreachable peer is an error that openraft tries again, never a wait without end.
+//! A transport implements [`Peers`]; a single node uses [`NoPeers`]. Invariant: every request has a
+//! timeout, and an unreachable peer is an error that openraft retries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,39 +26,39 @@ use super::peer_messages::{
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId};
 use super::types::{LogId, QuorumTypes, Snapshot, Vote};
 
-/// How long an answer may take that waits for the other's disk. Signs of life do not wait for it.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the last part of a snapshot may take: then the other makes its state of it.
+/// The timeout of AppendEntries, which includes the peer's flush. Heartbeats do not wait for a
+/// flush.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a snapshot part. The peer installs the snapshot before it responds to the last
+/// one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes of a snapshot that are sent at once.
+/// The size of one snapshot part.
 const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 
-/// A peer did not answer.
+/// A request to a peer failed or timed out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the voter {peer} is not reached: {reason}")]
+#[error("voter {peer} is unreachable: {reason}")]
 pub struct PeerUnreachable {
-    /// Which one.
     pub peer: u64,
-    /// Why.
     pub reason: String,
 }
 
-/// An answer to come.
+/// The future of an encoded response.
 pub type PeerAnswer = Pin<Box<dyn Future<Output = Result<Vec<u8>, PeerUnreachable>>>>;
 
-/// Carries questions to other voters, and their answers back.
+/// The transport for Raft requests to other nodes.
 pub trait Peers: std::fmt::Debug {
-    /// Asks the voter `peer`, which is reached at `address`: its actor is sent the bytes as
-    /// [`super::AnswerPeer`]. Who asks drops the future when it takes too long.
+    /// Sends a request to `peer` at `address`, whose quorum actor receives it as
+    /// [`super::AnswerPeer`]. The caller drops the future on timeout.
     fn ask(&self, peer: u64, address: &str, request: Vec<u8>) -> PeerAnswer;
 
-    /// Whether there is a way to others at all.
+    /// Whether this transport can reach other nodes at all.
     fn reaches_others(&self) -> bool {
         true
     }
 }
 
-/// There is nobody else.
+/// The transport of a single node, on which every request fails.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 
@@ -75,15 +75,15 @@ impl Peers for NoPeers {
     }
 }
 
-/// The peers whose last answer was that they have lost what they had.
+/// The peers whose last response reported an empty log.
 pub(super) type Emptied = Rc<RefCell<BTreeMap<u64, Incarnation>>>;
 
-/// Makes connections for openraft.
+/// The connection factory for openraft.
 #[derive(Debug, Clone)]
 pub(super) struct Network {
     pub(super) peers: Rc<dyn Peers>,
     pub(super) emptied: Emptied,
-    /// How often others asked this node for its vote.
+    /// The number of vote requests that this node has received.
     pub(super) asked_for_vote: Rc<Cell<u64>>,
 }
 
@@ -105,7 +105,7 @@ impl RaftNetworkFactory<QuorumTypes> for Network {
     }
 }
 
-/// One peer.
+/// openraft's client for one peer.
 #[derive(Debug)]
 pub(super) struct Connection {
     network: Network,
@@ -128,11 +128,13 @@ impl Connection {
         request: &PeerRequest,
         deadline: Duration,
     ) -> Result<PeerResponse, PeerUnreachable> {
-        let bytes = request.write();
-        let bytes = bytes.map_err(|error| self.unreachable(&error.to_string()))?;
-        let answer = self.network.peers.ask(self.peer, &self.address, bytes);
-        let answer = timeout(deadline, answer).await;
-        let bytes = answer.map_err(|_| self.unreachable("it does not answer in time"))??;
+        let bytes = request
+            .write()
+            .map_err(|error| self.unreachable(&error.to_string()))?;
+        let response = self.network.peers.ask(self.peer, &self.address, bytes);
+        let bytes = timeout(deadline, response)
+            .await
+            .map_err(|_| self.unreachable("the request timed out"))??;
         match PeerResponse::read(&bytes) {
             Ok(PeerResponse::Emptied(incarnation)) => {
                 let mut emptied = self.network.emptied.borrow_mut();
@@ -140,25 +142,25 @@ impl Connection {
                 Err(self.unreachable("it has lost its log"))
             }
             Ok(PeerResponse::Refused(reason)) => Err(self.unreachable(&reason)),
-            Ok(answer) => {
+            Ok(response) => {
                 self.network.emptied.borrow_mut().remove(&self.peer);
-                Ok(answer)
+                Ok(response)
             }
             Err(error) => Err(self.unreachable(&error.to_string())),
         }
     }
 
-    fn another_answer(&self) -> CallError {
-        failed(self.unreachable("it answered another question"))
+    fn unexpected_response(&self) -> CallError {
+        failed(self.unreachable("unexpected response type"))
     }
 
-    async fn ask_for_vote(
+    async fn request_vote(
         &self,
-        ask: fn(Candidacy) -> PeerRequest,
+        kind: fn(Candidacy) -> PeerRequest,
         request: VoteRequest<QuorumTypes>,
         option: &RPCOption,
     ) -> Result<VoteResponse<QuorumTypes>, CallError> {
-        let request = ask(Candidacy {
+        let request = kind(Candidacy {
             vote: request.vote.into(),
             last: request.last_log_id.map(StoredLogId::from),
             is_transfer: request.leadership_transfer,
@@ -177,12 +179,12 @@ impl Connection {
                 vote_granted: is_granted,
                 last_log_id: last.map(LogId::from),
             }),
-            _ => Err(self.another_answer()),
+            _ => Err(self.unexpected_response()),
         }
     }
 }
 
-/// openraft's word for it.
+/// Converts the error to openraft's type.
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn failed(error: PeerUnreachable) -> CallError {
     RPCError::Unreachable(Unreachable::new(&error))
@@ -196,15 +198,18 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
         rpc: AppendEntriesRequest<QuorumTypes>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<QuorumTypes>, CallError> {
-        let entries = rpc.entries.iter().map(StoredEntry::of);
-        let entries = entries.collect::<Result<Vec<StoredEntry>, _>>();
+        let entries = rpc
+            .entries
+            .iter()
+            .map(StoredEntry::of)
+            .collect::<Result<Vec<StoredEntry>, _>>();
         let request = PeerRequest::Append(Append {
             leader: rpc.vote.into(),
             previous: rpc.prev_log_id.map(StoredLogId::from),
             entries: entries.map_err(|error| failed(self.unreachable(&error.to_string())))?,
             committed: rpc.leader_commit.map(StoredLogId::from),
         });
-        match self.ask(&request, ANSWER_TIMEOUT).await.map_err(failed)? {
+        match self.ask(&request, APPEND_TIMEOUT).await.map_err(failed)? {
             PeerResponse::Appended(appended) => Ok(match appended {
                 Appended::All => AppendEntriesResponse::Success,
                 Appended::UpTo(last) => {
@@ -213,7 +218,7 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
                 Appended::Conflict => AppendEntriesResponse::Conflict,
                 Appended::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
             }),
-            _ => Err(self.another_answer()),
+            _ => Err(self.unexpected_response()),
         }
     }
 
@@ -222,7 +227,7 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
         rpc: VoteRequest<QuorumTypes>,
         option: RPCOption,
     ) -> Result<VoteResponse<QuorumTypes>, CallError> {
-        self.ask_for_vote(PeerRequest::Vote, rpc, &option).await
+        self.request_vote(PeerRequest::Vote, rpc, &option).await
     }
 
     async fn pre_vote(
@@ -230,12 +235,15 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
         rpc: VoteRequest<QuorumTypes>,
         option: RPCOption,
     ) -> Result<VoteResponse<QuorumTypes>, CallError> {
-        let asked = self.network.asked_for_vote.get();
-        let answer = self.ask_for_vote(PeerRequest::PreVote, rpc, &option).await;
-        match self.network.asked_for_vote.get() == asked {
-            true => answer,
-            // To stand now would unseat whom it has just elected.
-            false => Err(failed(self.unreachable("another one stands for election"))),
+        let requests_before = self.network.asked_for_vote.get();
+        let response = self.request_vote(PeerRequest::PreVote, rpc, &option).await;
+        if self.network.asked_for_vote.get() == requests_before {
+            response
+        } else {
+            // Starting an election now would depose the candidate that this node just voted for.
+            Err(failed(
+                self.unreachable("another node is running an election"),
+            ))
         }
     }
 
@@ -271,13 +279,13 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
             .map_err(failed)?
         {
             PeerResponse::Done(()) => Ok(Ok(())),
-            _ => Err(self.another_answer()),
+            _ => Err(self.unexpected_response()),
         }
     }
 }
 
 impl Connection {
-    /// Sends the parts in their order, the next when the one before has arrived.
+    /// Sends the snapshot's parts in order, one at a time.
     async fn send_snapshot(
         &self,
         leader: Vote,
@@ -295,7 +303,7 @@ impl Connection {
                 bytes: bytes[position..end].to_vec(),
             });
             let PeerResponse::SnapshotTaken(vote) = self.ask(&part, SNAPSHOT_TIMEOUT).await? else {
-                return Err(self.unreachable("it answered another question"));
+                return Err(self.unreachable("unexpected response type"));
             };
             let vote: Vote = vote.into();
             if end == bytes.len() || vote > leader {

@@ -1,7 +1,7 @@
-//! The proposals that wait for their entry.
+//! Queues proposals and batches them into log entries.
 //!
-//! Owned by [`super::QuorumActor`]. Invariant: at most one entry is on its way; the proposals in an
-//! entry are next to one another in the order in which they came, none is divided.
+//! Owned by [`super::QuorumActor`]. Invariants: at most one entry is in flight. Proposals are
+//! written in arrival order, and never split across entries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use super::stored_records::StoredRecord;
 use milena_metadata::MetadataRecord;
 use milena_storage::quorum_log::codec::encode;
 
-/// Bytes of proposals that are put together into one entry; a single one may be longer.
+/// The size up to which proposals are batched into one entry. A single proposal can be larger.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// Bytes of one proposal: what a follower must be able to receive, and a frame to hold.
+/// The maximum size of one proposal, which must fit into a frame that a follower can receive.
 const PROPOSAL_BYTES_MAX: usize = 64 << 20;
-/// Proposals that may wait; the controller's own queue is shorter.
+/// The maximum number of queued proposals. The controller's own limit is lower.
 const PROPOSALS_MAX: usize = 100_000;
 
-/// Where a proposal's answer goes.
+/// The channel for a proposal's result.
 pub(super) type Reply = oneshot::Sender<Result<u64, ProposeError>>;
 
 /// Records that become part of one entry.
@@ -31,38 +31,41 @@ pub(super) struct Proposal {
     pub(super) reply: Reply,
 }
 
-/// One that waits.
+/// A queued proposal.
 #[derive(Debug)]
 struct Waiting {
     proposal: Proposal,
     bytes: usize,
-    /// The level the cluster must be at, see [`StoredRecord::level`].
+    /// The feature level that its records require; see [`StoredRecord::level`].
     level: i16,
 }
 
-/// The queue.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     waiting: VecDeque<Waiting>,
-    on_its_way: bool,
+    in_flight: bool,
 }
 
-/// The bytes of records, and the level they need. The error is a sentence.
+/// Returns the encoded size of the records, and the feature level that they require.
 fn measure(records: &[MetadataRecord]) -> Result<(usize, i16), String> {
     let stored = write_records(records).map_err(|error| error.to_string())?;
-    let levels = stored.iter().map(StoredRecord::level);
-    let levels = levels.collect::<Option<Vec<i16>>>();
-    let levels = levels.ok_or("no level says who reads them")?;
+    let levels = stored
+        .iter()
+        .map(StoredRecord::level)
+        .collect::<Option<Vec<i16>>>()
+        .ok_or("a record has no milena.metadata.version level")?;
     let bytes = encode(&stored).map_err(|error| error.to_string())?.len();
-    match bytes <= PROPOSAL_BYTES_MAX {
-        true => Ok((bytes, levels.into_iter().max().unwrap_or_default())),
-        false => Err(format!("{bytes} bytes are too many")),
+    if bytes > PROPOSAL_BYTES_MAX {
+        return Err(format!(
+            "{bytes} bytes exceed the limit of {PROPOSAL_BYTES_MAX}"
+        ));
     }
+    Ok((bytes, levels.into_iter().max().unwrap_or_default()))
 }
 
 impl Proposals {
-    /// Queues a proposal. One that is far too long, or one too many, is not written; who proposed it
-    /// finds that out by proposing something behind it.
+    /// Queues a proposal. If it is too large or the queue is full, it fails with `Undecided`, which
+    /// the controller resolves by proposing an empty entry.
     pub(super) fn push(&mut self, proposal: Proposal) {
         match measure(&proposal.records) {
             Ok((bytes, level)) if self.waiting.len() < PROPOSALS_MAX => {
@@ -72,21 +75,23 @@ impl Proposals {
                     level,
                 });
             }
-            Ok(_) => refuse(proposal, "too many others wait"),
-            Err(reason) => refuse(proposal, &reason),
+            Ok(_) => reject(proposal, "the proposal queue is full"),
+            Err(reason) => reject(proposal, &reason),
         }
     }
 
-    /// The records of the next entry and who waits for it; `None` while one is on its way. `level` is
-    /// that of the cluster: what some node does not read yet is not written.
+    /// Returns the records of the next entry and their reply channels, or `None` while an entry is
+    /// in flight. Proposals that need more than the cluster's feature `level` are rejected.
     pub(super) fn take_next(&mut self, level: i16) -> Option<(Arc<[MetadataRecord]>, Vec<Reply>)> {
-        if self.on_its_way {
+        if self.in_flight {
             return None;
         }
-        let (mut records, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
+        let mut records = Vec::new();
+        let mut replies = Vec::new();
+        let mut bytes = 0_usize;
         while let Some(next) = self.waiting.front() {
             bytes = bytes.saturating_add(next.bytes);
-            // What is in front of it may raise the level, once it is applied.
+            // An earlier proposal in this batch may raise the level once it is applied.
             if !replies.is_empty() && (bytes > ENTRY_BYTES_MAX || next.level > level) {
                 break;
             }
@@ -99,25 +104,25 @@ impl Proposals {
                 break;
             };
             if needed > level {
-                refuse(proposal, "a node of this cluster may not know them yet");
+                reject(proposal, "the cluster's milena.metadata.version is too low");
                 continue;
             }
             records.extend(proposal.records);
             replies.push(proposal.reply);
         }
-        self.on_its_way = !replies.is_empty();
-        self.on_its_way.then(|| (records.into(), replies))
+        self.in_flight = !replies.is_empty();
+        self.in_flight.then(|| (records.into(), replies))
     }
 
-    /// The entry on its way has arrived or not.
+    /// Completes the proposals of the entry in flight.
     pub(super) fn answer(&mut self, replies: Vec<Reply>, answer: &Result<u64, ProposeError>) {
-        self.on_its_way = false;
+        self.in_flight = false;
         for reply in replies {
             send(reply, answer.clone());
         }
     }
 
-    /// Nothing is written any more.
+    /// Fails all queued proposals.
     pub(super) fn drop_all(&mut self) {
         for waiting in self.waiting.drain(..) {
             send(waiting.proposal.reply, Err(ProposeError::Undecided));
@@ -126,13 +131,13 @@ impl Proposals {
 }
 
 fn send(reply: Reply, answer: Result<u64, ProposeError>) {
-    // Who asked may have stopped listening; that is its right.
+    // The proposer may have timed out.
     let _ = reply.send(answer);
 }
 
-fn refuse(proposal: Proposal, reason: &str) {
+fn reject(proposal: Proposal, reason: &str) {
     let records = proposal.records.len();
-    log::error!("a change of the metadata with {records} records is not written: {reason}");
+    log::error!("rejected a metadata change with {records} records: {reason}");
     send(proposal.reply, Err(ProposeError::Undecided));
 }
 
@@ -141,22 +146,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_that_a_node_may_not_know_are_not_written() {
-        let (mut proposals, mut answers) = (Proposals::default(), Vec::new());
+    fn records_above_the_clusters_level_are_rejected() {
+        let mut proposals = Proposals::default();
+        let mut results = Vec::new();
         for level in [0, 2, 1] {
             let (reply, answer) = oneshot::channel();
             let records = vec![MetadataRecord::ProducerIds { next: level.into() }];
             proposals.push(Proposal { records, reply });
             proposals.waiting.back_mut().unwrap().level = level;
-            answers.push(answer);
+            results.push(answer);
         }
         for next in [0, 1] {
             let (records, replies) = proposals.take_next(1).unwrap();
             assert_eq!(*records, [MetadataRecord::ProducerIds { next }]);
             proposals.answer(replies, &Ok(7));
         }
-        let answers = answers.iter_mut().map(|answer| answer.try_recv().unwrap());
+        let results = results.iter_mut().map(|answer| answer.try_recv().unwrap());
         let refused = Err(ProposeError::Undecided);
-        assert_eq!(answers.collect::<Vec<_>>(), [Ok(7), refused, Ok(7)]);
+        assert_eq!(results.collect::<Vec<_>>(), [Ok(7), refused, Ok(7)]);
     }
 }

@@ -1,8 +1,8 @@
-//! The runtime openraft is given: tokio's, but the same seed gives the same run.
+//! A deterministic async runtime for openraft, built on tokio.
 //!
-//! Random numbers follow a seed that the tasks of one quorum share, and no other sees. Who waits for a
-//! changed value hears of it in the order of waiting: tokio's own channel wakes them in a random one.
-//! Invariant: everything happens on one thread.
+//! The tasks of one quorum share a seeded random generator that no other quorum uses. Watch
+//! receivers are woken in the order in which they wait, whereas tokio's watch channel wakes them in
+//! random order. Invariant: all tasks run on one thread.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::future::Future;
@@ -18,12 +18,12 @@ use tokio::sync::Notify;
 
 type Seeded = DeterministicRng<TokioRuntime>;
 
-/// See the module.
+/// tokio's runtime with seeded randomness and an ordered watch channel.
 #[derive(Debug)]
 pub struct Runtime(Seeded);
 
 impl Runtime {
-    /// Runs what belongs to one quorum; the tasks it starts go on with numbers of the same seed.
+    /// Runs `work` with a generator seeded by `seed`, which the tasks that it spawns inherit.
     pub(super) async fn seeded<T>(seed: u64, work: impl Future<Output = T>) -> T {
         Seeded::scope(seed, work).await
     }
@@ -38,7 +38,7 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Seeded as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <Seeded as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <Seeded as AsyncRuntime>::Mpsc;
-    type Watch = InOrder;
+    type Watch = OrderedWatch;
     type Oneshot = <Seeded as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <Seeded as AsyncRuntime>::Mutex<T>;
 
@@ -89,9 +89,9 @@ impl AsyncRuntime for Runtime {
     }
 }
 
-/// Channels of one value whose receivers are woken in the order in which they wait.
+/// A watch channel whose receivers are woken in the order in which they wait.
 #[derive(Debug)]
-pub struct InOrder;
+pub struct OrderedWatch;
 
 #[derive(Debug)]
 struct Shared<T> {
@@ -101,18 +101,17 @@ struct Shared<T> {
     senders: Cell<usize>,
 }
 
-/// The end that changes the value.
 #[derive(Debug)]
 pub struct Sender<T>(Rc<Shared<T>>);
 
-/// The end that sees the value; each knows which one it saw last.
+/// The receiving half, which tracks the last version that it has seen.
 #[derive(Debug)]
 pub struct Receiver<T> {
     shared: Rc<Shared<T>>,
     seen: u64,
 }
 
-impl Watch for InOrder {
+impl Watch for OrderedWatch {
     type Sender<T: OptionalSend + openraft::OptionalSync> = Sender<T>;
     type Receiver<T: OptionalSend + openraft::OptionalSync> = Receiver<T>;
     type Ref<'a, T: OptionalSend + 'a> = Ref<'a, T>;
@@ -157,7 +156,7 @@ impl<T> Clone for Receiver<T> {
     }
 }
 
-impl<T> WatchSender<InOrder, T> for Sender<T> {
+impl<T> WatchSender<OrderedWatch, T> for Sender<T> {
     fn send(&self, value: T) -> Result<(), SendError<T>> {
         if Rc::strong_count(&self.0) == self.0.senders.get() {
             return Err(SendError(value));
@@ -190,10 +189,10 @@ impl<T> WatchSender<InOrder, T> for Sender<T> {
     }
 }
 
-impl<T> WatchReceiver<InOrder, T> for Receiver<T> {
+impl<T> WatchReceiver<OrderedWatch, T> for Receiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
-            // Nobody else runs between the look and the wait.
+            // No other task runs between the check and the wait.
             if self.shared.version.get() != self.seen {
                 self.seen = self.shared.version.get();
                 return Ok(());
@@ -242,15 +241,16 @@ mod tests {
     }
 
     #[actix::test]
-    async fn who_waits_for_a_value_hears_of_it_in_order() {
-        let (sender, receiver) = InOrder::channel(0);
-        let heard = Rc::new(RefCell::new(Vec::new()));
+    async fn receivers_are_woken_in_waiting_order() {
+        let (sender, receiver) = OrderedWatch::channel(0);
+        let woken = Rc::new(RefCell::new(Vec::new()));
         let waiting: Vec<_> = (0..20)
             .map(|number| {
-                let (mut receiver, heard) = (receiver.clone(), Rc::clone(&heard));
+                let mut receiver = receiver.clone();
+                let woken = Rc::clone(&woken);
                 actix::spawn(async move {
                     while receiver.changed().await.is_ok() {
-                        heard.borrow_mut().push(number);
+                        woken.borrow_mut().push(number);
                     }
                 })
             })
@@ -258,11 +258,11 @@ mod tests {
         tokio::task::yield_now().await;
         sender.send(1).unwrap();
         tokio::task::yield_now().await;
-        assert_eq!(*heard.borrow(), (0..20).collect::<Vec<_>>());
+        assert_eq!(*woken.borrow(), (0..20).collect::<Vec<_>>());
         drop(sender);
         for task in waiting {
             task.await.unwrap();
         }
-        assert_eq!(heard.borrow().len(), 20);
+        assert_eq!(woken.borrow().len(), 20);
     }
 }

@@ -40,16 +40,16 @@ impl CatchUp {
 
     pub(super) async fn set_pending(&self, is_pending: bool) -> Result<(), DiskFailure> {
         if self.is_pending() != is_pending {
-            let saved = self
-                .disk
-                .run(move |log| Ok(log.set_catching_up(is_pending)?));
-            saved.await?;
+            self.disk
+                .run(move |log| Ok(log.set_catching_up(is_pending)?))
+                .await?;
             self.is_pending.set(is_pending);
         }
         Ok(())
     }
 
-    /// The local log matches the leader's up to `stored`, and the leader has committed up to `committed`.
+    /// Records that the local log matches the leader's up to `stored`, and that the leader has
+    /// committed up to `committed`.
     pub(super) async fn note_stored(
         &self,
         leader: Vote,

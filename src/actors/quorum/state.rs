@@ -1,8 +1,8 @@
-//! What the quorum's tasks on this arbiter share: the image, how far it got, who is told.
+//! The state shared by the quorum's tasks: the applied image, the vote, and the subscribers.
 //!
-//! openraft's core writes the vote, its state machine task applies entries, the actor answers
-//! questions; all on one thread. Invariant: subscribers hear of every entry once, in order, and of
-//! leadership only after the entries of former leaders.
+//! openraft's core task writes the vote, its state machine task applies entries, and the actor
+//! serves requests, all on one thread. Invariant: subscribers receive every entry once and in
+//! order, and learn that this node leads only after all entries of earlier terms.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,22 +22,22 @@ use crate::runtime::probe::{self, Point};
 use milena_metadata::Image;
 use milena_metadata::controller::records_level;
 
-/// Asks the actor to have a snapshot built.
+/// Makes the actor trigger a snapshot.
 #[derive(Debug, Clone, Copy, actix::Message)]
 #[rtype(result = "()")]
 pub(super) struct SnapshotDue;
 
-/// When a snapshot is built: after so many entries or bytes of them.
+/// The number of entries, or their size in bytes, after which a snapshot is built.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SnapshotLimits {
     pub(super) entries: u64,
     pub(super) bytes: u64,
 }
 
-/// A node that has not said for so long that it runs does not.
-const ATTENDANCE: Duration = Duration::from_secs(4);
+/// A node counts as stopped after this long without an announcement.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The shared state. Nothing in here waits, so no borrow is held over an `await`.
+/// The shared state. No method is async, so no borrow is held across an `await`.
 #[derive(Debug)]
 pub(super) struct State {
     own_id: u64,
@@ -47,56 +47,59 @@ pub(super) struct State {
     vote: Cell<Option<Vote>>,
     /// How long it took to save the newest vote.
     vote_took: Cell<Duration>,
-    /// When this node heard another one last that it follows.
+    /// When this node last received a request from its leader.
     leader_heard: Cell<Option<Instant>>,
-    /// The leader whose leadership was announced as this node's own.
+    /// The leader id under which this node announced its own leadership.
     leads_as: Cell<Option<LeaderId>>,
-    told: Cell<Option<LeadershipChanged>>,
+    announced: Cell<Option<LeadershipChanged>>,
     subscribers: RefCell<Vec<Subscriber>>,
     limits: SnapshotLimits,
     entries_since_snapshot: Cell<u64>,
     bytes_since_snapshot: Cell<u64>,
     snapshot_due: RefCell<Option<Recipient<SnapshotDue>>>,
-    /// Those that are to vote once they have caught up.
-    to_vote: RefCell<BTreeSet<u64>>,
-    /// When nodes said last that they run, and whether their configuration has them vote.
-    attending: RefCell<BTreeMap<u64, (Instant, bool)>>,
-    /// Those that were removed while they ran, and have not stopped since.
+    /// The nodes to promote once they have caught up.
+    to_promote: RefCell<BTreeSet<u64>>,
+    /// Each node's last announcement, and whether its configuration makes it a voter.
+    announcements: RefCell<BTreeMap<u64, (Instant, bool)>>,
+    /// Voters that were removed while running, and have not stopped since.
     removed: RefCell<BTreeSet<u64>>,
 }
 
-/// Members, of whom the leader hears.
+/// The leader's bookkeeping for membership changes.
 impl State {
     pub(super) fn is_to_vote(&self, id: u64) {
         self.removed.borrow_mut().remove(&id);
-        self.to_vote.borrow_mut().insert(id);
+        self.to_promote.borrow_mut().insert(id);
     }
 
     pub(super) fn is_not_to_vote(&self, id: u64) {
-        self.to_vote.borrow_mut().remove(&id);
+        self.to_promote.borrow_mut().remove(&id);
     }
 
     pub(super) fn should_vote(&self, id: u64) -> bool {
-        self.to_vote.borrow().contains(&id)
+        self.to_promote.borrow().contains(&id)
     }
 
-    /// Who has lost his vote, under whichever leader, does not get it back because this node once wanted him to have it.
+    /// Applies a membership. A removed voter is no longer a candidate for promotion, even if
+    /// another leader removed it.
     fn set_members(&self, members: StoredMembership) {
         let voters: BTreeSet<u64> = members.voter_ids().collect();
         let before = self.members.replace(members);
-        let removed = before.voter_ids().filter(|id| !voters.contains(id));
-        removed.for_each(|id| self.is_not_to_vote(id));
+        for id in before.voter_ids().filter(|id| !voters.contains(id)) {
+            self.is_not_to_vote(id);
+        }
     }
 
-    /// A node that runs is to vote no more, whatever its configuration says, until it starts again.
+    /// Keeps a running node from being promoted again until it restarts, regardless of its
+    /// configuration.
     pub(super) fn removes_running(&self, id: u64) {
         self.is_not_to_vote(id);
         self.removed.borrow_mut().insert(id);
         let now = (Instant::now(), false);
-        self.attending.borrow_mut().insert(id, now);
+        self.announcements.borrow_mut().insert(id, now);
     }
 
-    /// A node runs.
+    /// Records a node's announcement.
     pub(super) fn attends(&self, id: u64, votes: bool) {
         let has_run_since = self.attendance(id).is_some();
         let is_removed = has_run_since && self.removed.borrow().contains(&id);
@@ -104,22 +107,25 @@ impl State {
             self.is_to_vote(id);
         }
         let now = (Instant::now(), votes);
-        self.attending.borrow_mut().insert(id, now);
+        self.announcements.borrow_mut().insert(id, now);
     }
 
-    /// Whether nobody misses a node: it has not said for so long that it runs, and is no broker of the cluster.
+    /// Whether a node can be removed: it is not a registered broker, and has sent no announcement
+    /// for `silence`.
     pub(super) fn is_forgotten(&self, id: u64, silence: Duration) -> bool {
-        let attending = self.attending.borrow();
-        let heard = attending.get(&id).map(|(heard, _)| heard.elapsed());
+        let announcements = self.announcements.borrow();
+        let last_seen = announcements
+            .get(&id)
+            .map(|(last_seen, _)| last_seen.elapsed());
         let is_broker = self.image.borrow().brokers.contains_key(&broker_id(id));
-        !is_broker && heard.is_none_or(|elapsed| elapsed >= silence)
+        !is_broker && last_seen.is_none_or(|elapsed| elapsed >= silence)
     }
 
-    /// Whether the configuration of a node has it vote; none if it does not run.
+    /// Returns whether a running node is configured as a voter, or `None` if it is not running.
     pub(super) fn attendance(&self, id: u64) -> Option<bool> {
-        let attending = self.attending.borrow();
-        let (heard, votes) = attending.get(&id)?;
-        (heard.elapsed() < ATTENDANCE).then_some(*votes)
+        let announcements = self.announcements.borrow();
+        let (last_seen, votes) = announcements.get(&id)?;
+        (last_seen.elapsed() < ANNOUNCEMENT_TIMEOUT).then_some(*votes)
     }
 }
 
@@ -138,14 +144,14 @@ impl State {
             vote_took: Cell::default(),
             leader_heard: Cell::default(),
             leads_as: Cell::default(),
-            told: Cell::default(),
+            announced: Cell::default(),
             subscribers: RefCell::default(),
             limits,
             entries_since_snapshot: Cell::default(),
             bytes_since_snapshot: Cell::default(),
             snapshot_due: RefCell::default(),
-            to_vote: RefCell::default(),
-            attending: RefCell::default(),
+            to_promote: RefCell::default(),
+            announcements: RefCell::default(),
             removed: RefCell::default(),
         };
         if let Some(snapshot) = snapshot {
@@ -167,14 +173,15 @@ impl State {
         self.image.borrow().clone()
     }
 
-    /// The vote to start with. A former leadership of this node's own is over: openraft would go on
-    /// with it, but whoever planned under it is gone. A new election, with an entry of its own
-    /// behind all former ones, tells when everything is known again. The weaker vote promises the
-    /// same.
+    /// Downgrades a stored, committed vote for this node itself to an uncommitted one. openraft
+    /// would resume that leadership, but the controller's plans of that term are lost. A new
+    /// election appends an entry after all earlier ones, and its commit shows that the log is fully
+    /// applied. The uncommitted vote makes the same promise to other nodes.
     pub(super) fn without_own_leadership(&self, vote: Vote) -> Vote {
-        match vote.leader_id.node_id == self.own_id {
-            true => Vote::new(vote.leader_id.term, self.own_id),
-            false => vote,
+        if vote.leader_id.node_id == self.own_id {
+            Vote::new(vote.leader_id.term, self.own_id)
+        } else {
+            vote
         }
     }
 
@@ -195,25 +202,26 @@ impl State {
         self.leader_heard.get()
     }
 
-    /// A leader spoke then, and is one.
+    /// Records contact with a valid leader.
     pub(super) fn heard_leader(&self, at: Instant) {
         self.leader_heard.set(self.leader_heard.get().max(Some(at)));
     }
 
     pub(super) fn set_vote(&self, vote: Vote) {
         self.vote.set(Some(vote));
-        // On a slow disk others have committed this leader's first entry before its vote is written.
+        // On a slow disk, other voters can commit this leader's first entry before its vote is
+        // flushed.
         if let Some(applied) = self.applied.get() {
             self.own_entry_applied(applied.leader_id);
         }
     }
 
-    /// Which records every node of the cluster reads.
+    /// Returns the cluster's level of `milena.metadata.version`.
     pub(super) fn records_level(&self) -> i16 {
         records_level(&self.image.borrow())
     }
 
-    /// Replaces everything by what a snapshot says, and tells.
+    /// Replaces the state with a snapshot and notifies the subscribers.
     pub(super) fn install(&self, snapshot: &StateSnapshot) {
         let meta = snapshot.meta();
         let mut image = Image::of_records(&snapshot.records);
@@ -223,11 +231,11 @@ impl State {
         self.set_members(meta.last_membership);
         self.snapshot_taken();
         for subscriber in self.subscribers.borrow().iter() {
-            self.tell_image(subscriber);
+            self.send_image(subscriber);
         }
     }
 
-    /// Applies a committed entry and tells.
+    /// Applies a committed entry and notifies the subscribers.
     pub(super) fn apply(&self, entry: Entry) {
         let index = entry.log_id.index;
         let expected = self.applied.get().map_or(0, |last| last.index + 1);
@@ -259,10 +267,11 @@ impl State {
         self.own_entry_applied(entry.log_id.leader_id);
         let entries = self.entries_since_snapshot.get().saturating_add(1);
         self.entries_since_snapshot.set(entries);
-        self.ask_for_snapshot();
+        self.request_snapshot_if_due();
     }
 
-    /// The first entry of this node's own term is committed: so are all in front of it.
+    /// Announces this node's leadership once an entry of its own term is applied, which implies
+    /// that all earlier entries are.
     fn own_entry_applied(&self, leader: LeaderId) {
         let leads = |vote: Vote| vote.committed && vote.leader_id == leader;
         if !self.vote.get().is_some_and(leads)
@@ -272,59 +281,60 @@ impl State {
             return;
         }
         if self.leads_as.get().is_some() {
-            // The term in between was another's: what was planned before may be void.
+            // Another node may have led in between, which invalidates the controller's earlier
+            // plans.
             self.resigned();
         }
         self.leads_as.set(Some(leader));
         probe::reach(Point::ControllerElected);
-        self.tell_leadership(true, Some(leader.node_id));
+        self.announce_leadership(true, Some(leader.node_id));
     }
 
-    /// openraft says who leads. What it says of this node's own leadership is told by `apply`,
-    /// later.
+    /// Handles a change of openraft's server state. This node's own leadership is announced later,
+    /// by `apply`.
     pub(super) fn saw_metrics(&self, metrics: &ServerMetrics) {
         let leads_as = self.leads_as.get();
-        // Metrics lag behind: an older vote than that of our term is no news.
+        // Metrics lag behind; ignore those that are not newer than this node's term.
         if leads_as.is_some_and(|own| metrics.vote.leader_id <= own) {
             return;
         }
         if metrics.state != ServerState::Leader {
-            self.tell_leadership(false, metrics.current_leader);
+            self.announce_leadership(false, metrics.current_leader);
         }
     }
 
-    /// This node leads no more, and knows nobody who does.
+    /// Announces that this node no longer leads and knows no leader.
     pub(super) fn resigned(&self) {
-        self.tell_leadership(false, None);
+        self.announce_leadership(false, None);
     }
 
-    fn tell_leadership(&self, leads: bool, leader: Option<u64>) {
+    fn announce_leadership(&self, leads: bool, leader: Option<u64>) {
         let leader = leader.map(broker_id);
-        let news = LeadershipChanged { leads, leader };
+        let change = LeadershipChanged { leads, leader };
         if !leads {
             self.leads_as.set(None);
         }
-        if self.told.replace(Some(news)) == Some(news) {
+        if self.announced.replace(Some(change)) == Some(change) {
             return;
         }
         let subscribers = self.subscribers.borrow();
         for recipient in subscribers.iter().filter_map(|s| s.leadership.as_ref()) {
-            recipient.do_send(news);
+            recipient.do_send(change);
         }
     }
 
-    /// Adds a subscriber, which is told where things stand.
+    /// Adds a subscriber and sends it the current image and leader.
     pub(super) fn subscribe(&self, subscriber: Subscriber) {
-        self.tell_image(&subscriber);
-        if let (Some(recipient), Some(news)) = (&subscriber.leadership, self.told.get()) {
-            recipient.do_send(news);
+        self.send_image(&subscriber);
+        if let (Some(recipient), Some(change)) = (&subscriber.leadership, self.announced.get()) {
+            recipient.do_send(change);
         }
         let mut subscribers = self.subscribers.borrow_mut();
         subscribers.retain(|known| known.committed.connected());
         subscribers.push(subscriber);
     }
 
-    fn tell_image(&self, subscriber: &Subscriber) {
+    fn send_image(&self, subscriber: &Subscriber) {
         if let Some(applied) = self.applied.get() {
             subscriber.installed.do_send(SnapshotInstalled {
                 index: applied.index,
@@ -343,13 +353,13 @@ impl State {
         self.bytes_since_snapshot.set(bytes);
     }
 
-    /// A snapshot is being built of what is applied now.
+    /// Resets the counters when a snapshot is started or installed.
     pub(super) fn snapshot_taken(&self) {
         self.entries_since_snapshot.set(0);
         self.bytes_since_snapshot.set(0);
     }
 
-    fn ask_for_snapshot(&self) {
+    fn request_snapshot_if_due(&self) {
         let due = self.entries_since_snapshot.get() >= self.limits.entries
             || self.bytes_since_snapshot.get() >= self.limits.bytes;
         if due && let Some(actor) = self.snapshot_due.borrow().as_ref() {
@@ -364,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_is_told_that_it_leads_whether_its_vote_or_its_first_entry_comes_first() {
+    fn leadership_is_announced_whether_the_vote_or_the_first_entry_comes_first() {
         let vote = Vote::new_committed(2, 1);
         let entry = || Entry {
             log_id: LogId::new(vote.leader_id, 0),
@@ -380,9 +390,9 @@ mod tests {
                 state.set_vote(vote);
             }
             state.apply(entry());
-            assert_eq!(state.told.get().is_some(), vote_first);
+            assert_eq!(state.announced.get().is_some(), vote_first);
             state.set_vote(vote);
-            let leads = state.told.get().map(|told| told.leads);
+            let leads = state.announced.get().map(|announced| announced.leads);
             assert_eq!(leads, Some(true));
         }
     }

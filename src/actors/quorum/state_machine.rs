@@ -1,8 +1,9 @@
-//! The state machine as openraft sees it: applies to the shared state, builds and takes snapshots.
+//! Implements openraft's state machine: applies entries to the shared state, and builds and
+//! installs snapshots.
 //!
-//! Owned by openraft's state machine task. Invariants: a snapshot is on the disk before openraft
-//! hears of it, and so before the log is purged; one that there is no space for is put off, because
-//! openraft ends at the first error.
+//! Owned by openraft's state machine task. Invariants: a snapshot is on disk before openraft learns
+//! of it, and therefore before the log is purged. A snapshot that does not fit on the disk is
+//! postponed, because openraft stops at the first error.
 
 use std::future::poll_fn;
 use std::io;
@@ -20,7 +21,6 @@ use super::types::{LogId, QuorumTypes, Snapshot, SnapshotMeta, StoredMembership}
 use crate::runtime::probe::{self, Point};
 use milena_storage::quorum_log::QuorumLog;
 
-/// The state machine.
 #[derive(Debug)]
 pub(super) struct StateMachine {
     disk: QuorumDisk,
@@ -32,24 +32,26 @@ impl StateMachine {
         StateMachine { disk, state }
     }
 
-    /// Writes a snapshot of what is applied now; `None` when there is no space for it. The next one
-    /// is due after as many entries again, either way.
+    /// Writes a snapshot of the applied state; returns `None` if the disk is full. Either way, the
+    /// counters for the next snapshot are reset.
     async fn take_snapshot(&self) -> Result<Option<Snapshot>, DiskFailure> {
         self.state.snapshot_taken();
         let image = self.state.image();
         let (applied, members) = self.state.applied();
-        let taken = self.disk.run(move |log| {
-            let snapshot = StateSnapshot::new(applied, &members, image.to_records());
-            match save_snapshot(log, &snapshot)? {
-                true => Ok(Some(to_send(&snapshot)?)),
-                false => Ok(None),
-            }
-        });
-        taken.await
+        self.disk
+            .run(move |log| {
+                let snapshot = StateSnapshot::new(applied, &members, image.to_records());
+                if save_snapshot(log, &snapshot)? {
+                    Ok(Some(to_send(&snapshot)?))
+                } else {
+                    Ok(None)
+                }
+            })
+            .await
     }
 }
 
-/// A snapshot that is on the disk already, or why it is not.
+/// Hands openraft a snapshot that is already on disk, or the error from writing it.
 #[derive(Debug)]
 pub(super) struct SnapshotBuilder(Result<Snapshot, DiskFailure>);
 
@@ -61,7 +63,7 @@ pub(super) fn read_snapshot(log: &QuorumLog) -> Result<Option<StateSnapshot>, Di
     }
 }
 
-/// Says whether there was space for it.
+/// Saves a snapshot. Returns false if the disk is full.
 fn save_snapshot(log: &mut QuorumLog, snapshot: &StateSnapshot) -> Result<bool, DiskFailure> {
     let index = snapshot.meta().last_log_id.map_or(0, |last| last.index);
     match log.save_snapshot(index, &snapshot.write()?) {
@@ -78,7 +80,7 @@ fn no_space() -> DiskFailure {
     DiskFailure("there is no space for a snapshot of the metadata".to_owned())
 }
 
-/// A snapshot as it is sent to others: the records; all else is in its head.
+/// Converts a snapshot to openraft's form, whose data is the encoded records.
 fn to_send(snapshot: &StateSnapshot) -> Result<Snapshot, DiskFailure> {
     Ok(Snapshot {
         meta: snapshot.meta(),
@@ -117,9 +119,10 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        match force {
-            true => Some(self.get_snapshot_builder().await),
-            false => self.take_snapshot().await.transpose().map(SnapshotBuilder),
+        if force {
+            Some(self.get_snapshot_builder().await)
+        } else {
+            self.take_snapshot().await.transpose().map(SnapshotBuilder)
         }
     }
 
@@ -133,13 +136,15 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: Vec<u8>,
     ) -> Result<(), io::Error> {
-        let (last, members) = (meta.last_log_id, meta.last_membership.clone());
+        let last = meta.last_log_id;
+        let members = meta.last_membership.clone();
         let installed = self.disk.run(move |log| {
             let records = records_received(&snapshot)?;
             let snapshot = StateSnapshot::new(last, &members, records);
-            match save_snapshot(log, &snapshot)? {
-                true => Ok(snapshot),
-                false => Err(no_space()),
+            if save_snapshot(log, &snapshot)? {
+                Ok(snapshot)
+            } else {
+                Err(no_space())
             }
         });
         let snapshot = installed.await?;

@@ -1,8 +1,8 @@
-//! What is stored of the quorum: entries, vote, members, snapshots.
+//! The on-disk encoding of the quorum's entries, vote, membership and snapshots.
 //!
-//! openraft's own types are not stored, so that a new openraft reads what an old one left. bincode
-//! tells fields and variants apart by their place alone: new ones are added at the end, and what was
-//! written stays readable. Invariant: what is decoded is what was encoded.
+//! openraft's own types are not stored, so upgrading openraft does not change the format. bincode
+//! identifies fields and variants only by position: new ones must be added at the end to keep
+//! existing data readable. Invariant: every value round-trips unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use super::types::{
 use milena_metadata::MetadataRecord;
 use milena_storage::quorum_log::codec::{CodecError, decode, encode};
 
-/// The place of an entry and the leader that wrote it.
+/// An entry's index and the leader that wrote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredLogId {
     term: u64,
@@ -47,7 +47,6 @@ impl From<StoredLogId> for LogId {
     }
 }
 
-/// The vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredVote {
     term: u64,
@@ -67,27 +66,30 @@ impl From<Vote> for StoredVote {
 
 impl From<StoredVote> for Vote {
     fn from(vote: StoredVote) -> Vote {
-        match vote.committed {
-            true => Vote::new_committed(vote.term, vote.node),
-            false => Vote::new(vote.term, vote.node),
+        if vote.committed {
+            Vote::new_committed(vote.term, vote.node)
+        } else {
+            Vote::new(vote.term, vote.node)
         }
     }
 }
 
-/// Who votes, and where all nodes are reached.
+/// The voters, and the addresses of all members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredMembers {
-    /// More than one set while the membership changes.
+    /// Has two sets during a joint membership.
     voters: Vec<BTreeSet<u64>>,
     addresses: BTreeMap<u64, String>,
 }
 
 impl From<&Membership> for StoredMembers {
     fn from(members: &Membership) -> StoredMembers {
-        let nodes = members.nodes();
         StoredMembers {
             voters: members.get_joint_config().clone(),
-            addresses: nodes.map(|(id, node)| (*id, node.addr.clone())).collect(),
+            addresses: members
+                .nodes()
+                .map(|(id, node)| (*id, node.addr.clone()))
+                .collect(),
         }
     }
 }
@@ -98,10 +100,11 @@ impl From<StoredMembers> for Membership {
         for voter in members.voters.iter().flatten() {
             addresses.entry(*voter).or_default();
         }
-        let nodes = addresses.into_iter();
-        let nodes: BTreeMap<u64, BasicNode> =
-            nodes.map(|(id, addr)| (id, BasicNode { addr })).collect();
-        // openraft refuses members among whom nobody votes, and calls them none.
+        let nodes: BTreeMap<u64, BasicNode> = addresses
+            .into_iter()
+            .map(|(id, addr)| (id, BasicNode { addr }))
+            .collect();
+        // openraft rejects a membership without voters; its default stands for "no membership".
         Membership::new(members.voters, nodes).unwrap_or_default()
     }
 }
@@ -109,13 +112,12 @@ impl From<StoredMembers> for Membership {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum StoredPayload {
     Blank,
-    /// Read, and not written any more.
+    /// Stored format 1; read, but no longer written.
     FirstRecords(Vec<FirstRecord>),
     Members(StoredMembers),
     Records(Vec<StoredRecord>),
 }
 
-/// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredEntry {
     id: StoredLogId,
@@ -160,7 +162,7 @@ impl StoredEntry {
     }
 }
 
-/// Records as they are stored.
+/// Converts records to their stored form.
 pub(super) fn write_records(records: &[MetadataRecord]) -> Result<Vec<StoredRecord>, CodecError> {
     records.iter().map(StoredRecord::write).collect()
 }
@@ -169,21 +171,21 @@ fn read_records(records: &[StoredRecord]) -> Result<Vec<MetadataRecord>, Unreada
     records.iter().map(StoredRecord::read).collect()
 }
 
-/// Records as they are sent to others.
+/// Encodes the records of a snapshot for transfer.
 pub(super) fn records_to_send(records: &[MetadataRecord]) -> Result<Vec<u8>, CodecError> {
     encode(&write_records(records)?)
 }
 
-/// Records that another node sent.
+/// Decodes the records of a received snapshot.
 pub(super) fn records_received(bytes: &[u8]) -> Result<Vec<MetadataRecord>, DiskFailure> {
     Ok(read_records(&decode::<Vec<StoredRecord>>(bytes)?)?)
 }
 
-/// The state up to an entry.
+/// A snapshot of the state up to one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StateSnapshot {
     head: SnapshotHead,
-    /// Records that add up to the image.
+    /// The records that rebuild the image.
     pub(super) records: Vec<MetadataRecord>,
 }
 
@@ -194,7 +196,8 @@ pub(super) struct SnapshotHead {
     members: StoredMembers,
 }
 
-/// A snapshot of the first release. Later ones have their records behind it, and none in it.
+/// A snapshot of stored format 1. Later formats write this with an empty record list, followed by
+/// their records.
 type FirstSnapshot = (SnapshotHead, Vec<FirstRecord>);
 
 impl From<&SnapshotMeta> for SnapshotHead {

@@ -1,13 +1,16 @@
-//! Metadata records as they are stored: each with its kind, the version of its fields, and a length.
+//! The on-disk encoding of metadata records: a kind, the version of its fields, a length, and the
+//! fields.
 //!
-//! Apart from the records in memory, so that those can change. Whoever adds a field to a
-//! [`MetadataRecord`] writes it as the next version of its kind, and reads the older ones for good; a
-//! new record is a new kind, among the `later` ones. No kind has a second version yet: the first one needs
-//! arms of its own in `write` and `read`, and leaves [`FirstRecord`] as it is. Kinds and versions that are not known can be named, and passed over as
-//! far as their length goes. Invariant: what a released broker stored is read as what it was.
+//! The encoding is separate from [`MetadataRecord`], so that the in-memory type can change. The
+//! length lets a reader skip and report unknown kinds and versions. Invariant: every record that a
+//! released broker stored is still read with the same meaning.
 //!
-//! A node stops at a record that it does not know. Whatever is newer than stored
-//! format 2 therefore has a line in [`LEVELS`], and is written once the cluster is at that level.
+//! - A new record is a new kind in the `later` list.
+//! - A new field is a new version of its kind, and the older versions stay readable. No kind has a
+//!   second version yet; the first will need its own arms in `write` and `read`, and must leave
+//!   [`FirstRecord`] unchanged.
+//! - A node stops at an unknown record. Every kind and version newer than stored format 2 therefore
+//!   needs a line in [`LEVELS`], and is written only once the cluster is at that level.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,20 +22,19 @@ use milena_security::{
 use milena_storage::quorum_log::codec::{CodecError, decode, encode};
 use milena_wire::model::{BrokerId, DirectoryId, TopicId, Uuid};
 
-/// One record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredRecord {
     kind: u16,
     version: u16,
-    /// The fields in their order.
+    /// The encoded fields, in declaration order.
     fields: Vec<u8>,
 }
 
-/// The kinds of stored format 2, which each node reads in their version 0.
+/// The number of kinds in stored format 2. Every node reads their version 0.
 const KINDS_OF_FORMAT_2: u16 = 13;
 
-/// Kind and version of each later record, and the level of `milena.metadata.version` that says that
-/// every node reads it.
+/// The kind and version of each later record, and the level of `milena.metadata.version` from which
+/// every node can read it.
 const LEVELS: &[(u16, u16, i16)] = &[
     (13, 0, 1),
     (14, 0, 1),
@@ -50,35 +52,36 @@ fn level_in(levels: &[(u16, u16, i16)], kind: u16, version: u16) -> Option<i16> 
     if kind < KINDS_OF_FORMAT_2 && version == 0 {
         return Some(0);
     }
-    let mut levels = levels.iter();
-    let (_, _, level) = levels.find(|(k, v, _)| (*k, *v) == (kind, version))?;
+    let (_, _, level) = levels
+        .iter()
+        .find(|(k, v, _)| (*k, *v) == (kind, version))?;
     Some(*level)
 }
 
 impl StoredRecord {
-    /// The level that the cluster must be at before this is written; none for a record that was
-    /// forgotten in [`LEVELS`], and is never written.
+    /// Returns the feature level that this record requires, or `None` if it is missing from
+    /// [`LEVELS`] and must not be written.
     pub(super) fn level(&self) -> Option<i16> {
         level_in(LEVELS, self.kind, self.version)
     }
 }
 
-/// Why a stored record is none of ours.
+/// Why a stored record cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum UnreadableRecord {
-    /// A later broker wrote it.
+    /// A newer release wrote it.
     #[error(
-        "a metadata record is of kind {kind}, version {version}, which this broker does not know: \
-         start the newer Milena that wrote it, or a later one"
+        "metadata record has unknown kind {kind}, version {version}; start the Milena release that \
+         wrote it, or a later one"
     )]
     Unknown { kind: u16, version: u16 },
-    /// Its fields are not what its kind has.
-    #[error("a metadata record: {0}")]
+    /// The fields do not match the kind.
+    #[error("malformed metadata record: {0}")]
     Damaged(#[from] CodecError),
 }
 
-/// The kinds with the fields of their first version. A number is the kind's, and for the first ones its
-/// place among the records of the first release, which had neither versions nor lengths.
+/// Declares each kind's number and the fields of its version 0. For the `first` kinds, the number
+/// is also the variant index in stored format 1, which had neither versions nor lengths.
 macro_rules! kinds {
     (
         first { $($number:literal $kind:ident { $($field:ident: $type:ty),* })* }

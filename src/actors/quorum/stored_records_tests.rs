@@ -1,5 +1,5 @@
-//! Every kind of metadata record in the bytes that released brokers stored. Today's code reads them
-//! as what they were; a field that changed its type, its place or its meaning shows here.
+//! Pins the bytes that released brokers stored for every kind of metadata record. A change of a
+//! field's type, position or meaning fails here.
 
 use super::*;
 use milena_metadata::ResourceKind;
@@ -93,7 +93,7 @@ fn records() -> Vec<MetadataRecord> {
     ]
 }
 
-/// Those that came after the first release, in the order of their kinds.
+/// The records added after stored format 2, in the order of their kinds.
 fn later_records() -> Vec<MetadataRecord> {
     vec![
         MetadataRecord::PartitionReassignment {
@@ -167,7 +167,7 @@ fn acl(pattern: AclPattern) -> Acl {
     }
 }
 
-/// Their kinds, and their fields as they are stored.
+/// The kinds and stored fields of `later_records`.
 const LATER: &[(u16, &str)] = &[
     (13, "010101010101010101010101010101010e01060102"),
     (14, "010101010101010101010101010101010e0104020206"),
@@ -181,7 +181,7 @@ const LATER: &[(u16, &str)] = &[
     (22, "0201"),
 ];
 
-/// The first ones as they were stored, in hexadecimal digits.
+/// The stored bytes of `records` in format 1, in hexadecimal.
 const STORED: &[&str] = &[
     "00017401010101010101010101010101010101",
     "0101010101010101010101010101010101",
@@ -230,9 +230,10 @@ fn every_kind_of_metadata_record_is_read_as_it_was_stored() {
         let bytes = bytes_of(stored);
         let first: FirstRecord = decode(&bytes).expect(stored);
         assert_eq!(&MetadataRecord::from(first), expected, "{stored}");
-        // Today the same fields have their kind, a version and a length in front.
+        // The current format has the same fields, preceded by the kind, a version and a length.
         let record = StoredRecord::write(expected).expect(stored);
-        let (kind, fields) = (u16::from(bytes[0]), bytes[1..].to_vec());
+        let kind = u16::from(bytes[0]);
+        let fields = bytes[1..].to_vec();
         let version = 0;
         assert_eq!(
             record,
@@ -262,7 +263,7 @@ fn every_record_has_a_level_and_those_of_format_2_need_none() {
 }
 
 #[test]
-fn what_a_later_broker_wrote_is_named() {
+fn the_error_names_an_unknown_kind_and_version() {
     let mut record = StoredRecord::write(&records()[0]).expect("it is written");
     record.version = 1;
     let unknown = record.read().expect_err("it is unknown").to_string();

@@ -1,4 +1,4 @@
-//! Bytes that released brokers stored, and what is written today.
+//! Pins the stored bytes of entries, votes and snapshots, in the current and earlier formats.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ fn entry() -> Entry {
 }
 
 #[test]
-fn stored_bytes_stay_what_they_were() {
+fn the_stored_encoding_is_stable() {
     let vote = StoredVote::from(Vote::new_committed(3, 1));
     assert_eq!(encode(&vote).unwrap(), [3, 1, 1]);
     assert_eq!(

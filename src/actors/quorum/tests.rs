@@ -14,9 +14,9 @@ use milena_metadata::MetadataRecord;
 use milena_storage::disk::{Disk, FaultyDisk, MemoryDisk, SystemDisk};
 use milena_storage::quorum_log::crashing_disk::CrashingDisk;
 
-/// What a subscriber heard.
+/// An event that a subscriber received.
 #[derive(Debug, Clone, PartialEq)]
-enum Heard {
+enum Event {
     Committed(u64, Vec<i64>),
     Installed(u64, Vec<i64>),
     Leadership(bool, Option<i32>),
@@ -24,7 +24,7 @@ enum Heard {
 }
 
 #[derive(Default)]
-struct Listener(Vec<Heard>);
+struct Listener(Vec<Event>);
 
 impl Actor for Listener {
     type Context = Context<Self>;
@@ -42,16 +42,16 @@ fn numbers(records: &[MetadataRecord]) -> Vec<i64> {
 impl Handler<Committed> for Listener {
     type Result = ();
     fn handle(&mut self, message: Committed, _: &mut Context<Self>) {
-        let heard = Heard::Committed(message.index, numbers(&message.records));
-        self.0.push(heard);
+        let received = Event::Committed(message.index, numbers(&message.records));
+        self.0.push(received);
     }
 }
 
 impl Handler<SnapshotInstalled> for Listener {
     type Result = ();
     fn handle(&mut self, message: SnapshotInstalled, _: &mut Context<Self>) {
-        let heard = Heard::Installed(message.index, numbers(&message.records));
-        self.0.push(heard);
+        let received = Event::Installed(message.index, numbers(&message.records));
+        self.0.push(received);
     }
 }
 
@@ -59,24 +59,24 @@ impl Handler<LeadershipChanged> for Listener {
     type Result = ();
     fn handle(&mut self, message: LeadershipChanged, _: &mut Context<Self>) {
         let leader = message.leader.map(|leader| leader.0);
-        self.0.push(Heard::Leadership(message.leads, leader));
+        self.0.push(Event::Leadership(message.leads, leader));
     }
 }
 
 impl Handler<QuorumFailed> for Listener {
     type Result = ();
     fn handle(&mut self, message: QuorumFailed, _: &mut Context<Self>) {
-        self.0.push(Heard::Failed(message.reason));
+        self.0.push(Event::Failed(message.reason));
     }
 }
 
 #[derive(Message)]
-#[rtype(result = "Vec<Heard>")]
-struct Tell;
+#[rtype(result = "Vec<Event>")]
+struct GetEvents;
 
-impl Handler<Tell> for Listener {
-    type Result = MessageResult<Tell>;
-    fn handle(&mut self, _: Tell, _: &mut Context<Self>) -> Self::Result {
+impl Handler<GetEvents> for Listener {
+    type Result = MessageResult<GetEvents>;
+    fn handle(&mut self, _: GetEvents, _: &mut Context<Self>) -> Self::Result {
         MessageResult(self.0.clone())
     }
 }
@@ -137,8 +137,8 @@ fn start(disk: &MemoryDisk) -> Node {
 }
 
 impl Node {
-    async fn heard(&self) -> Vec<Heard> {
-        self.listener.send(Tell).await.unwrap()
+    async fn received(&self) -> Vec<Event> {
+        self.listener.send(GetEvents).await.unwrap()
     }
 
     async fn propose(&self, numbers: &[i64]) -> Result<u64, ProposeError> {
@@ -151,11 +151,11 @@ impl Node {
     /// The numbers that were committed, with those of a snapshot, in order.
     async fn committed(&self) -> Vec<i64> {
         let mut numbers = Vec::new();
-        for heard in self.heard().await {
-            match heard {
-                Heard::Committed(_, more) => numbers.extend(more),
-                Heard::Installed(_, all) => numbers = all,
-                Heard::Leadership(..) | Heard::Failed(_) => (),
+        for received in self.received().await {
+            match received {
+                Event::Committed(_, more) => numbers.extend(more),
+                Event::Installed(_, all) => numbers = all,
+                Event::Leadership(..) | Event::Failed(_) => (),
             }
         }
         numbers
@@ -167,34 +167,37 @@ impl Node {
 }
 
 #[actix::test]
-async fn what_was_committed_is_told_again_in_order_after_a_restart() {
+async fn committed_entries_are_replayed_in_order_after_a_restart() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let node = start(&disk);
     let first = node.propose(&[1, 2]).await.unwrap();
     let second = node.propose(&[3]).await.unwrap();
     assert!(second > first);
-    let heard = node.heard().await;
-    let one = Heard::Committed(first, vec![1, 2]);
-    let two = Heard::Committed(second, vec![3]);
-    assert!(heard.ends_with(&[one.clone(), two.clone()]), "{heard:?}");
+    let received = node.received().await;
+    let one = Event::Committed(first, vec![1, 2]);
+    let two = Event::Committed(second, vec![3]);
+    assert!(
+        received.ends_with(&[one.clone(), two.clone()]),
+        "{received:?}"
+    );
     node.stop().await;
 
     disk.lose_power(&mut |_, _| 0);
     let node = start(&disk);
     let third = node.propose(&[4]).await.unwrap();
-    let heard = node.heard().await;
-    let told: Vec<u64> = heard
+    let received = node.received().await;
+    let indexes: Vec<u64> = received
         .iter()
-        .filter_map(|heard| match heard {
-            Heard::Committed(index, _) => Some(*index),
+        .filter_map(|received| match received {
+            Event::Committed(index, _) => Some(*index),
             _ => None,
         })
         .collect();
-    assert_eq!(told, (0..=third).collect::<Vec<u64>>());
+    assert_eq!(indexes, (0..=third).collect::<Vec<u64>>());
     assert_eq!(node.committed().await, [1, 2, 3, 4]);
-    let leads = Heard::Leadership(true, Some(1));
-    let place = |wanted: &Heard| heard.iter().position(|heard| heard == wanted);
+    let leads = Event::Leadership(true, Some(1));
+    let place = |wanted: &Event| received.iter().position(|received| received == wanted);
     assert!(place(&two) < place(&leads), "former entries come first");
 }
 
@@ -206,7 +209,7 @@ async fn a_single_voter_leads_without_waiting_for_a_timeout() {
         let began = tokio::time::Instant::now();
         let node = start(&disk);
         node.propose(&[1]).await.unwrap();
-        // openraft gathers what a disk ends at the same moment, here for a millisecond.
+        // openraft batches I/O completions, here for one millisecond.
         assert!(began.elapsed() < Duration::from_millis(5));
         tokio::time::sleep(Duration::from_secs(3600)).await;
         node.propose(&[2]).await.unwrap();
@@ -215,13 +218,13 @@ async fn a_single_voter_leads_without_waiting_for_a_timeout() {
 }
 
 #[actix::test]
-async fn a_proposal_is_told_before_it_is_answered() {
+async fn subscribers_receive_an_entry_before_its_proposal_returns() {
     tokio::time::pause();
     let node = start(&MemoryDisk::new());
     for number in 0..20 {
         let index = node.propose(&[number]).await.unwrap();
-        let last = node.heard().await.pop();
-        assert_eq!(last, Some(Heard::Committed(index, vec![number])));
+        let last = node.received().await.pop();
+        assert_eq!(last, Some(Event::Committed(index, vec![number])));
     }
 }
 
@@ -246,7 +249,7 @@ async fn a_thousand_proposals_in_flight_share_a_few_flushes() {
 }
 
 #[actix::test]
-async fn a_proposal_too_long_to_be_written_harms_nobody_else() {
+async fn an_oversized_proposal_does_not_affect_later_ones() {
     tokio::time::pause();
     let node = start(&MemoryDisk::new());
     let huge = MetadataRecord::FeatureLevel {
@@ -260,7 +263,7 @@ async fn a_proposal_too_long_to_be_written_harms_nobody_else() {
 }
 
 #[actix::test]
-async fn a_snapshot_takes_the_place_of_the_log_and_its_files() {
+async fn a_snapshot_replaces_the_log_and_its_files() {
     tokio::time::pause();
     let disk = MemoryDisk::new();
     let small = QuorumConfig {
@@ -280,9 +283,9 @@ async fn a_snapshot_takes_the_place_of_the_log_and_its_files() {
     disk.lose_power(&mut |_, _| 0);
     let node = start_on(Arc::new(disk.clone()), small);
     let last = node.propose(&[1_000]).await.unwrap();
-    let heard = node.heard().await;
-    let Some(Heard::Installed(from, _)) = heard.first() else {
-        panic!("{heard:?} does not start with the snapshot");
+    let received = node.received().await;
+    let Some(Event::Installed(from, _)) = received.first() else {
+        panic!("{received:?} does not start with the snapshot");
     };
     assert!(*from >= 400);
     let committed = node.committed().await;
@@ -293,7 +296,7 @@ async fn a_snapshot_takes_the_place_of_the_log_and_its_files() {
 }
 
 #[actix::test]
-async fn a_snapshot_that_finds_no_space_is_taken_later_and_ends_nothing() {
+async fn a_snapshot_is_postponed_on_a_full_disk() {
     tokio::time::pause();
     let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
     let small = QuorumConfig {
@@ -302,12 +305,14 @@ async fn a_snapshot_that_finds_no_space_is_taken_later_and_ends_nothing() {
     };
     let snapshots = || {
         let listed = disk.list("/meta/quorum".as_ref()).unwrap();
-        let names = listed.into_iter().map(|entry| entry.name);
-        let names = names.filter(|name| name.contains(".snapshot"));
-        names.collect::<Vec<String>>()
+        listed
+            .into_iter()
+            .map(|entry| entry.name)
+            .filter(|name| name.contains(".snapshot"))
+            .collect::<Vec<String>>()
     };
     let node = start_on(Arc::new(disk.clone()), small.clone());
-    // More than what is kept back for the log.
+    // Larger than the space reserved for the log.
     let large = MetadataRecord::FeatureLevel {
         name: "x".repeat(300 << 10),
         level: 1,
@@ -323,7 +328,7 @@ async fn a_snapshot_that_finds_no_space_is_taken_later_and_ends_nothing() {
     let node = start_on(Arc::new(disk.clone()), small);
     node.propose(&[120]).await.unwrap();
     assert_eq!(node.committed().await, (0..=120).collect::<Vec<i64>>());
-    assert_eq!(snapshots(), [""; 0], "nor is a part of one left");
+    assert_eq!(snapshots(), [""; 0], "no partial snapshot is left");
 
     disk.limit_space(None);
     for number in 0..60 {
@@ -333,7 +338,7 @@ async fn a_snapshot_that_finds_no_space_is_taken_later_and_ends_nothing() {
 }
 
 #[actix::test]
-async fn who_subscribes_late_is_told_where_things_stand() {
+async fn a_late_subscriber_receives_the_current_state() {
     tokio::time::pause();
     let node = start(&MemoryDisk::new());
     let index = node.propose(&[7]).await.unwrap();
@@ -346,17 +351,17 @@ async fn who_subscribes_late_is_told_where_things_stand() {
     node.quorum.send(Subscribe(subscriber)).await.unwrap();
     let next = node.propose(&[8]).await.unwrap();
     assert_eq!(
-        late.send(Tell).await.unwrap(),
+        late.send(GetEvents).await.unwrap(),
         [
-            Heard::Installed(index, vec![7]),
-            Heard::Leadership(true, Some(1)),
-            Heard::Committed(next, vec![8]),
+            Event::Installed(index, vec![7]),
+            Event::Leadership(true, Some(1)),
+            Event::Committed(next, vec![8]),
         ]
     );
 }
 
 #[actix::test]
-async fn a_failing_disk_is_told_and_loses_nothing_that_was_answered() {
+async fn a_disk_failure_is_reported_and_loses_no_acknowledged_entry() {
     tokio::time::pause();
     for steps in (0..400).step_by(7) {
         let memory = MemoryDisk::new();
@@ -364,26 +369,28 @@ async fn a_failing_disk_is_told_and_loses_nothing_that_was_answered() {
         let node = start_on(Arc::clone(&disk) as Arc<dyn Disk>, config(1, 1));
         node.propose(&[0]).await.unwrap();
         disk.fail_after(steps);
-        let mut answered = 0;
-        while node.propose(&[answered + 1]).await.is_ok() {
-            answered += 1;
+        let mut acknowledged = 0;
+        while node.propose(&[acknowledged + 1]).await.is_ok() {
+            acknowledged += 1;
         }
         let refused = node.propose(&[-1]).await;
-        assert!(refused.is_err(), "nothing is taken any more");
-        let heard = node.heard().await;
-        let failed = heard.iter().filter(|h| matches!(h, Heard::Failed(_)));
-        let failed: Vec<&Heard> = failed.collect();
-        let [Heard::Failed(reason)] = failed[..] else {
-            panic!("{heard:?} after {steps} steps");
+        assert!(refused.is_err(), "a failed quorum rejects proposals");
+        let received = node.received().await;
+        let failed: Vec<&Event> = received
+            .iter()
+            .filter(|event| matches!(event, Event::Failed(_)))
+            .collect();
+        let [Event::Failed(reason)] = failed[..] else {
+            panic!("{received:?} after {steps} steps");
         };
         assert!(reason.contains("no power"), "{reason}");
-        assert!(heard.contains(&Heard::Leadership(false, None)));
+        assert!(received.contains(&Event::Leadership(false, None)));
 
         memory.lose_power(&mut |_, appended| steps % (appended + 1));
         let node = start(&memory);
         node.propose(&[1_000]).await.unwrap();
         let committed = node.committed().await;
-        let promised: Vec<i64> = (0..=answered).collect();
+        let promised: Vec<i64> = (0..=acknowledged).collect();
         assert!(committed.starts_with(&promised), "{committed:?}");
         assert!(committed.len() <= promised.len() + 2);
     }
@@ -408,7 +415,7 @@ async fn the_quorum_describes_itself() {
 }
 
 #[actix::test]
-async fn a_real_disk_and_its_thread_keep_what_is_proposed() {
+async fn proposals_persist_on_a_real_disk() {
     let directory = tempfile::tempdir().unwrap();
     for run in 0..2 {
         let threads = DiskThreads::start("quorum-test", 1).unwrap();
@@ -428,17 +435,17 @@ async fn a_real_disk_and_its_thread_keep_what_is_proposed() {
     }
 }
 
-/// Carries questions between actors of one thread.
+/// An in-memory transport between actors on one thread.
 #[derive(Clone, Default)]
-struct Wires(Rc<RefCell<BTreeMap<u64, Addr<QuorumActor>>>>);
+struct LocalPeers(Rc<RefCell<BTreeMap<u64, Addr<QuorumActor>>>>);
 
-impl std::fmt::Debug for Wires {
+impl std::fmt::Debug for LocalPeers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Wires to {} nodes", self.0.borrow().len())
+        write!(f, "LocalPeers of {} nodes", self.0.borrow().len())
     }
 }
 
-impl Peers for Wires {
+impl Peers for LocalPeers {
     fn ask(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerAnswer {
         let node = self.0.borrow().get(&peer).cloned();
         Box::pin(async move {
@@ -456,7 +463,7 @@ impl Peers for Wires {
 }
 
 struct Cluster {
-    wires: Wires,
+    peers: LocalPeers,
     disks: BTreeMap<i32, MemoryDisk>,
     nodes: BTreeMap<i32, Node>,
 }
@@ -464,7 +471,7 @@ struct Cluster {
 impl Cluster {
     fn start() -> Cluster {
         let mut cluster = Cluster {
-            wires: Wires::default(),
+            peers: LocalPeers::default(),
             disks: (1..=3).map(|id| (id, MemoryDisk::new())).collect(),
             nodes: BTreeMap::new(),
         };
@@ -474,37 +481,38 @@ impl Cluster {
 
     fn start_node(&mut self, id: i32) {
         let disk = Arc::new(self.disks[&id].clone());
-        let wires = Rc::new(self.wires.clone());
+        let peers = Rc::new(self.peers.clone());
         let config = QuorumConfig {
             snapshot_entries: 20,
             ..config(id, 3)
         };
-        let node = start_with(disk, "/meta/quorum".into(), config, wires, None);
-        let mut wires = self.wires.0.borrow_mut();
-        wires.insert(voter_id(BrokerId(id)), node.quorum.clone());
+        let node = start_with(disk, "/meta/quorum".into(), config, peers, None);
+        let mut peers = self.peers.0.borrow_mut();
+        peers.insert(voter_id(BrokerId(id)), node.quorum.clone());
         self.nodes.insert(id, node);
     }
 
     async fn stop_node(&mut self, id: i32) {
-        self.wires.0.borrow_mut().remove(&voter_id(BrokerId(id)));
+        self.peers.0.borrow_mut().remove(&voter_id(BrokerId(id)));
         let node = self.nodes.remove(&id).unwrap();
         node.stop().await;
     }
 
-    /// Waits, in virtual time, until somebody leads.
+    /// Waits in simulated time until a node leads.
     async fn leader(&self) -> i32 {
         for _ in 0..1_000 {
             for (id, node) in &self.nodes {
-                let heard = node.heard().await;
-                let news = heard.iter().rev();
-                let mut news = news.filter(|heard| matches!(heard, Heard::Leadership(..)));
-                if news.next() == Some(&Heard::Leadership(true, Some(*id))) {
+                let received = node.received().await;
+                let latest = received
+                    .iter()
+                    .rfind(|event| matches!(event, Event::Leadership(..)));
+                if latest == Some(&Event::Leadership(true, Some(*id))) {
                     return *id;
                 }
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        panic!("nobody leads");
+        panic!("no leader was elected");
     }
 }
 
@@ -534,12 +542,12 @@ async fn three_voters_agree_survive_their_leader_and_catch_up() {
         assert_eq!(committed.last(), Some(&99), "{committed:?}");
         assert!(committed.is_sorted());
     }
-    let heard = cluster.nodes[&leader].heard().await;
-    let installed = heard
+    let received = cluster.nodes[&leader].received().await;
+    let installed = received
         .iter()
-        .rposition(|h| matches!(h, Heard::Installed(..)));
-    let Some(Heard::Installed(from, _)) = installed.map(|at| &heard[at]) else {
-        panic!("the log it missed is gone: it must learn from a snapshot; {heard:?}");
+        .rposition(|h| matches!(h, Event::Installed(..)));
+    let Some(Event::Installed(from, _)) = installed.map(|at| &received[at]) else {
+        panic!("the log it missed is gone: it must learn from a snapshot; {received:?}");
     };
     assert!(*from > 50);
 }

@@ -1,18 +1,18 @@
-//! Says in the log which topics and settings were created, deleted and changed while the broker runs.
+//! Logs created and deleted topics, added partitions and configuration changes.
 //!
-//! Told of each change of the metadata by `metadata`, once the broker has registered: what was there
-//! before is no news. Invariant: a change of any size writes a few lines.
+//! The metadata actor calls this for each change after the broker has started. Invariant: a change
+//! of any size produces only a few log lines.
 
 use std::collections::BTreeMap;
 
 use milena_metadata::{ConfigResource, ConfigValues, Delta, Image, ResourceKind};
 use milena_wire::model::shown;
 
-/// Topics that one change names for each kind of news; the others are counted.
+/// The number of topics logged by name for each kind of change; the others are only counted.
 const NAMED_MAX: usize = 10;
 
-/// Writes the news between two images to the log.
-pub(super) fn tell(delta: &Delta, before: &Image, after: &Image) {
+/// Logs the changes between two images.
+pub(super) fn log_changes(delta: &Delta, before: &Image, after: &Image) {
     for line in lines(delta, before, after) {
         log::info!("{line}");
     }
@@ -20,15 +20,17 @@ pub(super) fn tell(delta: &Delta, before: &Image, after: &Image) {
 
 fn lines(delta: &Delta, before: &Image, after: &Image) -> Vec<String> {
     let created = delta.topics_created.iter().map(|topic| {
-        let values = after.config(ResourceKind::Topic, &topic.name);
-        let values = values.map(|values| changes(&ConfigValues::new(), values));
+        let values = after
+            .config(ResourceKind::Topic, &topic.name)
+            .map(|values| changes(&ConfigValues::new(), values));
         let count = format!("partitions={}", topic.partitions.len());
         let facts = std::iter::once(count).chain(values.unwrap_or_default());
         format!("{}: {}", topic.name, facts.collect::<Vec<_>>().join(", "))
     });
-    let deleted = delta.topics_deleted.iter();
-    let deleted =
-        deleted.map(|topic| format!("{}: partitions={}", topic.name, topic.partitions.len()));
+    let deleted = delta
+        .topics_deleted
+        .iter()
+        .map(|topic| format!("{}: partitions={}", topic.name, topic.partitions.len()));
     let mut grown = BTreeMap::new();
     for partition in delta
         .partitions_changed
@@ -46,21 +48,27 @@ fn lines(delta: &Delta, before: &Image, after: &Image) -> Vec<String> {
         .filter(|changed| changed.kind == ResourceKind::Topic);
     let changed = topics.map(|topic| {
         let values = |image: &Image| image.configs.get(topic).map(|values| (**values).clone());
-        let (before, after) = (values(before), values(after));
-        let facts = changes(&before.unwrap_or_default(), &after.unwrap_or_default());
+        let facts = changes(
+            &values(before).unwrap_or_default(),
+            &values(after).unwrap_or_default(),
+        );
         format!("{}: {}", topic.name, facts.join(", "))
     });
-    let mut lines = some("created", created);
-    lines.extend(some("deleted", deleted));
-    lines.extend(some("changed", grown.chain(changed)));
-    let others = delta.configs_changed.iter();
-    let others = others.filter(|changed| changed.kind != ResourceKind::Topic);
+    let mut lines = summarize("created", created);
+    lines.extend(summarize("deleted", deleted));
+    lines.extend(summarize("changed", grown.chain(changed)));
+    let others = delta
+        .configs_changed
+        .iter()
+        .filter(|changed| changed.kind != ResourceKind::Topic);
     lines.extend(others.take(NAMED_MAX).map(|changed| {
         let values = |image: &Image| image.configs.get(changed).map(|values| (**values).clone());
-        let (before, after) = (values(before), values(after));
-        let mut facts = changes(&before.unwrap_or_default(), &after.unwrap_or_default());
+        let mut facts = changes(
+            &values(before).unwrap_or_default(),
+            &values(after).unwrap_or_default(),
+        );
         if changed.kind == ResourceKind::Broker {
-            // Some values of brokers are passwords.
+            // Omit the values, because some broker values are passwords.
             for fact in &mut facts {
                 fact.truncate(fact.find('=').unwrap_or(fact.len()));
             }
@@ -80,27 +88,32 @@ fn resource(ConfigResource { kind, name }: &ConfigResource) -> String {
     }
 }
 
-/// Names the first few topics, and counts the others.
-fn some(what: &str, topics: impl Iterator<Item = String>) -> Vec<String> {
+/// Returns a line for each of the first few topics, and one that counts the rest.
+fn summarize(verb: &str, topics: impl Iterator<Item = String>) -> Vec<String> {
     let mut topics = topics.fuse();
-    let named = topics.by_ref().take(NAMED_MAX);
-    let mut lines: Vec<String> = named.map(|topic| format!("{what} topic {topic}")).collect();
+    let mut lines: Vec<String> = topics
+        .by_ref()
+        .take(NAMED_MAX)
+        .map(|topic| format!("{verb} topic {topic}"))
+        .collect();
     match topics.count() {
         0 => {}
-        more => lines.push(format!("{what} {more} more topics")),
+        more => lines.push(format!("{verb} {more} more topics")),
     }
     lines
 }
 
-/// Values that are new, and keys that have their default again.
+/// Describes the values that were set and the keys that were reset.
 fn changes(before: &ConfigValues, after: &ConfigValues) -> Vec<String> {
     let set = after
         .iter()
-        .filter(|(key, value)| before.get(*key) != Some(value));
-    let set = set.map(|(key, value)| format!("{key}={}", shown(value)));
-    let gone = before.keys().filter(|key| !after.contains_key(*key));
-    set.chain(gone.map(|key| format!("{key} is the default again")))
-        .collect()
+        .filter(|(key, value)| before.get(*key) != Some(value))
+        .map(|(key, value)| format!("{key}={}", shown(value)));
+    let reset = before
+        .keys()
+        .filter(|key| !after.contains_key(*key))
+        .map(|key| format!("{key} reset to its default"));
+    set.chain(reset).collect()
 }
 
 #[cfg(test)]
@@ -144,8 +157,8 @@ mod tests {
         }
     }
 
-    /// The lines that these records make.
-    fn told(image: &mut Image, records: &[MetadataRecord]) -> Vec<String> {
+    /// Replays the records and returns the resulting log lines.
+    fn logged(image: &mut Image, records: &[MetadataRecord]) -> Vec<String> {
         let before = image.clone();
         for record in records {
             image.replay(record);
@@ -154,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_named_with_what_changed() {
+    fn each_change_is_logged_with_its_topic() {
         let mut image = Image::default();
         let created = [
             &topic(1, "orders")[..],
@@ -165,7 +178,7 @@ mod tests {
             &topic(2, "payments"),
         ];
         assert_eq!(
-            told(&mut image, &created.concat()),
+            logged(&mut image, &created.concat()),
             [
                 "created topic orders: partitions=2, retention.ms=1000",
                 "created topic payments: partitions=1",
@@ -177,10 +190,10 @@ mod tests {
             config("orders", "segment.bytes", Some("1\n2")),
         ];
         assert_eq!(
-            told(&mut image, &changed),
+            logged(&mut image, &changed),
             [
                 "changed topic orders: partitions=3",
-                "changed topic orders: segment.bytes=1\\n2, retention.ms is the default again",
+                "changed topic orders: segment.bytes=1\\n2, retention.ms reset to its default",
             ]
         );
         let mut of_brokers = config("", "log.retention.ms", Some("1000"));
@@ -188,12 +201,12 @@ mod tests {
             resource.kind = ResourceKind::Broker;
         }
         assert_eq!(
-            told(&mut image, &[of_brokers]),
+            logged(&mut image, &[of_brokers]),
             ["changed the default of all brokers: log.retention.ms"]
         );
         let deleted = [MetadataRecord::RemoveTopic { id: id(1) }];
         assert_eq!(
-            told(&mut image, &deleted),
+            logged(&mut image, &deleted),
             ["deleted topic orders: partitions=3"]
         );
     }
@@ -204,7 +217,7 @@ mod tests {
         let records: Vec<_> = (0..10_000)
             .flat_map(|n| topic(n, &format!("t{n:05}")))
             .collect();
-        let lines = told(&mut image, &records);
+        let lines = logged(&mut image, &records);
         assert_eq!(lines.len(), NAMED_MAX + 1);
         assert_eq!(lines[0], "created topic t00000: partitions=1");
         assert_eq!(lines[NAMED_MAX], "created 9990 more topics");

@@ -1,4 +1,5 @@
-//! The types openraft is given. What of them is stored or sent has types of its own, in `stored`.
+//! The type configuration for openraft. `stored` has separate types for the stored and transmitted
+//! forms.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use super::state_machine::StateMachine;
 use milena_metadata::MetadataRecord;
 use milena_wire::model::BrokerId;
 
-/// What one entry of the metadata log holds.
+/// The payload of one metadata log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Records(pub(super) Arc<[MetadataRecord]>);
 
@@ -38,13 +39,13 @@ pub(super) type Vote = alias::VoteOf<QuorumTypes>;
 pub(super) type Membership = openraft::Membership<u64, BasicNode>;
 pub(super) type StoredMembership = alias::StoredMembershipOf<QuorumTypes>;
 pub(super) type SnapshotMeta = alias::SnapshotMetaOf<QuorumTypes>;
-/// The records of a snapshot are in the bytes that are sent.
+/// A snapshot whose data is its encoded records.
 pub(super) type Snapshot = alias::SnapshotOf<QuorumTypes, Vec<u8>>;
 pub(super) type Metrics = openraft::RaftMetrics<QuorumTypes>;
 pub(super) type ServerMetrics = openraft::metrics::RaftServerMetrics<QuorumTypes>;
 pub(super) type Raft = openraft::Raft<QuorumTypes, StateMachine>;
 
-/// The broker that openraft knows by this number.
+/// Converts openraft's node id to a broker id.
 pub(super) fn broker_id(id: u64) -> BrokerId {
     i32::try_from(id).map_or(BrokerId::NONE, BrokerId)
 }

@@ -1,7 +1,7 @@
-//! What a Kafka cluster of one node says of itself, added up from its metadata log.
+//! The metadata of a single-node Kafka cluster, rebuilt from its KRaft snapshot and log.
 //!
-//! Built by `import` from a snapshot and the log behind it. Invariant: what has no place here is counted,
-//! and named to whoever imports.
+//! Invariant: metadata that Milena cannot represent is reported to the user, never dropped
+//! silently.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use milena_metadata::{ConfigResource, ConfigTables, MetadataRecord, ResourceKind
 use milena_wire::model::{BrokerId, TopicId, TopicPartition, UNASSIGNED_DIRECTORY};
 use milena_wire::protocol::kafka_metadata::KafkaRecord;
 
-/// See the module.
+/// The state built by replaying Kafka's metadata records.
 #[derive(Debug, Default)]
 pub(crate) struct KafkaCluster {
     topics: BTreeMap<TopicId, KafkaTopic>,
@@ -19,7 +19,7 @@ pub(crate) struct KafkaCluster {
     next_producer_id: i64,
     users: KafkaUsers,
     others: BTreeMap<&'static str, i64>,
-    /// What was written in a transaction that has not ended.
+    /// The records of the open metadata transaction, if any.
     open: Option<Vec<KafkaRecord>>,
 }
 
@@ -37,21 +37,21 @@ struct KafkaPartition {
 }
 
 impl KafkaCluster {
-    /// Takes the next record.
+    /// Replays the next record.
     pub(crate) fn replay(&mut self, record: KafkaRecord) {
         match (record, &mut self.open) {
             (KafkaRecord::BeginTransaction, _) => self.open = Some(Vec::new()),
             (KafkaRecord::AbortTransaction, _) => self.open = None,
             (KafkaRecord::EndTransaction, _) => {
                 let records = self.open.take().unwrap_or_default();
-                records.into_iter().for_each(|record| self.take(record));
+                records.into_iter().for_each(|record| self.apply(record));
             }
             (record, Some(open)) => open.push(record),
-            (record, None) => self.take(record),
+            (record, None) => self.apply(record),
         }
     }
 
-    fn take(&mut self, record: KafkaRecord) {
+    fn apply(&mut self, record: KafkaRecord) {
         match record {
             KafkaRecord::Topic { name, id } => {
                 let partitions = BTreeMap::new();
@@ -59,10 +59,11 @@ impl KafkaCluster {
             }
             KafkaRecord::RemoveTopic { id } => {
                 if let Some(topic) = self.topics.remove(&id) {
-                    let of_it = |resource: &ConfigResource| {
+                    let is_of_topic = |resource: &ConfigResource| {
                         resource.kind == ResourceKind::Topic && resource.name == topic.name
                     };
-                    self.configs.retain(|(resource, _), _| !of_it(resource));
+                    self.configs
+                        .retain(|(resource, _), _| !is_of_topic(resource));
                 }
             }
             KafkaRecord::Partition {
@@ -100,7 +101,7 @@ impl KafkaCluster {
                 resource,
                 key,
                 value,
-            } => self.take_config(resource_type, resource, key, value),
+            } => self.apply_config(resource_type, resource, key, value),
             KafkaRecord::ProducerIds { next } => self.next_producer_id = next,
             KafkaRecord::Other { what, change } => *self.others.entry(what).or_default() += change,
             KafkaRecord::Acl { .. }
@@ -113,7 +114,13 @@ impl KafkaCluster {
         }
     }
 
-    fn take_config(&mut self, resource_type: i8, name: String, key: String, value: Option<String>) {
+    fn apply_config(
+        &mut self,
+        resource_type: i8,
+        name: String,
+        key: String,
+        value: Option<String>,
+    ) {
         let kind = match resource_type {
             2 => ResourceKind::Topic,
             4 => ResourceKind::Broker,
@@ -128,29 +135,34 @@ impl KafkaCluster {
         };
     }
 
-    /// The partitions there must be files of.
+    /// Returns all partitions, each of which must have a directory.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.topics.values().flat_map(|topic| {
-            let indexes = topic.partitions.keys();
-            indexes.map(|index| TopicPartition::new(topic.name.as_str(), *index))
+            topic
+                .partitions
+                .keys()
+                .map(|index| TopicPartition::new(topic.name.as_str(), *index))
         })
     }
 
-    /// How many topics there are.
     pub(crate) fn topics_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// A partition that is not on this node alone, if there is one: then its files may not be all.
+    /// Returns a partition whose replicas are not exactly this node, if any. Its local log may be
+    /// incomplete.
     pub(crate) fn elsewhere(&self, node: BrokerId) -> Option<TopicPartition> {
         self.topics.values().find_map(|topic| {
-            let mut partitions = topic.partitions.iter();
-            let found = partitions.find(|(_, partition)| partition.replicas != [node]);
-            found.map(|(index, _)| TopicPartition::new(topic.name.as_str(), *index))
+            topic
+                .partitions
+                .iter()
+                .find(|(_, partition)| partition.replicas != [node])
+                .map(|(index, _)| TopicPartition::new(topic.name.as_str(), *index))
         })
     }
 
-    /// The same metadata in our records, and what does not come along, a sentence each.
+    /// Converts the metadata to Milena's records. Also returns a description of each item that is
+    /// not imported.
     pub(crate) fn into_records(
         self,
         node: BrokerId,
@@ -159,14 +171,17 @@ impl KafkaCluster {
         let mut records = vec![MetadataRecord::ProducerIds {
             next: self.next_producer_id,
         }];
-        let others = self.others.into_iter().filter(|(_, count)| *count > 0);
-        let mut left: Vec<String> = others.map(|(what, _)| what.to_owned()).collect();
+        let mut skipped: Vec<String> = self
+            .others
+            .into_iter()
+            .filter(|(_, count)| *count > 0)
+            .map(|(what, _)| what.to_owned())
+            .collect();
         for (id, topic) in self.topics {
             let name = topic.name;
             records.push(MetadataRecord::Topic { name, id });
-            let partitions = topic.partitions.into_iter();
-            records.extend(
-                partitions.map(|(partition, state)| MetadataRecord::Partition {
+            records.extend(topic.partitions.into_iter().map(|(partition, state)| {
+                MetadataRecord::Partition {
                     topic_id: id,
                     partition,
                     replicas: vec![node],
@@ -175,11 +190,11 @@ impl KafkaCluster {
                     leader: node,
                     leader_epoch: state.leader_epoch,
                     partition_epoch: state.partition_epoch,
-                }),
-            );
+                }
+            }));
         }
         for ((resource, key), value) in self.configs {
-            match judge(tables, &resource, &key, &value) {
+            match validate_config(tables, &resource, &key, &value) {
                 Ok(()) => records.push(MetadataRecord::Config {
                     resource,
                     key,
@@ -187,21 +202,21 @@ impl KafkaCluster {
                 }),
                 Err(why) => {
                     let ConfigResource { kind, name } = resource;
-                    left.push(format!("{key} of {kind:?} `{name}`: {why}"));
+                    skipped.push(format!("{key} of {kind:?} `{name}`: {why}"));
                 }
             }
         }
-        for ours in self.users.into_records() {
-            match ours {
+        for converted in self.users.into_records() {
+            match converted {
                 Ok(record) => records.push(record),
-                Err(what) => left.push(what),
+                Err(what) => skipped.push(what),
             }
         }
-        (records, left)
+        (records, skipped)
     }
 }
 
-fn judge(
+fn validate_config(
     tables: &ConfigTables,
     resource: &ConfigResource,
     key: &str,
@@ -211,9 +226,9 @@ fn judge(
         ResourceKind::Topic => &tables.topic,
         ResourceKind::Broker => &tables.broker,
         ResourceKind::Group => &tables.group,
-        ResourceKind::ClientMetrics => return Err("there are no client metrics here".to_owned()),
+        ResourceKind::ClientMetrics => return Err("client metrics are not supported".to_owned()),
     };
-    let key = table.get(key).ok_or("there is no such key here")?;
+    let key = table.get(key).ok_or("unknown configuration key")?;
     check_value(key, value).map_err(|error| error.to_string())
 }
 
@@ -226,7 +241,8 @@ mod tests {
     const NODE: BrokerId = BrokerId(1);
 
     fn topic(id: u8, name: &str) -> [KafkaRecord; 2] {
-        let (topic, name) = (Uuid([id; 16]), name.to_owned());
+        let topic = Uuid([id; 16]);
+        let name = name.to_owned();
         let partition = KafkaRecord::Partition {
             topic,
             partition: 0,
@@ -255,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_counts_once_it_has_ended() {
+    fn a_metadata_transaction_applies_only_when_it_ends() {
         let begun = || {
             [KafkaRecord::BeginTransaction]
                 .into_iter()
@@ -269,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_place_here_is_named() {
+    fn unsupported_metadata_is_reported() {
         let records = topic(1, "letters").into_iter().chain([
             config("cleanup.policy", Some("compact")),
             config("retention.ms", Some("5")),
@@ -289,12 +305,12 @@ mod tests {
             },
         ]);
         let tables = ServerConfig::embedded(&[]).unwrap().tables();
-        let (records, left) = cluster(records).into_records(NODE, &tables);
+        let (records, skipped) = cluster(records).into_records(NODE, &tables);
         assert_eq!(
-            left,
+            skipped,
             [
                 "delegation tokens",
-                "follower.colour of Topic `letters`: there is no such key here"
+                "follower.colour of Topic `letters`: unknown configuration key"
             ]
         );
         let configs = records.iter().filter_map(|record| match record {

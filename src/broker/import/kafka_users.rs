@@ -1,6 +1,7 @@
-//! What a Kafka cluster knows of its users: ACLs, credentials and quotas.
+//! Converts a Kafka cluster's ACLs, SCRAM credentials and client quotas.
 //!
-//! Part of `kafka_cluster`. Invariant: what would mean something else here does not come along, and is named.
+//! Used by `kafka_cluster`. Invariant: an item that would have a different meaning in Milena is
+//! reported instead of imported.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use milena_wire::protocol::kafka_metadata::{KafkaAcl, KafkaRecord};
 
 type Entity = Vec<(String, Option<String>)>;
 
-/// What a later record takes the place of.
+/// The key under which a later record replaces an earlier one.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Acl(Uuid),
@@ -22,20 +23,21 @@ enum Subject {
     Quota(Entity, String),
 }
 
-/// Each as a record of ours, or its name if it can be none.
+/// Each item as a Milena record, or its description if it cannot be converted.
 #[derive(Debug, Default)]
 pub(super) struct KafkaUsers(BTreeMap<Subject, Result<MetadataRecord, String>>);
 
 impl KafkaUsers {
-    /// Takes the next record; those of other kinds change nothing.
+    /// Replays the next record, ignoring records of other kinds.
     pub(super) fn replay(&mut self, record: KafkaRecord) {
-        let (ours, subject) = match record {
+        let (converted, subject) = match record {
             KafkaRecord::Acl { id, acl } => {
-                let ours = acl.map(|acl| {
-                    let [who, host, name] = [&acl.principal, &acl.host, &acl.name].map(shown);
-                    of_acl(&acl).ok_or_else(|| format!("the ACL for {who} from {host} on {name}"))
+                let converted = acl.map(|acl| {
+                    let [principal, host, name] = [&acl.principal, &acl.host, &acl.name].map(shown);
+                    convert_acl(&acl)
+                        .ok_or_else(|| format!("the ACL for {principal} from {host} on {name}"))
                 });
-                (ours, Subject::Acl(id))
+                (converted, Subject::Acl(id))
             }
             KafkaRecord::ScramCredential {
                 user,
@@ -43,9 +45,9 @@ impl KafkaUsers {
                 credential,
             } => {
                 let name = || format!("a password of {}", shown(&user));
-                let ours =
-                    credential.map(|it| of_credential(&user, mechanism, it).ok_or_else(name));
-                (ours, Subject::Credential(user, mechanism))
+                let converted =
+                    credential.map(|it| convert_credential(&user, mechanism, it).ok_or_else(name));
+                (converted, Subject::Credential(user, mechanism))
             }
             KafkaRecord::ClientQuota {
                 mut entity,
@@ -54,25 +56,26 @@ impl KafkaUsers {
             } => {
                 entity.sort();
                 let name = || format!("the quota {} of {entity:?}", shown(&key));
-                let ours = value
-                    .map(|bits| of_quota(&entity, &key, f64::from_bits(bits)).ok_or_else(name));
-                (ours, Subject::Quota(entity, key))
+                let converted = value.map(|bits| {
+                    convert_quota(&entity, &key, f64::from_bits(bits)).ok_or_else(name)
+                });
+                (converted, Subject::Quota(entity, key))
             }
             _ => return,
         };
-        match ours {
-            Some(ours) => self.0.insert(subject, ours),
+        match converted {
+            Some(converted) => self.0.insert(subject, converted),
             None => self.0.remove(&subject),
         };
     }
 
-    /// What is left in the end.
+    /// Returns the items that exist at the end of the log.
     pub(super) fn into_records(self) -> impl Iterator<Item = Result<MetadataRecord, String>> {
         self.0.into_values()
     }
 }
 
-fn of_acl(acl: &KafkaAcl) -> Option<MetadataRecord> {
+fn convert_acl(acl: &KafkaAcl) -> Option<MetadataRecord> {
     let acl = Acl {
         resource: ResourceType::of_code(acl.resource_type)?,
         pattern: AclPattern::of_code(acl.pattern_type, acl.name.clone())?,
@@ -84,15 +87,16 @@ fn of_acl(acl: &KafkaAcl) -> Option<MetadataRecord> {
     Some(MetadataRecord::Acl { acl })
 }
 
-fn of_credential(
+fn convert_credential(
     user: &str,
     mechanism: i8,
     ([salt, stored_key, server_key], iterations): ([Vec<u8>; 3], i32),
 ) -> Option<MetadataRecord> {
-    let mut known = ScramMechanism::ALL.into_iter();
     Some(MetadataRecord::ScramCredential {
         user: user.to_owned(),
-        mechanism: known.find(|known| *known as i8 == mechanism)?,
+        mechanism: ScramMechanism::ALL
+            .into_iter()
+            .find(|known| *known as i8 == mechanism)?,
         credential: ScramCredential {
             salt,
             stored_key,
@@ -102,7 +106,7 @@ fn of_credential(
     })
 }
 
-fn of_quota(parts: &Entity, key: &str, value: f64) -> Option<MetadataRecord> {
+fn convert_quota(parts: &Entity, key: &str, value: f64) -> Option<MetadataRecord> {
     let mut entity = QuotaEntity::default();
     for (kind, name) in parts {
         let part = match kind.as_str() {
@@ -113,11 +117,14 @@ fn of_quota(parts: &Entity, key: &str, value: f64) -> Option<MetadataRecord> {
         };
         *part = Some(name.clone().map_or(QuotaName::Default, QuotaName::Named));
     }
-    // Kafka takes the name of a host as well, and an address in any spelling.
+    // Kafka also accepts host names and non-canonical addresses.
     if let Some(QuotaName::Named(address)) = &mut entity.ip {
         *address = address.parse::<std::net::IpAddr>().ok()?.to_string();
     }
     entity.judge(key, value).ok()?;
-    let (key, value) = (key.to_owned(), Some(QuotaValue(value)));
-    Some(MetadataRecord::ClientQuota { entity, key, value })
+    Some(MetadataRecord::ClientQuota {
+        entity,
+        key: key.to_owned(),
+        value: Some(QuotaValue(value)),
+    })
 }

@@ -1,5 +1,5 @@
-//! Families about the cluster: the active controller counts for all, and each node tells of the quorum as it
-//! sees it.
+//! Cluster-level metric families. The active controller reports the cluster's totals, and each node
+//! reports its own view of the quorum.
 
 use super::Watched;
 use milena_actors::quorum::QuorumDescription;
@@ -7,7 +7,7 @@ use milena_metadata::{Image, PartitionImage};
 use milena_telemetry::exposition::{Exposition, Kind, labels};
 use milena_wire::model::BrokerId;
 
-/// What the controller sees.
+/// The cluster-wide totals.
 #[derive(Default)]
 struct Counts {
     topics: usize,
@@ -41,7 +41,8 @@ pub(super) fn is_led_by_preferred(partition: &PartitionImage) -> bool {
     partition.replicas.first() == Some(&partition.leader)
 }
 
-/// `KafkaController`, which is 0 everywhere but at the active controller, and `raft-metrics`.
+/// Writes the `KafkaController` families, which are 0 except on the active controller, and
+/// `raft-metrics`.
 pub(super) fn of_controller(
     text: &mut Exposition,
     watched: &Watched,
@@ -62,7 +63,7 @@ pub(super) fn of_controller(
         let families = [
             (
                 "activecontrollercount",
-                "1 at the active controller",
+                "1 on the active controller",
                 usize::from(leads),
             ),
             (
@@ -79,12 +80,12 @@ pub(super) fn of_controller(
             ("globalpartitioncount", "Partitions", counts.partitions),
             (
                 "offlinepartitionscount",
-                "Partitions that nobody leads",
+                "Partitions without a leader",
                 counts.offline,
             ),
             (
                 "preferredreplicaimbalancecount",
-                "Partitions that their first replica does not lead",
+                "Partitions whose leader is not the preferred replica",
                 counts.not_preferred,
             ),
         ];
@@ -102,10 +103,12 @@ pub(super) fn of_controller(
         text.family(
             "kafka_broker_info",
             Kind::Gauge,
-            "Where clients reach this broker",
+            "The id and advertised address of this broker",
         );
-        let address = own.endpoints.first();
-        let address = address.map(|it| format!("{}:{}", it.host, it.port));
+        let address = own
+            .endpoints
+            .first()
+            .map(|it| format!("{}:{}", it.host, it.port));
         let id = watched.broker.to_string();
         let labels = labels(&[("id", &id), ("address", &address.unwrap_or_default())]);
         text.value(&labels, 1);
@@ -119,22 +122,22 @@ fn of_quorum(text: &mut Exposition, node: BrokerId, quorum: &QuorumDescription) 
     let families = [
         (
             "current_leader",
-            "The node that leads the metadata quorum",
+            "The leader of the metadata quorum",
             Some(i64::from(leader.0)),
         ),
         (
             "current_epoch",
-            "Its epoch",
+            "The leader epoch of the metadata quorum",
             i64::try_from(quorum.leader_epoch).ok(),
         ),
         (
             "high_watermark",
-            "Up to where the metadata log is committed",
+            "The high watermark of the metadata log",
             i64::try_from(quorum.high_watermark).ok(),
         ),
         (
             "log_end_offset",
-            "Where the metadata log of this node ends",
+            "The end offset of this node's metadata log",
             end.and_then(|end| i64::try_from(end).ok()),
         ),
     ];
@@ -153,7 +156,7 @@ fn of_quorum(text: &mut Exposition, node: BrokerId, quorum: &QuorumDescription) 
     text.family(
         "kafka_server_raftmetrics_current_state",
         Kind::Gauge,
-        "What this node is in the metadata quorum",
+        "The role of this node in the metadata quorum",
     );
     text.value(&labels(&[("current_state", state)]), 1);
 }

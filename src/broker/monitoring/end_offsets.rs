@@ -1,5 +1,5 @@
-//! Up to where partitions are committed, wherever they are led: what this broker leads shows it, other leaders are
-//! asked with ListOffsets, one request each.
+//! Finds the high watermarks of partitions for lag monitoring. Locally led partitions are read
+//! directly; each other leader gets one ListOffsets request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,16 +16,15 @@ use milena_wire::protocol::messages::list_offsets_request::{
 };
 use milena_wire::protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
-/// How long a leader may take to answer.
+/// The timeout of a ListOffsets request.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The timestamp that asks for the end.
+/// The ListOffsets timestamp for the latest offset.
 const LATEST: i64 = -1;
 
-/// A set of partitions, or what is known of each.
 pub(super) type Partitions = BTreeSet<TopicPartition>;
 pub(super) type Ends = BTreeMap<TopicPartition, Offset>;
 
-/// With what other leaders are asked.
+/// The settings for connections to other brokers.
 pub(super) struct Peers {
     pub(super) cluster_id: ClusterId,
     pub(super) network: Arc<dyn Network>,
@@ -34,7 +33,7 @@ pub(super) struct Peers {
     pub(super) listener: Arc<str>,
 }
 
-/// See the module.
+/// Looks up high watermarks, and keeps its connections to other leaders between rounds.
 pub(super) struct EndOffsets {
     broker: BrokerId,
     log_dirs: Arc<LogDirs>,
@@ -42,7 +41,7 @@ pub(super) struct EndOffsets {
     leaders: BTreeMap<BrokerId, Leader>,
 }
 
-/// Another broker. Its connection ends when this is dropped.
+/// The connection to another broker, which closes when this is dropped.
 struct Leader {
     address: (String, u16),
     connector: Connector,
@@ -58,10 +57,10 @@ impl EndOffsets {
         }
     }
 
-    /// The ends that can be found out now.
+    /// Returns the high watermarks of these partitions, omitting those that are unavailable.
     pub(super) async fn find(&mut self, image: &Image, partitions: Partitions) -> Ends {
         let mut ends = Ends::new();
-        let mut elsewhere: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
+        let mut remote: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
         for name in partitions {
             let topic = image.topic(&name.topic);
             match topic.and_then(|topic| topic.partition(name.partition)) {
@@ -70,30 +69,32 @@ impl EndOffsets {
                         ends.insert(name, log.gauges.high_watermark());
                     }
                 }
-                Some(partition) => elsewhere.entry(partition.leader).or_default().push(name),
+                Some(partition) => remote.entry(partition.leader).or_default().push(name),
                 None => {}
             }
         }
-        self.leaders
-            .retain(|leader, _| elsewhere.contains_key(leader));
-        let asked = elsewhere.into_iter().filter_map(|(leader, partitions)| {
-            let connector = self.reach(image, leader)?;
+        self.leaders.retain(|leader, _| remote.contains_key(leader));
+        let requested = remote.into_iter().filter_map(|(leader, partitions)| {
+            let connector = self.connector_for(image, leader)?;
             let request = request(&partitions);
-            let asked = async move { connector.send_within(request, TIMEOUT).await };
-            Some(actix_rt::spawn(asked))
+            Some(actix_rt::spawn(async move {
+                connector.send_within(request, TIMEOUT).await
+            }))
         });
-        for asked in asked.collect::<Vec<_>>() {
-            match asked.await {
-                Ok(Ok(answer)) => ends.extend(read(&answer)),
-                Ok(Err(error)) => log::debug!("a leader did not say where its logs end: {error}"),
-                Err(error) => log::debug!("no leader was asked where its logs end: {error}"),
+        for pending in requested.collect::<Vec<_>>() {
+            match pending.await {
+                Ok(Ok(response)) => ends.extend(read(&response)),
+                Ok(Err(error)) => log::debug!("ListOffsets for lag monitoring failed: {error}"),
+                Err(error) => {
+                    log::debug!("the ListOffsets task for lag monitoring failed: {error}")
+                }
             }
         }
         ends
     }
 
-    /// The way to another leader.
-    fn reach(&mut self, image: &Image, leader: BrokerId) -> Option<Connector> {
+    /// Returns the connector to a leader, creating it if its address is new.
+    fn connector_for(&mut self, image: &Image, leader: BrokerId) -> Option<Connector> {
         let endpoint = image.brokers.get(&leader)?.endpoint(&self.peers.listener)?;
         let address = (endpoint.host.clone(), endpoint.port);
         if let Some(known) = self.leaders.get(&leader)
@@ -105,56 +106,57 @@ impl EndOffsets {
             client_id: format!("lag-{}", self.broker),
             ..ConnectorOptions::default()
         };
-        let (network, random) = (
-            Arc::clone(&self.peers.network),
-            Arc::clone(&self.peers.random),
-        );
+        let network = Arc::clone(&self.peers.network);
+        let random = Arc::clone(&self.peers.random);
         let check = PeerCheck::broker(&self.peers.cluster_id, leader);
         let connector =
             Connector::start_checked(network, (&address.0, address.1), check, options, random);
-        let kept = connector.clone();
         let known = Leader {
             address,
-            connector: kept,
+            connector: connector.clone(),
         };
         self.leaders.insert(leader, known);
         Some(connector)
     }
 }
 
-/// Asks for the ends of partitions, which are in order of topic.
+/// Builds the ListOffsets request. `partitions` must be sorted by topic.
 fn request(partitions: &[TopicPartition]) -> ListOffsetsRequest {
-    let topics = partitions.chunk_by(|one, next| one.topic == next.topic);
-    let topics = topics.map(|partitions| {
-        let asked = partitions.iter().map(|name| {
-            message!(ListOffsetsPartition {
-                partition_index: name.partition,
-                current_leader_epoch: -1,
-                timestamp: LATEST,
+    let topics = partitions
+        .chunk_by(|one, next| one.topic == next.topic)
+        .map(|partitions| {
+            let requested = partitions.iter().map(|name| {
+                message!(ListOffsetsPartition {
+                    partition_index: name.partition,
+                    current_leader_epoch: -1,
+                    timestamp: LATEST,
+                })
+            });
+            message!(ListOffsetsTopic {
+                name: (&*partitions[0].topic).into(),
+                partitions: requested.collect(),
             })
         });
-        message!(ListOffsetsTopic {
-            name: (&*partitions[0].topic).into(),
-            partitions: asked.collect(),
-        })
-    });
     message!(ListOffsetsRequest {
         replica_id: -1,
         topics: topics.collect(),
     })
 }
 
-fn read(answer: &ListOffsetsResponse) -> Vec<(TopicPartition, Offset)> {
-    let topics = answer.topics.iter().flat_map(|topic| {
-        let name: Arc<str> = Arc::from(topic.name.as_str());
-        let found = topic
-            .partitions
-            .iter()
-            .filter(|partition| partition.error_code == 0);
-        found.map(move |partition| {
-            let name = TopicPartition::new(Arc::clone(&name), partition.partition_index);
-            (name, Offset(partition.offset))
+fn read(response: &ListOffsetsResponse) -> Vec<(TopicPartition, Offset)> {
+    response
+        .topics
+        .iter()
+        .flat_map(|topic| {
+            let name: Arc<str> = Arc::from(topic.name.as_str());
+            topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.error_code == 0)
+                .map(move |partition| {
+                    let name = TopicPartition::new(Arc::clone(&name), partition.partition_index);
+                    (name, Offset(partition.offset))
+                })
         })
-    });
-    topics.collect()
+        .collect()
 }

@@ -10,18 +10,16 @@ use milena_metadata::Image;
 pub(super) const NO_CONTROLLER: &str =
     "no controller has responded within broker.session.timeout.ms";
 
-/// What a broker is doing.
+/// The lifecycle stage of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::broker) enum Stage {
-    /// It starts, and serves nobody until this.
+    /// Starting, and not serving until the described condition holds.
     Until(&'static str),
-    /// It serves.
     Serving,
-    /// It stops.
     Stopping,
 }
 
-/// See the module.
+/// The current stage, shared between the broker and its HTTP endpoint.
 #[derive(Debug)]
 pub(in crate::broker) struct Health(Mutex<Stage>);
 
@@ -32,7 +30,6 @@ impl Default for Health {
 }
 
 impl Health {
-    /// The broker is doing something else now.
     pub(in crate::broker) fn enter(&self, stage: Stage) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = stage;
     }
@@ -41,18 +38,18 @@ impl Health {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether clients can be sent here; the error is a sentence.
+    /// Checks readiness. The error is the reason for the response body.
     pub(super) fn ready(&self, watched: Option<&Watched>) -> Result<(), String> {
         match self.stage() {
-            Stage::Until(until) => Err(format!("the broker serves nobody until {until}")),
-            Stage::Stopping => Err("the broker stops".to_owned()),
-            Stage::Serving => watched.map_or(Ok(()), is_in),
+            Stage::Until(until) => Err(format!("the broker is starting and waits until {until}")),
+            Stage::Stopping => Err("the broker is shutting down".to_owned()),
+            Stage::Serving => watched.map_or(Ok(()), check_serving),
         }
     }
 }
 
-/// Whether the cluster counts on this run of the broker.
-fn is_in(watched: &Watched) -> Result<(), String> {
+/// Checks the readiness of a started broker.
+fn check_serving(watched: &Watched) -> Result<(), String> {
     if let Some(path) = watched.stalled.first() {
         return Err(format!(
             "the directory {} has not completed a write within milena.disk.stall.timeout.ms",
@@ -70,13 +67,13 @@ fn is_in(watched: &Watched) -> Result<(), String> {
     }
     let image = watched.image.load();
     match image.brokers.get(&watched.broker) {
-        None => Err("the broker was taken out of the cluster".to_owned()),
+        None => Err("the broker was unregistered from the cluster".to_owned()),
         Some(known) if known.incarnation != watched.incarnation => Err(format!(
             "another process has registered as broker {}",
             watched.broker
         )),
         Some(known) if known.fenced => Err(
-            "the controller has fenced the broker, because it does not hear from it in time"
+            "the controller has fenced the broker because its heartbeats did not arrive in time"
                 .to_owned(),
         ),
         Some(_) if watched.lease.is_expired() => serves_without_controller(watched, &image),
@@ -87,8 +84,11 @@ fn is_in(watched: &Watched) -> Result<(), String> {
 /// A broker without a controller is ready if it leads partitions and can serve all of them.
 fn serves_without_controller(watched: &Watched, image: &Image) -> Result<(), String> {
     let led = || {
-        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        partitions.filter(|partition| partition.leader == watched.broker)
+        image
+            .topics
+            .values()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|partition| partition.leader == watched.broker)
     };
     let suspended = led()
         .filter(|partition| watched.lease.suspends(partition))

@@ -1,4 +1,4 @@
-//! Families under the names of Kafka's MBeans: of the broker, its requests and its topics.
+//! Metric families of the broker, its requests and its topics, under the names of Kafka's MBeans.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use milena_telemetry::metrics::Metrics;
 use milena_telemetry::request_metrics::TimeFigures;
 use milena_telemetry::topic_metrics::{TopicCount, TopicFigures};
 
-/// The quantiles that JMX has of a histogram.
+/// The quantiles that Kafka's JMX histograms expose.
 const QUANTILES: [(f64, &str); 6] = [
     (0.5, "0.50"),
     (0.75, "0.75"),
@@ -23,7 +23,7 @@ fn gauge(text: &mut Exposition, name: &str, help: &str, value: i64) {
     text.value("", value);
 }
 
-/// What the process as a whole does.
+/// Writes the broker's state and connection count.
 pub(super) fn of_broker(text: &mut Exposition, stage: Stage, metrics: &Metrics) {
     // `BrokerState`: STARTING, RUNNING, PENDING_CONTROLLED_SHUTDOWN.
     let state = match stage {
@@ -45,7 +45,7 @@ pub(super) fn of_broker(text: &mut Exposition, stage: Stage, metrics: &Metrics) 
     );
 }
 
-/// Requests by kind: how many there were, and what the last ones took.
+/// Writes the request counts and recent latencies by API.
 pub(super) fn of_requests(
     text: &mut Exposition,
     all: &BTreeMap<&'static str, TimeFigures>,
@@ -54,7 +54,7 @@ pub(super) fn of_requests(
     text.family(
         "kafka_network_requestmetrics_requests",
         Kind::Counter,
-        "Requests answered",
+        "Completed requests",
     );
     for (api, figures) in all {
         text.value(&labels(&[("request", api)]), figures.count());
@@ -62,7 +62,7 @@ pub(super) fn of_requests(
     text.family(
         "kafka_network_requestmetrics_totaltimems",
         Kind::Summary,
-        "Milliseconds from a request to its answer, in the last minute or two",
+        "Time from request to response in milliseconds, over the last one to two minutes",
     );
     for (api, figures) in all.iter().filter(|(_, figures)| figures.count() > 0) {
         for (quantile, name) in QUANTILES {
@@ -74,15 +74,15 @@ pub(super) fn of_requests(
     }
 }
 
-/// Replicas of this broker, added up.
+/// Writes the totals of this broker's replicas.
 pub(super) fn of_replicas(text: &mut Exposition, metrics: &Metrics, led: usize) {
     let replication = &metrics.replication;
     let led = i64::try_from(led).unwrap_or(i64::MAX);
     let gauges = [
-        ("leadercount", "Partitions led here", led),
+        ("leadercount", "Partitions that this broker leads", led),
         (
             "partitioncount",
-            "Partitions with a replica here",
+            "Partitions with a replica on this broker",
             metrics.partitions.get(),
         ),
         (
@@ -92,17 +92,17 @@ pub(super) fn of_replicas(text: &mut Exposition, metrics: &Metrics, led: usize) 
         ),
         (
             "underreplicatedpartitions",
-            "Partitions led here with replicas that are not in sync",
+            "Partitions led by this broker with replicas outside the ISR",
             replication.under_replicated.get(),
         ),
         (
             "underminisrpartitioncount",
-            "Partitions led here with fewer replicas in sync than min.insync.replicas",
+            "Partitions led by this broker whose ISR is smaller than min.insync.replicas",
             replication.under_min_isr.get(),
         ),
         (
             "atminisrpartitioncount",
-            "Partitions led here with exactly min.insync.replicas in sync",
+            "Partitions led by this broker whose ISR size equals min.insync.replicas",
             replication.at_min_isr.get(),
         ),
     ];
@@ -111,16 +111,8 @@ pub(super) fn of_replicas(text: &mut Exposition, metrics: &Metrics, led: usize) 
         gauge(text, &name, help, value);
     }
     let counters = [
-        (
-            "isrshrinks",
-            "Replicas in sync that became fewer",
-            &replication.isr_shrinks,
-        ),
-        (
-            "isrexpands",
-            "Replicas in sync that became more",
-            &replication.isr_expands,
-        ),
+        ("isrshrinks", "ISR shrinks", &replication.isr_shrinks),
+        ("isrexpands", "ISR expansions", &replication.isr_expands),
     ];
     for (name, help, counter) in counters {
         let name = format!("kafka_server_replicamanager_{name}");
@@ -139,26 +131,28 @@ fn name_of(count: TopicCount) -> (&'static str, &'static str) {
     match count {
         TopicCount::MessagesIn => ("messagesin", "Records appended"),
         TopicCount::BytesIn => ("bytesin", "Bytes appended"),
-        TopicCount::BytesOut => ("bytesout", "Bytes given to consumers"),
-        TopicCount::ReplicationBytesIn => ("replicationbytesin", "Bytes copied from leaders"),
-        TopicCount::ReplicationBytesOut => ("replicationbytesout", "Bytes given to followers"),
+        TopicCount::BytesOut => ("bytesout", "Bytes sent to consumers"),
+        TopicCount::ReplicationBytesIn => ("replicationbytesin", "Bytes fetched from leaders"),
+        TopicCount::ReplicationBytesOut => ("replicationbytesout", "Bytes sent to followers"),
         TopicCount::ProduceRequests => ("totalproducerequests", "Appends to partitions"),
         TopicCount::FailedProduceRequests => (
             "failedproducerequests",
-            "Appends that the disk did not take",
+            "Appends that failed with a storage error",
         ),
         TopicCount::FetchRequests => ("totalfetchrequests", "Reads of partitions"),
         TopicCount::FailedFetchRequests => (
             "failedfetchrequests",
-            "Reads for which files could not be read",
+            "Reads that failed with a storage error",
         ),
     }
 }
 
-/// What came and went, of all topics together and of so many one by one.
+/// Writes the traffic of all topics together, and of at most `topics_max` individually.
 pub(super) fn of_topics(text: &mut Exposition, topics: &TopicFigures, topics_max: usize) {
-    let told = topics.by_topic.iter().take(topics_max);
-    let told: Vec<_> = told
+    let by_topic_rows: Vec<_> = topics
+        .by_topic
+        .iter()
+        .take(topics_max)
         .map(|(topic, sums)| (labels(&[("topic", topic)]), sums))
         .collect();
     for count in TopicCount::ALL {
@@ -166,7 +160,7 @@ pub(super) fn of_topics(text: &mut Exposition, topics: &TopicFigures, topics_max
         let name = format!("kafka_server_brokertopicmetrics_{name}");
         text.family(&name, Kind::Counter, help);
         text.value("", topics.all[count as usize]);
-        for (labels, sums) in &told {
+        for (labels, sums) in &by_topic_rows {
             text.value(labels, sums[count as usize]);
         }
     }

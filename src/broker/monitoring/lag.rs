@@ -1,8 +1,9 @@
-//! How far groups are behind: looked at every `milena.lag.interval.ms`, and shown by each scrape as it was then.
+//! Measures consumer group lag every `milena.lag.interval.ms`. Each scrape reports the latest
+//! measurement.
 //!
-//! Each broker tells of the groups that it coordinates, so that every group is told of once. Names are those of
-//! kafka_exporter, and of Burrow for its verdicts. Invariant: what is looked at and remembered has the limit
-//! `milena.metrics.partitions.max`.
+//! A broker reports only the groups that it coordinates, so each group appears once in the cluster.
+//! The metric names are those of kafka_exporter, and of Burrow for the status. Invariant: at most
+//! `milena.metrics.partitions.max` group partitions are tracked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,31 +18,31 @@ use milena_actors::groups::commits::{GroupCommits, ReadCommits};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
-use milena_coordination::lag::{LagWindow, Verdict};
+use milena_coordination::lag::{LagStatus, LagWindow};
 use milena_telemetry::exposition::{Exposition, Kind, labels};
 use milena_wire::model::{Offset, TopicPartition};
 
-/// How long groups may take to say what they have committed.
+/// The timeout for reading the committed offsets from the coordinator's shards.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One group and one partition.
+/// The lag of one group on one partition.
 struct GroupPartition {
     group: Arc<str>,
     partition: TopicPartition,
     committed: Offset,
     lag: i64,
-    verdict: Verdict,
+    status: LagStatus,
 }
 
-/// What was found when it was looked at last.
+/// The result of the latest measurement.
 #[derive(Default)]
 pub(super) struct LagReport {
     partitions: Vec<GroupPartition>,
-    /// How many partitions of groups are not told of.
+    /// The number of group partitions omitted because of the limit.
     pub(super) left_out: usize,
 }
 
-/// What is watched, and with what.
+/// The dependencies and settings of the measurement.
 pub(super) struct LagParts {
     pub(super) groups: GroupRouter,
     pub(super) clock: Clock,
@@ -49,7 +50,7 @@ pub(super) struct LagParts {
     pub(super) partitions_max: usize,
 }
 
-/// See the module.
+/// The periodic task that measures lag and keeps each partition's evaluation window.
 pub(super) struct LagWatch {
     watched: Arc<Watched>,
     parts: LagParts,
@@ -68,43 +69,43 @@ impl LagWatch {
         }
     }
 
-    /// Looks again and again, and shows what it finds.
-    pub(super) async fn run(mut self, shown: Arc<ArcSwap<LagReport>>) {
+    /// Measures at each interval and publishes the report.
+    pub(super) async fn run(mut self, published: Arc<ArcSwap<LagReport>>) {
         loop {
-            // While a group does not answer, what was found before is shown.
-            if let Some(report) = self.look().await {
-                shown.store(Arc::new(report));
+            // After a timeout, the previous report stays.
+            if let Some(report) = self.measure().await {
+                published.store(Arc::new(report));
             }
             tokio::time::sleep(self.parts.interval).await;
         }
     }
 
-    async fn look(&mut self) -> Option<LagReport> {
+    async fn measure(&mut self) -> Option<LagReport> {
         let groups = self.commits().await?;
-        let partitions = groups.iter().flat_map(|group| &group.offsets);
-        let partitions =
-            partitions.map(|it| TopicPartition::new(Arc::clone(&it.topic), it.partition));
-        let partitions = partitions.collect();
+        let partitions = groups
+            .iter()
+            .flat_map(|group| &group.offsets)
+            .map(|it| TopicPartition::new(Arc::clone(&it.topic), it.partition))
+            .collect();
         let image = self.watched.image.load_full();
         let ends = self.ends.find(&image, partitions).await;
-        Some(self.judge(groups, &ends))
+        Some(self.evaluate(groups, &ends))
     }
 
-    /// What the groups that are coordinated here have committed.
+    /// Returns the committed offsets of the groups that this broker coordinates.
     async fn commits(&self) -> Option<Vec<GroupCommits>> {
         let room = Arc::new(AtomicUsize::new(self.parts.partitions_max));
         let shards = self.parts.groups.shards();
-        let (slots, answers) = gather(shards.len());
+        let (slots, replies) = gather(shards.len());
         for (shard, slot) in shards.iter().zip(slots) {
             let room = Arc::clone(&room);
             shard.do_send(ReadCommits { room, slot });
         }
-        let answers = tokio::time::timeout(TIMEOUT, answers.all()).await;
-        let answers = answers.ok()?.into_iter();
-        Some(answers.flatten().flatten().collect())
+        let replies = tokio::time::timeout(TIMEOUT, replies.all()).await.ok()?;
+        Some(replies.into_iter().flatten().flatten().collect())
     }
 
-    fn judge(&mut self, groups: Vec<GroupCommits>, ends: &Ends) -> LagReport {
+    fn evaluate(&mut self, groups: Vec<GroupCommits>, ends: &Ends) -> LagReport {
         let now = self.parts.clock.wall();
         let mut before = std::mem::take(&mut self.windows);
         let mut report = LagReport::default();
@@ -114,15 +115,15 @@ impl LagWatch {
                 let partition = TopicPartition::new(committed.topic, committed.partition);
                 let key = (Arc::clone(&group.group), partition.clone());
                 let mut window = before.remove(&key).unwrap_or_default();
-                // Without an end nothing is known; what was is kept until there is one.
+                // Without an end offset, skip the partition but keep its window.
                 if let Some(end) = ends.get(&partition).copied() {
-                    window.note(committed.offset, committed.at, end, now);
+                    window.record(committed.offset, committed.at, end, now);
                     report.partitions.push(GroupPartition {
                         group: Arc::clone(&group.group),
                         partition,
                         committed: committed.offset,
                         lag: (end - committed.offset).max(0),
-                        verdict: window.verdict(end, now),
+                        status: window.status(end, now),
                     });
                 }
                 self.windows.insert(key, window);
@@ -132,16 +133,15 @@ impl LagWatch {
     }
 }
 
-/// A group as a whole: Burrow's OK, WARN or ERR, which is 3.
-fn of_group(worst: Verdict) -> i32 {
+/// Returns Burrow's group status for the worst partition status: OK, WARN, or ERR (3).
+fn group_status(worst: LagStatus) -> i32 {
     match worst {
-        Verdict::Ok | Verdict::Warning => worst as i32,
-        Verdict::Stop | Verdict::Stall | Verdict::Rewind => 3,
+        LagStatus::Ok | LagStatus::Warning => worst as i32,
+        LagStatus::Stop | LagStatus::Stall | LagStatus::Rewind => 3,
     }
 }
 
 impl LagReport {
-    /// Writes all of it.
     pub(super) fn write(&self, text: &mut Exposition, cluster: &str) {
         let mut family = |name, help, value: fn(&GroupPartition) -> i64| {
             text.family(name, Kind::Gauge, help);
@@ -157,18 +157,20 @@ impl LagReport {
         };
         family(
             "kafka_consumergroup_current_offset",
-            "What a group has committed",
+            "The committed offset of a consumer group",
             |row| row.committed.0,
         );
-        family("kafka_consumergroup_lag", "Records behind that", |row| {
-            row.lag
-        });
+        family(
+            "kafka_consumergroup_lag",
+            "The high watermark minus the committed offset",
+            |row| row.lag,
+        );
         text.family(
             "burrow_kafka_topic_partition_status",
             Kind::Gauge,
-            "How a group keeps up with a partition: 1 OK, 2 WARN, 4 STOP, 5 STALL, 6 REWIND",
+            "The lag status of a group on a partition: 1 OK, 2 WARN, 4 STOP, 5 STALL, 6 REWIND",
         );
-        let mut groups: BTreeMap<&str, Verdict> = BTreeMap::new();
+        let mut groups: BTreeMap<&str, LagStatus> = BTreeMap::new();
         for row in &self.partitions {
             let partition = row.partition.partition.to_string();
             let labels = labels(&[
@@ -177,18 +179,18 @@ impl LagReport {
                 ("topic", &row.partition.topic),
                 ("partition", &partition),
             ]);
-            text.value(&labels, row.verdict as i32);
-            let worst = groups.entry(&row.group).or_insert(Verdict::Ok);
-            *worst = row.verdict.max(*worst);
+            text.value(&labels, row.status as i32);
+            let worst = groups.entry(&row.group).or_insert(LagStatus::Ok);
+            *worst = row.status.max(*worst);
         }
         text.family(
             "burrow_kafka_consumer_status",
             Kind::Gauge,
-            "How a group keeps up: 1 OK, 2 WARN, 3 ERR",
+            "The lag status of a group: 1 OK, 2 WARN, 3 ERR",
         );
         for (group, worst) in groups {
             let labels = labels(&[("cluster", cluster), ("consumer_group", group)]);
-            text.value(&labels, of_group(worst));
+            text.value(&labels, group_status(worst));
         }
     }
 }

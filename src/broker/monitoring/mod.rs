@@ -1,8 +1,8 @@
-//! How a broker is watched: its metrics and its health, over HTTP (`milena.http.listener`).
+//! Serves a broker's metrics and health checks over HTTP (`milena.http.listener`).
 //!
-//! Opened before everything else and closed last, so that a start that takes long can be watched, and a stop
-//! as well. Invariants: the broker runs whether the port can be opened or not; a scrape is gathered on a thread
-//! of its own, from what partitions and groups show without being asked.
+//! The endpoint opens first and closes last, so that a slow start or stop can be observed.
+//! Invariants: the broker runs even if the port cannot be bound. A scrape runs on its own thread
+//! and reads shared gauges; it sends no messages to partitions or groups.
 
 mod cluster_families;
 mod end_offsets;
@@ -42,42 +42,42 @@ use milena_net::listener::{ListenOptions, Listener};
 use milena_net::{Network, Shutdown};
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
-/// How long until a port that could not be opened is tried again.
-const TRY_AGAIN: Duration = Duration::from_secs(10);
+/// The delay before retrying to bind the port.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What is looked at, once the broker is put together.
+/// The parts of an assembled broker that metrics and health checks read.
 pub(super) struct Watched {
     pub(super) broker: BrokerId,
     pub(super) cluster_id: ClusterId,
-    /// It stores partitions; else it only votes.
+    /// False on a controller-only node.
     pub(super) is_broker: bool,
-    /// This run of it, as it registers.
+    /// The incarnation id with which the broker registers.
     pub(super) incarnation: Uuid,
     pub(super) image: Arc<ArcSwap<Image>>,
     pub(super) log_dirs: Arc<LogDirs>,
     pub(super) tables: ConfigTables,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) stalled: StalledDirectories,
-    /// The quorum as this node sees it.
+    /// The local quorum actor.
     pub(super) quorum: Recipient<QuorumStatus>,
     /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(super) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
 }
 
-/// See the module.
+/// The HTTP endpoint and the lag monitor of one node.
 pub(super) struct Monitoring {
     pub(super) health: Arc<Health>,
-    /// Where it is served, if it is.
+    /// The bound address of the endpoint, once it is open.
     pub(super) address: Arc<OnceLock<SocketAddr>>,
     watched: Arc<ArcSwapOption<Watched>>,
     lag: Arc<ArcSwap<LagReport>>,
     shutdown: Shutdown,
-    serving: Option<JoinHandle<()>>,
-    watching: Option<JoinHandle<()>>,
+    server_task: Option<JoinHandle<()>>,
+    lag_task: Option<JoinHandle<()>>,
 }
 
 impl Monitoring {
-    /// Serves from now on what there is to see, if the configuration wants it.
+    /// Starts the endpoint, if one is configured.
     pub(super) fn open(
         config: &ServerConfig,
         environment: &Environment,
@@ -89,8 +89,8 @@ impl Monitoring {
             watched: Arc::default(),
             lag: Arc::default(),
             shutdown: Shutdown::new(),
-            serving: None,
-            watching: None,
+            server_task: None,
+            lag_task: None,
         };
         if let Some(address) = &config.monitoring.http {
             let site = BrokerSite::new(
@@ -105,13 +105,13 @@ impl Monitoring {
                 address: address.clone(),
                 opened: Arc::clone(&monitoring.address),
             };
-            let serving = port.serve(Rc::new(site), monitoring.shutdown.clone());
-            monitoring.serving = Some(actix_rt::spawn(serving));
+            let server_task = port.serve(Rc::new(site), monitoring.shutdown.clone());
+            monitoring.server_task = Some(actix_rt::spawn(server_task));
         }
         monitoring
     }
 
-    /// The broker is put together: shows it, and how far its `groups` are behind.
+    /// Starts reporting on the assembled broker, and measuring the lag of its `groups`.
     pub(super) fn watch(
         &mut self,
         config: &ServerConfig,
@@ -120,7 +120,7 @@ impl Monitoring {
         watched: Watched,
         groups: GroupRouter,
     ) {
-        if self.serving.is_none() {
+        if self.server_task.is_none() {
             return;
         }
         let watched = Arc::new(watched);
@@ -138,11 +138,12 @@ impl Monitoring {
             listener: config.listeners.inter_broker.as_str().into(),
         };
         let watch = LagWatch::new(watched, parts, peers);
-        let (shown, shutdown) = (Arc::clone(&self.lag), self.shutdown.clone());
-        self.watching = Some(actix_rt::spawn(async move {
+        let report = Arc::clone(&self.lag);
+        let shutdown = self.shutdown.clone();
+        self.lag_task = Some(actix_rt::spawn(async move {
             tokio::select! {
                 () = shutdown.begun() => {}
-                () = watch.run(shown) => {}
+                () = watch.run(report) => {}
             }
         }));
     }
@@ -154,14 +155,14 @@ impl Monitoring {
         }
     }
 
-    /// Closes the port, and lets go of what was watched.
+    /// Closes the port and releases the references to the broker.
     pub(super) async fn close(&mut self) {
         self.shutdown.begin();
-        for task in [self.serving.take(), self.watching.take()]
+        for task in [self.server_task.take(), self.lag_task.take()]
             .into_iter()
             .flatten()
         {
-            // One that panicked has let go of what it had as well.
+            // A task that panicked has released its references too.
             let _ = task.await;
         }
         self.watched.store(None);
@@ -169,13 +170,13 @@ impl Monitoring {
 }
 
 impl Drop for Monitoring {
-    /// Also when the broker did not come to run.
+    /// Stops the tasks after a failed start too.
     fn drop(&mut self) {
         self.shutdown.begin();
     }
 }
 
-/// Where people and programs ask.
+/// The address of the HTTP endpoint.
 struct Port {
     network: Arc<dyn Network>,
     address: Address,
@@ -184,7 +185,7 @@ struct Port {
 
 impl Port {
     async fn serve(self, site: Rc<BrokerSite>, shutdown: Shutdown) {
-        let mut is_told = false;
+        let mut has_warned = false;
         loop {
             match self.open() {
                 Ok(listener) => {
@@ -193,16 +194,16 @@ impl Port {
                     let _ = self.opened.set(address);
                     return http::serve(listener, site, shutdown).await;
                 }
-                Err(reason) if !is_told => log::warn!(
-                    "metrics and health are not served, the broker goes on without: {reason}; tried again every {} s, or choose another milena.http.listener",
-                    TRY_AGAIN.as_secs()
+                Err(reason) if !has_warned => log::warn!(
+                    "cannot serve metrics and health checks: {reason}; retrying every {} s. Free the port or change milena.http.listener",
+                    BIND_RETRY_INTERVAL.as_secs()
                 ),
                 Err(_) => {}
             }
-            is_told = true;
+            has_warned = true;
             tokio::select! {
                 () = shutdown.begun() => return,
-                () = tokio::time::sleep(TRY_AGAIN) => {}
+                () = tokio::time::sleep(BIND_RETRY_INTERVAL) => {}
             }
         }
     }
@@ -212,9 +213,12 @@ impl Port {
             "" => "::",
             host => host,
         };
-        let resolved = self.network.resolve(host, self.address.port);
-        let address = resolved.map_err(|error| format!("{}: {error}", self.address))?;
-        let listener = self.network.listen(address, &ListenOptions::default());
-        listener.map_err(|error| error.to_string())
+        let address = self
+            .network
+            .resolve(host, self.address.port)
+            .map_err(|error| format!("{}: {error}", self.address))?;
+        self.network
+            .listen(address, &ListenOptions::default())
+            .map_err(|error| error.to_string())
     }
 }

@@ -1,5 +1,5 @@
-//! Families with a value for each partition: its log wherever it is, everything else where it is led, so that
-//! what all brokers show adds up.
+//! Per-partition metric families. Every replica reports its log, but only the leader reports the
+//! partition's state, so that sums across brokers are correct.
 
 use std::sync::Arc;
 
@@ -10,21 +10,21 @@ use milena_metadata::{ConfigLayers, EffectiveConfig, Image, PartitionImage, Topi
 use milena_telemetry::exposition::{Exposition, Kind, labels};
 use milena_wire::model::TopicPartition;
 
-/// One partition.
+/// The values of one local replica.
 struct Row {
     labels: String,
     size: u64,
     segments: usize,
     log_start: i64,
     log_end: i64,
-    led: Option<Led>,
+    led: Option<LeaderValues>,
 }
 
-/// What the leader knows.
-struct Led {
+/// The values that only the leader reports.
+struct LeaderValues {
     leader: i32,
     high_watermark: i64,
-    undecided: i64,
+    last_stable_lag: i64,
     replicas: usize,
     in_sync: usize,
     is_under_replicated: bool,
@@ -33,18 +33,18 @@ struct Led {
     is_preferred: bool,
 }
 
-/// See the module.
+/// The per-partition values of one scrape.
 pub(super) struct Partitions {
     rows: Vec<Row>,
-    /// Topics whose first partition is led here, with how many they have.
+    /// The labels and partition count of each topic whose partition 0 this broker leads.
     topics: Vec<(String, usize)>,
-    /// How many are led here.
+    /// The number of partitions that this broker leads.
     pub(super) led: usize,
-    /// How many have no row.
+    /// The number of partitions omitted because of the limit.
     pub(super) left_out: usize,
 }
 
-/// A topic in the image, and what it asks of its partitions.
+/// A topic's image and `min.insync.replicas`, cached across its partitions.
 struct Topic<'a> {
     name: Arc<str>,
     found: Option<(&'a TopicImage, usize)>,
@@ -64,7 +64,7 @@ impl<'a> Topic<'a> {
 }
 
 impl Partitions {
-    /// Looks at every open log; at most so many partitions get rows.
+    /// Reads every open log, and creates at most `rows_max` rows.
     pub(super) fn look(watched: &Watched, image: &Image, rows_max: usize) -> Partitions {
         let mut partitions = Partitions {
             rows: Vec::new(),
@@ -120,11 +120,11 @@ impl Partitions {
         });
     }
 
-    /// Writes them, a family at a time.
+    /// Writes one family at a time to `emit`. Returns false if the reader has gone away.
     pub(super) fn write(
         &self,
         text: &mut Exposition,
-        give: &mut dyn FnMut(String) -> bool,
+        emit: &mut dyn FnMut(String) -> bool,
     ) -> bool {
         text.family(
             "kafka_topic_partitions",
@@ -141,22 +141,23 @@ impl Partitions {
                     text.value(&row.labels, value);
                 }
             }
-            give(text.take())
+            emit(text.take())
         })
     }
 }
 
-fn led(partition: &PartitionImage, min_isr: usize, log: &OpenLog) -> Led {
-    let (in_sync, replicas) = (partition.isr.len(), partition.replicas.len());
+fn led(partition: &PartitionImage, min_isr: usize, log: &OpenLog) -> LeaderValues {
+    let in_sync = partition.isr.len();
+    let replicas = partition.replicas.len();
     let needed = min_isr.min(replicas);
     let high_watermark = log.gauges.high_watermark();
-    Led {
+    LeaderValues {
         leader: partition.leader.0,
         high_watermark: high_watermark.0,
-        undecided: (high_watermark - log.gauges.last_stable_offset()).max(0),
+        last_stable_lag: (high_watermark - log.gauges.last_stable_offset()).max(0),
         replicas,
         in_sync,
-        // Those that a reassignment adds are not missed before they have come.
+        // Replicas that a reassignment is still adding do not count as missing.
         is_under_replicated: in_sync + partition.special().adding.len() < replicas,
         is_under_min_isr: in_sync < needed,
         is_at_min_isr: in_sync == needed,
@@ -172,18 +173,22 @@ fn count(count: usize) -> Option<i64> {
 
 /// Name, help and value of each family.
 const FAMILIES: &[(&str, &str, Value)] = &[
-    ("kafka_log_log_size", "Bytes of a log", |row| {
-        i64::try_from(row.size).ok()
-    }),
-    ("kafka_log_log_numlogsegments", "Segments of a log", |row| {
-        count(row.segments)
-    }),
+    (
+        "kafka_log_log_size",
+        "The size of the log in bytes",
+        |row| i64::try_from(row.size).ok(),
+    ),
+    (
+        "kafka_log_log_numlogsegments",
+        "Segments of the log",
+        |row| count(row.segments),
+    ),
     (
         "kafka_log_log_logstartoffset",
-        "Where a log starts",
+        "The log start offset",
         |row| Some(row.log_start),
     ),
-    ("kafka_log_log_logendoffset", "Where a log ends", |row| {
+    ("kafka_log_log_logendoffset", "The log end offset", |row| {
         Some(row.log_end)
     }),
     ("kafka_cluster_partition_replicascount", "Replicas", |row| {
@@ -191,7 +196,7 @@ const FAMILIES: &[(&str, &str, Value)] = &[
     }),
     (
         "kafka_cluster_partition_insyncreplicascount",
-        "Replicas in sync",
+        "In-sync replicas",
         |row| count(row.led.as_ref()?.in_sync),
     ),
     (
@@ -211,27 +216,27 @@ const FAMILIES: &[(&str, &str, Value)] = &[
     ),
     (
         "kafka_cluster_partition_laststableoffsetlag",
-        "Committed records that wait for the end of a transaction",
-        |row| Some(row.led.as_ref()?.undecided),
+        "The high watermark minus the last stable offset",
+        |row| Some(row.led.as_ref()?.last_stable_lag),
     ),
     (
         "kafka_topic_partition_current_offset",
-        "Up to where records are committed",
+        "The high watermark",
         |row| Some(row.led.as_ref()?.high_watermark),
     ),
     (
         "kafka_topic_partition_oldest_offset",
-        "The first offset there is",
+        "The log start offset on the leader",
         |row| row.led.as_ref().map(|_| row.log_start),
     ),
     (
         "kafka_topic_partition_leader",
-        "The broker that leads",
+        "The id of the leader",
         |row| Some(row.led.as_ref()?.leader.into()),
     ),
     (
         "kafka_topic_partition_leader_is_preferred",
-        "1 if the first replica leads",
+        "1 if the preferred replica is the leader",
         |row| Some(row.led.as_ref()?.is_preferred.into()),
     ),
     ("kafka_topic_partition_replicas", "Replicas", |row| {
@@ -239,7 +244,7 @@ const FAMILIES: &[(&str, &str, Value)] = &[
     }),
     (
         "kafka_topic_partition_in_sync_replica",
-        "Replicas in sync",
+        "In-sync replicas",
         |row| count(row.led.as_ref()?.in_sync),
     ),
     (

@@ -1,8 +1,8 @@
-//! One scrape: everything there is to see, written piece by piece.
+//! Renders one Prometheus scrape in chunks, on a thread that ends with the scrape.
 //!
-//! Runs on a thread of its own, which ends with it. Names are those of Kafka's MBeans as the rules print them
-//! that Prometheus' JMX exporter ships for Kafka (`kafka-2_0_0.yml`, and Strimzi's after it), and of what is no
-//! MBean those of kafka_exporter; our own begin with `milena_`.
+//! Metrics that Kafka has as MBeans use the names produced by the JMX exporter's rules for Kafka
+//! (`kafka-2_0_0.yml`, which Strimzi follows). Others use kafka_exporter's names, and Milena's own
+//! start with `milena_`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,39 +16,39 @@ use milena_telemetry::metrics::Metrics;
 use milena_telemetry::process_metrics;
 use milena_telemetry::request_metrics::RecentTimes;
 
-/// What is looked at.
+/// The inputs of one scrape.
 pub(super) struct Scrape {
     pub(super) format: Format,
     pub(super) stage: Stage,
-    /// None while the broker is being put together.
+    /// `None` until the broker is assembled.
     pub(super) watched: Option<Arc<Watched>>,
     pub(super) lag: Arc<LagReport>,
     pub(super) metrics: Metrics,
     pub(super) quorum: Option<QuorumDescription>,
     pub(super) recent: Arc<Mutex<RecentTimes>>,
-    /// Since some fixed moment.
+    /// Monotonic time since an arbitrary origin.
     pub(super) now: Duration,
     pub(super) partitions_max: usize,
 }
 
 impl Scrape {
-    /// Writes all of it. `give` takes the pieces, and says whether anybody still wants more.
-    pub(super) fn write(&self, give: &mut dyn FnMut(String) -> bool) {
+    /// Renders the scrape. `emit` receives each chunk, and returns false to cancel.
+    pub(super) fn write(&self, emit: &mut dyn FnMut(String) -> bool) {
         let mut text = Exposition::new(self.format);
         text.add(&self.metrics.encode_text());
         process_metrics::write(&mut text);
         kafka_families::of_broker(&mut text, self.stage, &self.metrics);
         self.write_requests(&mut text);
-        if !give(text.take()) {
+        if !emit(text.take()) {
             return;
         }
         if let Some(watched) = &self.watched
-            && !self.write_cluster(watched, &mut text, give)
+            && !self.write_cluster(watched, &mut text, emit)
         {
             return;
         }
         text.end();
-        give(text.take());
+        emit(text.take());
     }
 
     fn write_requests(&self, text: &mut Exposition) {
@@ -62,7 +62,7 @@ impl Scrape {
         &self,
         watched: &Watched,
         text: &mut Exposition,
-        give: &mut dyn FnMut(String) -> bool,
+        emit: &mut dyn FnMut(String) -> bool,
     ) -> bool {
         let image = watched.image.load_full();
         let partitions = Partitions::look(watched, &image, self.partitions_max);
@@ -80,17 +80,17 @@ impl Scrape {
         text.family(
             "milena_metrics_left_out",
             Kind::Gauge,
-            "What is not told of one by one, because of milena.metrics.partitions.max",
+            "Items without their own series because of milena.metrics.partitions.max",
         );
         for (what, count) in left_out {
             text.value(&labels(&[("what", what)]), count);
         }
         self.lag.write(text, &watched.cluster_id);
-        give(text.take()) && partitions.write(text, give)
+        emit(text.take()) && partitions.write(text, emit)
     }
 }
 
-/// How much room there is in each log directory, and how many are offline.
+/// Writes the size and free space of each log directory, and the number of offline ones.
 fn write_directories(text: &mut Exposition, watched: &Watched) {
     let all = watched.log_dirs.all();
     let offline = all.iter().filter(|dir| dir.device.is_offline()).count();
@@ -100,17 +100,19 @@ fn write_directories(text: &mut Exposition, watched: &Watched) {
         "Log directories that have failed",
     );
     text.value("", offline + watched.log_dirs.unusable().len());
-    let spaces = all.iter().filter_map(|dir| {
-        let (path, device) = (dir.device.path(), &dir.device);
-        let space = device.disk().space(path).ok()?;
-        let path = path.display().to_string();
-        Some((labels(&[("directory", &path)]), space.total, space.free))
-    });
-    let spaces: Vec<_> = spaces.collect();
+    let spaces: Vec<_> = all
+        .iter()
+        .filter_map(|dir| {
+            let path = dir.device.path();
+            let space = dir.device.disk().space(path).ok()?;
+            let path = path.display().to_string();
+            Some((labels(&[("directory", &path)]), space.total, space.free))
+        })
+        .collect();
     text.family(
         "milena_log_dir_total_bytes",
         Kind::Gauge,
-        "Size of its file system",
+        "The size of the log directory's file system in bytes",
     );
     for (labels, total, _) in &spaces {
         text.value(labels, total);
@@ -118,7 +120,7 @@ fn write_directories(text: &mut Exposition, watched: &Watched) {
     text.family(
         "milena_log_dir_free_bytes",
         Kind::Gauge,
-        "What is free of it",
+        "The free space of the log directory's file system in bytes",
     );
     for (labels, _, free) in &spaces {
         text.value(labels, free);

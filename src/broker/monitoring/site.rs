@@ -1,4 +1,4 @@
-//! The pages a broker has for those who watch it.
+//! The HTTP routes of the monitoring endpoint.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,26 +13,26 @@ use super::{Health, Watched};
 use milena_actors::quorum::{QuorumDescription, QuorumStatus};
 use milena_actors::runtime::clock::Clock;
 use milena_net::LocalBoxFuture;
-use milena_net::http::{HttpRequest, Body, Page, Site};
+use milena_net::http::{Body, HttpRequest, Page, Site};
 use milena_telemetry::exposition::Format;
 use milena_telemetry::metrics::Metrics;
 use milena_telemetry::request_metrics::RecentTimes;
 
 const INDEX: &str = "\
-/metrics         what Prometheus reads
-/health/live     whether the process answers
-/health/ready    whether clients can be sent here, and if not, why
+/metrics         metrics in the Prometheus format
+/health/live     whether the process is responding
+/health/ready    whether the broker can serve clients, and if not, why
 ";
-/// How long the quorum may take to say how it is; without it some metrics are left out.
+/// The timeout for the quorum's status. Without it, the scrape omits the quorum's metrics.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
-/// Scrapes under way at once, also those that a disk holds up.
+/// The maximum number of concurrent scrapes, including those blocked on a disk.
 const SCRAPES_MAX: usize = 4;
-/// The niceness of a scrape: each step is a tenth of the processor.
+/// The niceness of a scrape thread. Each step costs about a tenth of its CPU share.
 const NICE: i32 = 5;
-/// Pieces of a page that are written before somebody reads them.
+/// How many chunks a scrape may render ahead of the client.
 const PIECES_AHEAD: usize = 2;
 
-/// See the module.
+/// Serves `/metrics` and the health checks.
 pub(super) struct BrokerSite {
     health: Arc<Health>,
     watched: Arc<ArcSwapOption<Watched>>,
@@ -75,7 +75,9 @@ impl BrokerSite {
         let ready = match self.metrics.partitions_offline.get() {
             0 if has_no_controller => format!("ready, but {NO_CONTROLLER}\n"),
             0 => "ready\n".to_owned(),
-            offline => format!("ready, but {offline} partitions are offline; the log says why\n"),
+            offline => {
+                format!("ready, but {offline} partitions are offline; see the broker's log\n")
+            }
         };
         Page::text(200, ready)
     }
@@ -96,17 +98,18 @@ impl BrokerSite {
         let scraping = Arc::clone(&self.scraping);
         Box::pin(async move {
             let Ok(permit) = scraping.try_acquire_owned() else {
-                return Page::text(503, "too many scrapes are under way\n");
+                return Page::text(503, "too many scrapes are in progress\n");
             };
             let quorum = quorum(scrape.watched.as_deref()).await;
             let scrape = Scrape { quorum, ..scrape };
-            let (give, pieces) = mpsc::channel(PIECES_AHEAD);
+            let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
             let thread = std::thread::Builder::new().name("milena-scrape".to_owned());
-            // Who does not read any more has dropped the other end.
+            // Sending fails once the client has disconnected.
             let write = move || {
-                // Of this thread alone, on Linux: clients come first.
+                // On Linux this affects only the calling thread, so that client requests take
+                // priority.
                 let _ = rustix::process::setpriority_process(None, NICE);
-                scrape.write(&mut |piece| give.blocking_send(piece).is_ok());
+                scrape.write(&mut |piece| sender.blocking_send(piece).is_ok());
                 drop(permit);
             };
             match thread.spawn(write) {
@@ -115,26 +118,29 @@ impl BrokerSite {
                     content_type: format.content_type(),
                     body: Body::Pieces(pieces),
                 },
-                Err(error) => Page::text(503, format!("no thread for a scrape: {error}\n")),
+                Err(error) => Page::text(503, format!("cannot start a scrape thread: {error}\n")),
             }
         })
     }
 }
 
-/// How the quorum is, as this node sees it.
+/// Returns this node's view of the quorum.
 async fn quorum(watched: Option<&Watched>) -> Option<QuorumDescription> {
-    let asked = watched?.quorum.send(QuorumStatus);
-    tokio::time::timeout(QUORUM_TIMEOUT, asked).await.ok()?.ok()
+    let request = watched?.quorum.send(QuorumStatus);
+    tokio::time::timeout(QUORUM_TIMEOUT, request)
+        .await
+        .ok()?
+        .ok()
 }
 
 impl Site for BrokerSite {
-    fn page(&self, asked: HttpRequest) -> LocalBoxFuture<'static, Page> {
-        let page = match asked.path.as_str() {
-            "/metrics" => return self.metrics(&asked.accept),
+    fn page(&self, request: HttpRequest) -> LocalBoxFuture<'static, Page> {
+        let page = match request.path.as_str() {
+            "/metrics" => return self.metrics(&request.accept),
             "/health/live" => Page::text(200, "alive\n"),
             "/health/ready" => self.ready(),
             "/" => Page::text(200, INDEX),
-            _ => Page::text(404, format!("there is no such page; there are\n{INDEX}")),
+            _ => Page::text(404, format!("not found; the available paths are:\n{INDEX}")),
         };
         Box::pin(std::future::ready(page))
     }

@@ -1,7 +1,8 @@
-//! What a node answers to the others of its cluster, and whom it refuses.
+//! Handles the requests of other nodes, which arrive on the controller listener
+//! (`api::controller_listener`).
 //!
-//! Served on the controller listener (`api::controller_listener`). Invariant: who belongs to another cluster, or
-//! has the id of a node that runs, hears a sentence that says what to change.
+//! Invariant: a sender from another cluster, or with the id of a running node, is rejected with a
+//! message that names the setting to change.
 
 use std::sync::Arc;
 
@@ -44,13 +45,14 @@ fn invalid(reason: impl ToString) -> Refused {
 fn in_use(node: BrokerId) -> Refused {
     Refused {
         code: ErrorCode::DuplicateBrokerRegistration,
-        reason: format!("node.id={node} is in use by another broker; give this one its own"),
+        reason: format!("node.id={node} is in use by another broker; configure a unique node.id"),
     }
 }
 
 impl QuorumNode {
-    /// Refuses who does not belong here.
-    fn judge(&self, sender: &Sender) -> Result<(), Refused> {
+    /// Rejects a request that is meant for another node, duplicates this node's id, or comes from
+    /// another cluster.
+    fn validate_sender(&self, sender: &Sender) -> Result<(), Refused> {
         let Sender { node, to, .. } = sender;
         if let Some(to) = to.filter(|to| *to != self.id) {
             return Err(Refused {
@@ -71,21 +73,22 @@ impl QuorumNode {
         };
         if to.is_some() && state.began_alone {
             state.is_missed = Some(format!(
-                "this node began a new cluster, but node {node} knows node.id={} as a member of cluster {theirs}, so it has lost its data; name another controller of that cluster in controller.quorum.bootstrap.servers, and start with empty log.dirs",
+                "this node created a new cluster, but node {node} knows node.id={} as a member of cluster {theirs}, so this node has lost its data; add another controller of that cluster to controller.quorum.bootstrap.servers, and start with empty log.dirs",
                 self.id
             ));
         }
         Err(Refused {
             code: ErrorCode::InconsistentClusterId,
             reason: format!(
-                "node {node} belongs to cluster {theirs}, and node {} to cluster {ours}; name the controllers of its own cluster, or give it an empty log.dirs",
+                "node {node} belongs to cluster {theirs}, and node {} to cluster {ours}; configure the controllers of its own cluster, or give it an empty log.dirs",
                 self.id
             ),
         })
     }
 
-    /// Refuses a node with the id of another one that still answers elsewhere.
-    async fn judge_address(&self, sender: &Sender) -> Result<(), Refused> {
+    /// Rejects a sender whose id belongs to another process that still responds at its known
+    /// address.
+    async fn validate_address(&self, sender: &Sender) -> Result<(), Refused> {
         let known = self.address_of(sender.node);
         if let Some(address) = known.filter(|known| known.to_string() != sender.address) {
             let node = Some(sender.node);
@@ -98,29 +101,29 @@ impl QuorumNode {
         Ok(())
     }
 
-    /// Refuses a voter that nobody could ask for its vote.
-    async fn judge_role(&self, Sender { node, address, .. }: &Sender) -> Result<(), Refused> {
+    /// Rejects a voter that has no controller listener, and so could not receive vote requests.
+    async fn validate_role(&self, Sender { node, address, .. }: &Sender) -> Result<(), Refused> {
         if !address.is_empty() {
             return Ok(());
         }
         let voters = self.quorum_status().await.voters;
-        match voters.iter().any(|voter| voter.id == *node) {
-            false => Ok(()),
-            true => Err(Refused {
-                code: ErrorCode::InconsistentVoterSet,
-                reason: format!(
-                    "node {node} is a voter, and has no controller listener; give it one, or take its vote with: milena quorum remove-controller --controller-id {node}"
-                ),
-            }),
+        if !voters.iter().any(|voter| voter.id == *node) {
+            return Ok(());
         }
+        Err(Refused {
+            code: ErrorCode::InconsistentVoterSet,
+            reason: format!(
+                "node {node} is a voter but has no controller listener; add one, or remove the voter with: milena quorum remove-controller --controller-id {node}"
+            ),
+        })
     }
 
     async fn introduce(&self, sender: &Sender) -> Introduction {
         let status = self.quorum_status().await;
         let has_begun = match &self.state().log {
-            // Its engine starts, and what it has is not known yet.
+            // The engine is starting, so the state of the log is not known yet.
             Log::Served(_) if status.voters.is_empty() => None,
-            // The first entry is there before anybody leads.
+            // The first entry is written before any election, so it does not count.
             Log::Served(_) => Some(own_log_end(&status, self.id) > 1),
             Log::Empty => Some(false),
             Log::NotOpen => None,
@@ -141,9 +144,9 @@ impl QuorumNode {
         }
     }
 
-    async fn answer_question(&self, body: Bytes) -> Result<Vec<u8>, Refused> {
+    async fn handle_request(&self, body: Bytes) -> Result<Vec<u8>, Refused> {
         let (question, sender, bytes) = node_messages::read(body).map_err(invalid)?;
-        self.judge(&sender)?;
+        self.validate_sender(&sender)?;
         if let Some(reason) = self.withdrawal() {
             return Err(unavailable(reason));
         }
@@ -156,19 +159,23 @@ impl QuorumNode {
         let starting = || unavailable(format!("node {} is starting", self.id));
         let answering = self.answering().ok_or_else(starting)?;
         match question {
-            Question::Vote => {
-                let answer = answering.quorum.send(AnswerPeer(bytes.into())).await;
-                let answer = answer.map_err(|_| unavailable("its quorum has ended"))?;
-                answer.map_err(|error| unavailable(error.reason))
-            }
-            Question::Members => self.answer_member(&answering, &sender, &bytes).await,
+            Question::Vote => answering
+                .quorum
+                .send(AnswerPeer(bytes.into()))
+                .await
+                .map_err(|_| unavailable("the node's quorum has stopped"))?
+                .map_err(|error| unavailable(error.reason)),
+            Question::Members => self.handle_member_change(&answering, &sender, &bytes).await,
             Question::Fetch => {
                 if self.quorum_status().await.leader != Some(self.id) {
                     return Err(unavailable("another node leads the metadata quorum"));
                 }
-                let fetch = Fetch::read(bytes).ok_or_else(|| invalid("this is no fetch"))?;
-                let question = self.visitors.fetch(sender.node, sender.run, fetch).await;
-                let question = question.map_err(|InUse| in_use(sender.node))?;
+                let fetch = Fetch::read(bytes).ok_or_else(|| invalid("malformed observer poll"))?;
+                let question = self
+                    .visitors
+                    .fetch(sender.node, sender.run, fetch)
+                    .await
+                    .map_err(|InUse| in_use(sender.node))?;
                 Ok(write_question(question))
             }
             Question::Introduce | Question::Describe | Question::Change | Question::Heartbeat => {
@@ -183,7 +190,7 @@ impl QuorumNode {
         }
     }
 
-    async fn answer_member(
+    async fn handle_member_change(
         &self,
         answering: &Answering,
         sender: &Sender,
@@ -191,22 +198,30 @@ impl QuorumNode {
     ) -> Result<Vec<u8>, Refused> {
         let change: ChangeMember = decode(bytes).map_err(invalid)?;
         if matches!(change, ChangeMember::Attend { .. }) {
-            self.judge_address(sender).await?;
-            self.judge_role(sender).await?;
+            self.validate_address(sender).await?;
+            self.validate_role(sender).await?;
         }
-        let asked = answering.quorum.send(change).await;
-        let outcome = asked.unwrap_or(Err(MemberError::NotLeader { leader: None }));
+        let outcome = answering
+            .quorum
+            .send(change)
+            .await
+            .unwrap_or(Err(MemberError::NotLeader { leader: None }));
         encode(&outcome).map_err(unavailable)
     }
 }
 
 fn own_log_end(status: &QuorumDescription, id: BrokerId) -> u64 {
-    let mut replicas = status.voters.iter().chain(&status.observers);
-    let own = replicas.find(|replica| replica.id == id);
-    own.and_then(|own| own.log_end_offset).unwrap_or(0)
+    status
+        .voters
+        .iter()
+        .chain(&status.observers)
+        .find(|replica| replica.id == id)
+        .and_then(|own| own.log_end_offset)
+        .unwrap_or(0)
 }
 
-/// A node as the controller listener and the quorum hold it.
+/// A shared [`QuorumNode`], which implements the traits of the quorum's transport and of the
+/// controller listener.
 #[derive(Debug, Clone)]
 pub(super) struct SharedNode(pub(super) Arc<QuorumNode>);
 
@@ -252,6 +267,6 @@ impl NodeRequestHandler for SharedNode {
 
     fn handle(&self, question: Bytes) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>> {
         let node = Arc::clone(&self.0);
-        Box::pin(async move { node.answer_question(question).await })
+        Box::pin(async move { node.handle_request(question).await })
     }
 }

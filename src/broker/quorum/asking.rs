@@ -1,7 +1,8 @@
-//! How a node asks the others of its cluster.
+//! Sends requests to the other nodes of the cluster.
 //!
-//! Votes, large entries, changes and fetches have connections of their own, so that none waits for what another
-//! is for. Invariant: what may have happened is never told as not done.
+//! Votes, large entries, metadata changes, observer polls and heartbeats use separate connections,
+//! so that none blocks another. Invariant: a request that may have taken effect is never reported
+//! as not sent.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,28 +29,28 @@ use milena_storage::quorum_log::codec::{decode, encode};
 use milena_wire::model::BrokerId;
 use milena_wire::protocol::ProtocolError;
 
-/// A message between voters with more bytes has a connection of its own, on which it holds up no vote.
+/// Larger Raft messages use their own connection, so that they do not delay votes.
 const SMALL_BYTES_MAX: usize = 64 << 10;
-/// How long another node may take to be connected.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// How long a connection to a bootstrap server is reused. Any node responds there, so only a new connection shows that
 /// the name leads to another node now.
 const BOOTSTRAP_CONNECTION_AGE_MAX: Duration = Duration::from_secs(1);
-/// A voter that has not answered its leader for so long counts for no majority: Kafka's check of the quorum.
+/// A voter that has not responded to its leader for this long does not count towards the majority,
+/// as in Kafka's quorum check.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// How many nodes are asked one after the other for the one that leads.
-const LEADERS_ASKED_MAX: usize = 4;
+/// The maximum number of redirects while looking for the leader.
+const REDIRECTS_MAX: usize = 4;
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     Votes,
     LargeEntries,
     Changes,
     Fetches,
-    /// The controller keeps them, and learns from the end of the connection that this broker has ended.
+    /// The controller parks heartbeats, and detects this broker's exit when the connection closes.
     Heartbeats,
 }
 
@@ -65,16 +66,16 @@ impl Purpose {
         }
     }
 
-    /// How long an answer may take, and how long the other end may then stand still.
+    /// Returns the request timeout and the stall timeout.
     fn timeouts(self) -> (Duration, Duration) {
-        let (answer, stall) = match self {
+        let (request, stall) = match self {
             Purpose::Votes => (2_000, 500),
             Purpose::LargeEntries => (60_000, 5_000),
             Purpose::Changes => (30_000, 1_000),
             Purpose::Fetches => (3_000, 5_000),
             Purpose::Heartbeats => (5_000, 500),
         };
-        (Duration::from_millis(answer), Duration::from_millis(stall))
+        (Duration::from_millis(request), Duration::from_millis(stall))
     }
 }
 
@@ -121,7 +122,8 @@ impl Connectors {
                 request_bytes_max: 2 * PEER_MESSAGE_BYTES_MAX,
                 ..ConnectorOptions::default()
             };
-            let (network, random) = (Arc::clone(&self.network), Arc::clone(&self.random));
+            let network = Arc::clone(&self.network);
+            let random = Arc::clone(&self.random);
             let check = PeerCheck::Responses(rejections::is_from_wrong_node);
             let address = (address.host.as_str(), address.port);
             let connector = Connector::start_checked(network, address, check, options, random);
@@ -152,33 +154,39 @@ pub(super) fn majority_silence(status: &QuorumDescription) -> Option<Duration> {
         .map(Duration::from_millis)
 }
 
-/// Why another node gave no answer.
+/// Why a request to another node failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoAnswer {
-    /// It was not asked.
+    /// The request was not sent, or was rejected without effect.
     #[error("{0}")]
     NotAsked(String),
-    /// It may have done what it was asked.
+    /// The request may have taken effect.
     #[error("{0}")]
     Unknown(String),
     /// A node of another cluster rejected the request, perhaps only because a name is stale.
     #[error("{0}")]
     OtherCluster(String),
-    /// The two do not belong together.
+    /// The peer definitely rejects this node, because of its cluster, id or role.
     #[error("{0}")]
     Refused(String),
 }
 
 impl QuorumNode {
-    /// Asks whoever is at an address who it is.
+    /// Exchanges introductions with the node at an address, and learns the addresses that it knows.
     pub(super) async fn meet(&self, contact: &Contact) -> Result<Introduction, NoAnswer> {
-        let question = Question::Introduce;
-        let answer = self.ask_at(&contact.address, contact.node, question, Bytes::new());
-        let introduction: Introduction = decode(&answer.await?).map_err(|error| {
-            let reason = format!("{} introduces itself as nobody: {error}", contact.address);
+        let response = self
+            .send_to(
+                &contact.address,
+                contact.node,
+                Question::Introduce,
+                Bytes::new(),
+            )
+            .await?;
+        let introduction: Introduction = decode(&response).map_err(|error| {
+            let reason = format!("{} sent an invalid introduction: {error}", contact.address);
             NoAnswer::NotAsked(reason)
         })?;
-        // It has just answered there, whatever others call it.
+        // This address is known to work, even if other nodes use a different one.
         let address = contact.address.to_string();
         if matches!(self.state().log, Log::Empty) {
             // An earlier response may have come through a stale name, and founders write these addresses to the log.
@@ -196,18 +204,18 @@ impl QuorumNode {
         Ok(introduction)
     }
 
-    /// Has the controller on another node carry out a request.
+    /// Sends a request to the controller on another node.
     pub(super) async fn change(&self, node: BrokerId, request: &Request) -> Outcome {
         let question = match request {
             Request::Heartbeat(_) => Question::Heartbeat,
             _ => Question::Change,
         };
         let request = request.write().map_err(|error| {
-            log::error!("a request to the controller cannot be sent: {error}");
+            log::error!("cannot encode a request to the controller: {error}");
             ControllerUnavailable::Undecided
         })?;
         match self.ask(node, question, request.into()).await {
-            Ok(answer) => Outcome::read(&answer).unwrap_or_else(|error| {
+            Ok(response) => Outcome::read(&response).unwrap_or_else(|error| {
                 log::warn!("node {node}: {error}");
                 Err(ControllerUnavailable::Undecided)
             }),
@@ -216,14 +224,14 @@ impl QuorumNode {
         }
     }
 
-    /// How the quorum is, seen from its leader, who alone knows how far the others are. One that does not say, or that
-    /// no majority answers, is no leader.
+    /// Returns the leader's view of the quorum, which includes the progress of all members. A
+    /// leader that does not respond, or has lost its majority, is reported as no leader.
     pub(super) async fn status_of_leader(&self) -> QuorumDescription {
         let mut status = self.quorum_status().await;
         if let Some(leader) = status.leader.filter(|leader| *leader != self.id) {
-            let answer = self.ask(leader, Question::Describe, Bytes::new()).await;
-            match answer.ok().and_then(|answer| decode(&answer).ok()) {
-                Some(told) => status = told,
+            let response = self.ask(leader, Question::Describe, Bytes::new()).await;
+            match response.ok().and_then(|response| decode(&response).ok()) {
+                Some(of_leader) => status = of_leader,
                 None => status.leader = None,
             }
         }
@@ -233,33 +241,36 @@ impl QuorumNode {
         status
     }
 
-    /// Who leads the quorum, as the first says that knows.
+    /// Returns the leader according to the first contact that knows one.
     pub(super) async fn leader_as_others_say(&self) -> Option<BrokerId> {
         for contact in self.contacts() {
-            let met = self.meet(&contact).await;
-            if let Some(leader) = met.ok().and_then(|met| met.leader) {
+            let introduction = self.meet(&contact).await;
+            if let Some(leader) = introduction
+                .ok()
+                .and_then(|introduction| introduction.leader)
+            {
                 return Some(leader);
             }
         }
         None
     }
 
-    /// Has the leader of the quorum change its members, wherever it is.
+    /// Sends a membership change to the quorum's leader, following redirects.
     pub(super) async fn change_member(&self, change: &ChangeMember) -> Result<(), MemberError> {
         let mut leader = self.quorum_status().await.leader;
         let mut outcome = Err(MemberError::NotLeader { leader: None });
-        for _ in 0..LEADERS_ASKED_MAX {
-            let Some(asked) = leader else {
+        for _ in 0..REDIRECTS_MAX {
+            let Some(target) = leader else {
                 leader = self.leader_as_others_say().await;
                 if leader.is_none() {
                     break;
                 }
                 continue;
             };
-            outcome = self.change_member_at(asked, change).await;
+            outcome = self.change_member_at(target, change).await;
             match &outcome {
                 Err(MemberError::NotLeader { leader: other }) => {
-                    leader = other.filter(|other| *other != asked);
+                    leader = other.filter(|other| *other != target);
                 }
                 _ => break,
             }
@@ -275,22 +286,25 @@ impl QuorumNode {
         let not_leader = MemberError::NotLeader { leader: None };
         if leader == self.id {
             let answering = self.answering().ok_or(not_leader.clone())?;
-            let asked = answering.quorum.send(change.clone()).await;
-            return asked.unwrap_or(Err(not_leader));
+            return answering
+                .quorum
+                .send(change.clone())
+                .await
+                .unwrap_or(Err(not_leader));
         }
         let not_done = MemberError::NotDone;
         let change = encode(change).map_err(|error| not_done(error.to_string()))?;
         match self.ask(leader, Question::Members, change.into()).await {
-            Ok(answer) => decode(&answer).unwrap_or(Err(MemberError::Undecided)),
-            // It may be gone for good, and another one lead.
+            Ok(response) => decode(&response).unwrap_or(Err(MemberError::Undecided)),
+            // The node may be gone, and another may have become the leader.
             Err(NoAnswer::NotAsked(_) | NoAnswer::OtherCluster(_)) => Err(not_leader),
             Err(NoAnswer::Refused(reason)) => Err(not_done(reason)),
             Err(NoAnswer::Unknown(_)) => Err(MemberError::Undecided),
         }
     }
 
-    /// Whether nothing listens any more where another node was. One that stands still, or is cut off, may
-    /// live.
+    /// Whether connections to a node's address are refused, which shows that its process has
+    /// exited. A stalled or partitioned node may still be alive.
     pub(super) async fn has_ended(&self, node: BrokerId) -> bool {
         let Some(address) = self.address_of(node) else {
             return false;
@@ -311,20 +325,23 @@ impl QuorumNode {
         {
             return Err(NoAnswer::NotAsked(reason));
         }
-        let fetches = question == Question::Vote && self.state().without_listener.contains(&node);
-        if !fetches && let Some(address) = self.address_of(node) {
-            return self.ask_at(&address, Some(node), question, bytes).await;
+        let is_observer =
+            question == Question::Vote && self.state().without_listener.contains(&node);
+        if !is_observer && let Some(address) = self.address_of(node) {
+            return self.send_to(&address, Some(node), question, bytes).await;
         }
         if question != Question::Vote {
             return Err(NoAnswer::NotAsked(format!(
-                "it is not known where node {node} is"
+                "the address of node {node} is unknown"
             )));
         }
-        let answer = self.visitors.ask(node, bytes).await;
-        answer.ok_or_else(|| NoAnswer::Unknown(format!("node {node} does not ask for questions")))
+        self.visitors
+            .ask(node, bytes)
+            .await
+            .ok_or_else(|| NoAnswer::Unknown(format!("observer {node} is not polling this node")))
     }
 
-    async fn ask_at(
+    async fn send_to(
         &self,
         address: &Address,
         to: Option<BrokerId>,
@@ -345,18 +362,21 @@ impl QuorumNode {
             versions: controller_listener::NODE_REQUEST_VERSIONS,
             bytes: bytes.len(),
             body: Box::new(move |_| {
-                let head = node_messages::write_head(question, &sender);
-                let head = head.map_err(|error| ProtocolError::Unencodable(error.to_string()));
-                Ok(vec![head?, bytes])
+                let head = node_messages::write_head(question, &sender)
+                    .map_err(|error| ProtocolError::Unencodable(error.to_string()))?;
+                Ok(vec![head, bytes])
             }),
         };
         let (timeout, _) = purpose.timeouts();
-        let answer = connector.send_encoded(request, timeout).await;
-        let answer = answer.map_err(|error| match error {
-            CallError::OutcomeUnknown(_) => NoAnswer::Unknown(error.to_string()),
-            _ => NoAnswer::NotAsked(error.to_string()),
-        })?;
-        let response = controller_listener::read_node_response(answer.body);
+        let response =
+            connector
+                .send_encoded(request, timeout)
+                .await
+                .map_err(|error| match error {
+                    CallError::OutcomeUnknown(_) => NoAnswer::Unknown(error.to_string()),
+                    _ => NoAnswer::NotAsked(error.to_string()),
+                })?;
+        let response = controller_listener::read_node_response(response.body);
         if let (Some(node), Err(refused)) = (to, &response)
             && rejections::is_wrong_node(refused)
         {

@@ -1,7 +1,7 @@
-//! What a node of a cluster does as long as it runs: it tells the leader of the quorum that it is there, and,
-//! if nobody can connect to it, fetches what it is asked.
+//! The background tasks of a cluster node: it announces itself to the quorum's leader and, if it
+//! has no controller listener, long-polls the leader for Raft requests.
 //!
-//! Started with the quorum. Invariant: both end with the signal that the controller listener closes.
+//! They start with the quorum, and stop on the shutdown signal of the controller listener.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,15 @@ use super::visitors::{FETCHERS, Fetch, read_question};
 use milena_actors::quorum::{AnswerPeer, ChangeMember, MemberError};
 use milena_net::Shutdown;
 
-/// How often the leader is told.
+/// The interval between announcements.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long until it is tried again.
+/// The delay before a retry.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Starts it.
+/// Spawns the tasks.
 pub(super) fn begin(node: &Arc<QuorumNode>, shutdown: &Shutdown) {
-    let (attending, end) = (Arc::clone(node), shutdown.clone());
+    let attending = Arc::clone(node);
+    let end = shutdown.clone();
     actix_rt::spawn(async move {
         tokio::select! {
             biased;
@@ -34,7 +35,8 @@ pub(super) fn begin(node: &Arc<QuorumNode>, shutdown: &Shutdown) {
         return;
     }
     for fetcher in 0..FETCHERS {
-        let (fetching, end) = (Arc::clone(node), shutdown.clone());
+        let fetching = Arc::clone(node);
+        let end = shutdown.clone();
         actix_rt::spawn(async move {
             tokio::select! {
                 biased;
@@ -51,19 +53,21 @@ async fn attend(node: &QuorumNode) {
         address: node.address.clone(),
         votes: node.votes,
     };
-    let wait = || Missing::new("the metadata quorum has no leader, and waits for");
+    let wait = || Missing::new("the metadata quorum has no leader; waiting for");
     let mut missing = wait();
-    let mut is_safe = !node.names_only_itself;
+    let mut is_checked = !node.names_only_itself;
     loop {
         match node.change_member(&attend).await {
             Ok(()) => {
                 missing = wait();
-                is_safe = is_safe || warn_that_none_is_named(node).await;
+                is_checked = is_checked || warn_if_no_peer_is_configured(node).await;
                 tokio::time::sleep(INTERVAL).await;
             }
-            // The leader is there, and busy with another change.
+            // There is a leader, but it is busy with another change.
             Err(error @ (MemberError::NotDone(_) | MemberError::Busy)) => {
-                log::debug!("the quorum has not noted yet that this node runs: {error}");
+                log::debug!(
+                    "the quorum's leader has not accepted this node's announcement yet: {error}"
+                );
                 tokio::time::sleep(RETRY).await;
             }
             Err(_) => {
@@ -74,38 +78,40 @@ async fn attend(node: &QuorumNode) {
     }
 }
 
-/// Says what this node needs whose configuration names no other one, as soon as there are other voters.
-async fn warn_that_none_is_named(node: &QuorumNode) -> bool {
+/// Warns if the quorum has other voters although this node's configuration names none. Returns
+/// whether it warned.
+async fn warn_if_no_peer_is_configured(node: &QuorumNode) -> bool {
     let status = node.quorum_status().await;
     let other = status.voters.iter().find(|voter| voter.id != node.id);
     let address = other.and_then(|other| status.addresses.get(&other.id));
     if let Some(address) = address {
         log::warn!(
-            "other nodes vote as well, and the configuration names none: should this node lose its disk, it would begin a cluster of its own; add controller.quorum.bootstrap.servers={address}"
+            "the quorum has other voters, but this node's configuration names none; if it loses its disk, it will create a separate cluster. Add controller.quorum.bootstrap.servers={address}"
         );
     }
     address.is_some()
 }
 
 async fn fetch(node: &QuorumNode, fetcher: u8) {
-    let (mut leader, mut answer) = (None, None);
+    let mut leader = None;
+    let mut answer = None;
     loop {
         let fetch = Fetch {
             fetcher,
             answer: answer.take(),
         };
-        let Some(asked) = leader else {
+        let Some(target) = leader else {
             leader = node.leader_as_others_say().await;
             if leader.is_none() {
                 tokio::time::sleep(RETRY).await;
             }
             continue;
         };
-        match node.ask(asked, Question::Fetch, fetch.write()).await {
+        match node.ask(target, Question::Fetch, fetch.write()).await {
             Ok(question) => {
                 if let Some((ticket, question)) = read_question(question) {
-                    let answered = answer_here(node, question).await;
-                    answer = answered.map(|answered| (ticket, answered));
+                    let response = handle_locally(node, question).await;
+                    answer = response.map(|response| (ticket, response));
                 }
             }
             Err(_) => {
@@ -116,8 +122,8 @@ async fn fetch(node: &QuorumNode, fetcher: u8) {
     }
 }
 
-/// The answer of this node's quorum, as soon as it has one.
-async fn answer_here(node: &QuorumNode, question: Bytes) -> Option<Bytes> {
+/// Passes a Raft request to the local quorum actor and returns its response.
+async fn handle_locally(node: &QuorumNode, question: Bytes) -> Option<Bytes> {
     let answering = node.answering()?;
     let answer = answering.quorum.send(AnswerPeer(question.into())).await;
     Some(answer.ok()?.ok()?.into())

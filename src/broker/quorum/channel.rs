@@ -1,8 +1,9 @@
-//! The way to the controller, and to who leads the quorum, which is the same node, wherever it is (Kafka's `NodeToControllerChannelManager`).
+//! Forwards requests to the active controller, which is also the quorum's leader (Kafka's
+//! `NodeToControllerChannelManager`).
 //!
-//! Takes the place of the controller's own mailbox where there are several voters. Invariant: whoever
-//! asked is answered after the image of this node holds what the answer tells of, or has had the time;
-//! and nothing is asked twice that may have happened.
+//! In a cluster, components use this in place of the local controller's mailbox. Invariants: a
+//! reply is returned only after this node has published the change, or after a timeout. A request
+//! that may have taken effect is never sent twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,23 +18,23 @@ use milena_actors::quorum::{AwaitAnotherLeader, QuorumDescription, QuorumStatus}
 use milena_metadata::controller::{Reply, Request};
 use milena_wire::model::BrokerId;
 
-/// How long a request waits for somebody to lead: longer than an election.
+/// How long a request waits for a leader. Longer than an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long until the next look for who leads.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// How long after a request it is looked whether the one that was asked still leads.
+/// The delay before looking for the leader again.
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+/// The delay after sending a request before checking that its target still leads.
 const LEADER_INTERVAL: Duration = Duration::from_millis(100);
-/// How long one that leads no more is waited for. Within that a connection to a process that has ended is tried
-/// again and refused, and what was never sent goes to the next leader.
-const LAST_ANSWER_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long an answer waits for this node's readers.
+/// How long to wait for the response of a deposed leader. Within this time, reconnecting to an
+/// exited process fails, so that an unsent request can go to the next leader.
+const DEPOSED_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long a reply waits for its change to be published on this node.
 const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// Routes controller requests to the active controller, local or remote.
 #[derive(Clone)]
 pub(super) struct ControllerChannel {
     pub(super) node: Arc<QuorumNode>,
-    /// The controller of this node, which knows who leads when it does not.
+    /// The local controller, which names the leader if it is not active itself.
     pub(super) own: Addr<ControllerActor>,
     pub(super) metadata: Addr<MetadataActor>,
 }
@@ -44,38 +45,38 @@ impl ControllerChannel {
     pub(super) async fn ask(self, request: Request) -> Outcome {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
-            let asked = self.own.send(AskController(request.clone())).await;
-            let leader = match asked.unwrap_or(Err(ControllerUnavailable::Undecided)) {
+            let local_outcome = self.own.send(AskController(request.clone())).await;
+            let leader = match local_outcome.unwrap_or(Err(ControllerUnavailable::Undecided)) {
                 Err(ControllerUnavailable::NotController { leader }) => leader,
                 outcome => return outcome,
             };
-            if let Some(elsewhere) = leader.filter(|leader| *leader != self.node.id) {
-                match self.ask_there(elsewhere, &request).await {
+            if let Some(remote) = leader.filter(|leader| *leader != self.node.id) {
+                match self.forward(remote, &request).await {
                     Err(ControllerUnavailable::NotController { .. }) => {}
                     outcome => return outcome,
                 }
             }
-            // A broker that has stopped is not kept by who still asks.
+            // Retries must not keep a stopped broker alive.
             if Instant::now() >= deadline || !self.node.is_served() {
                 return Err(ControllerUnavailable::NotController { leader });
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
-    async fn ask_there(&self, leader: BrokerId, request: &Request) -> Outcome {
-        let given_up = async {
-            self.wait_for_another(leader).await;
-            // The next heartbeat is wanted elsewhere at once, and does no harm twice.
+    async fn forward(&self, leader: BrokerId, request: &Request) -> Outcome {
+        let leader_changed = async {
+            self.wait_for_leader_change(leader).await;
+            // Heartbeats are idempotent, and the new leader needs one immediately.
             if !matches!(request, Request::Heartbeat(_)) {
-                tokio::time::sleep(LAST_ANSWER_TIMEOUT).await;
+                tokio::time::sleep(DEPOSED_LEADER_TIMEOUT).await;
             }
         };
         let (index, reply) = tokio::select! {
             biased;
             outcome = self.node.change(leader, request) => outcome?,
-            // One that is cut off says nothing, and what it was asked may happen or not.
-            () = given_up => return Err(ControllerUnavailable::Undecided),
+            // A partitioned leader never responds, and the request may or may not take effect.
+            () = leader_changed => return Err(ControllerUnavailable::Undecided),
         };
         if reply.is_to_stranger() {
             return Ok(reply);
@@ -86,15 +87,13 @@ impl ControllerChannel {
         }
         Ok(reply)
     }
-}
 
-impl ControllerChannel {
-    /// Waits until this leader is one no more, as far as this node knows.
-    async fn wait_for_another(&self, leader: BrokerId) {
-        // Who leads may be known to the controller of this node a moment before its quorum tells it.
+    /// Waits until this node no longer considers `leader` the leader.
+    async fn wait_for_leader_change(&self, leader: BrokerId) {
+        // The local controller can learn of a leader slightly before the quorum's metrics show it.
         tokio::time::sleep(LEADER_INTERVAL).await;
         if let Some(answering) = self.node.answering() {
-            // A quorum that has ended knows of no leader.
+            // An error means that the quorum has stopped, so there is no leader.
             let _ = answering.quorum.send(AwaitAnotherLeader(leader)).await;
         }
     }

@@ -1,8 +1,8 @@
-//! What a node has beside its own quorum where others can be part of its cluster: the controller listener, and
-//! the way to the others.
+//! Opens the controller listeners and joins this node to its cluster.
 //!
-//! Opened right after the clients' ports are bound, because fresh nodes find each other there; closed after the
-//! quorum has stopped. Invariant: a node that can only be alone has none of it.
+//! The listeners open right after the client ports are bound, because new nodes find each other
+//! through them, and close after the quorum has stopped. A single-node broker that no other node
+//! can join has none of this.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,10 +32,9 @@ use milena_net::{ConnectionContext, Shutdown};
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
-/// See the module.
+/// This node's membership in a cluster: its peer state and its controller listeners.
 pub(in crate::broker) struct Cluster {
     pub(super) node: Arc<QuorumNode>,
-    /// The cluster.
     pub(in crate::broker) id: ClusterId,
     listening: Listening,
 }
@@ -53,8 +52,8 @@ impl Drop for Listening {
 }
 
 impl Cluster {
-    /// Opens the controller listeners, and finds out which cluster this node belongs to. None where it can
-    /// only be alone. Waits for the others if this node is new.
+    /// Opens the controller listeners and determines the cluster id, waiting for the other nodes if
+    /// this one is new. Returns `None` for a single node that no other can join.
     pub(in crate::broker) async fn enter(
         config: &ServerConfig,
         environment: &Environment,
@@ -63,8 +62,9 @@ impl Cluster {
         tls: &Tls,
     ) -> Result<Option<Cluster>, StartError> {
         let world = &tls.to_controllers(world);
-        let nodes = config.quorum_nodes();
-        let mut nodes = nodes.map_err(|error| StartError::Registration(error.to_string()))?;
+        let mut nodes = config
+            .quorum_nodes()
+            .map_err(|error| StartError::Registration(error.to_string()))?;
         if nodes.is_alone() {
             return Ok(None);
         }
@@ -109,23 +109,24 @@ impl Cluster {
         }))
     }
 
-    /// The cluster, where it is known before the disks are.
+    /// Returns the cluster id, if it is known before the directories are opened.
     pub(in crate::broker) fn id_of(cluster: &Option<Cluster>) -> Option<ClusterId> {
         cluster.as_ref().map(|cluster| cluster.id.clone())
     }
 
-    /// Whether this node takes part in beginning the cluster; otherwise it gets the log from others, if its own is
-    /// empty. Waits until they have said so.
+    /// Returns false if this node has an empty log and must replicate it from an existing cluster.
+    /// With an empty log, it waits for the other nodes to find out.
     pub(super) async fn is_new(&self, log: &QuorumLog) -> Result<bool, StartError> {
         if log.next_index() > 0 || log.read_vote()?.is_some() {
             return Ok(true);
         }
         self.node.found_empty_log();
-        let is_new = forming::is_new(&self.node).await;
-        is_new.map_err(StartError::Registration)
+        forming::is_new(&self.node)
+            .await
+            .map_err(StartError::Registration)
     }
 
-    /// The voters that a new cluster starts with, and where each is reached.
+    /// Returns the initial voters of a new cluster with their addresses.
     pub(super) fn founders(&self) -> BTreeMap<BrokerId, String> {
         let founders = self.node.state().founders.clone().unwrap_or_default();
         let address = |id: BrokerId| match self.node.address_of(id) {
@@ -137,8 +138,8 @@ impl Cluster {
         founders.into_iter().map(|id| (id, address(id))).collect()
     }
 
-    /// A node that is a cluster by itself, and whose configuration names nodes of another one, is neither. The
-    /// error is their sentence.
+    /// Fails if this node is a cluster by itself although its configuration names nodes of another
+    /// cluster. The error is their rejection.
     pub(super) async fn refuse_if_foreign(&self) -> Result<(), String> {
         if self.node.quorum_status().await.voters.len() > 1 {
             return Ok(());
@@ -156,26 +157,26 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tells the leader from now on that this node runs.
+    /// Starts announcing this node to the leader.
     pub(super) fn attend(&self) {
         attending::begin(&self.node, &self.listening.shutdown);
     }
 
-    /// Closes the controller listeners; the quorum has stopped.
+    /// Closes the controller listeners, after the quorum has stopped.
     pub(super) async fn leave(&self) {
         self.node.serve(None);
         self.listening.shutdown.begin();
         let accepting = self.listening.accepting.lock();
         let accepting = std::mem::take(&mut *accepting.unwrap_or_else(PoisonError::into_inner));
         for accepting in accepting {
-            // One that panicked has closed its socket as well.
+            // A task that panicked has closed its socket too.
             let _ = accepting.await;
         }
     }
 }
 
-/// Opens the ports of the controller listeners. None where that fails and nobody was named who would come
-/// there: earlier releases never opened them for a single node.
+/// Binds the controller listeners. Returns `None` if that fails on a broker whose configuration
+/// names no other node, because earlier releases did not open these ports for a single node.
 fn bind(
     config: &ServerConfig,
     world: &World,
@@ -211,7 +212,8 @@ fn listen(
 ) -> Listening {
     let metrics = environment.metrics.clone();
     let shutdown = Shutdown::new();
-    // Apart from clients, who could take every place and all memory.
+    // Separate from the clients' limits, so that clients cannot exhaust the connections or the
+    // memory.
     let context =
         connection_acceptor::context(config, shutdown.clone(), metrics.connections.clone());
     let quota = connection_acceptor::quota(config, &metrics);
@@ -226,7 +228,8 @@ fn listen(
     );
     let accept = |(named, listener): (&ListenerConfig, Listener)| {
         let tls = tls.acceptor(&named.name);
-        let (node, clock) = (Arc::clone(node), world.clock);
+        let node = Arc::clone(node);
+        let clock = world.clock;
         let rules = config.sasl.listeners.get(&named.name).cloned();
         let authenticator = rules.map(|rules| {
             Rc::new(Authenticator {
@@ -239,7 +242,8 @@ fn listen(
                 random: Arc::clone(&environment.random),
             })
         });
-        let (context, on_panic) = (context.clone(), Arc::clone(&on_panic));
+        let context = context.clone();
+        let on_panic = Arc::clone(&on_panic);
         let warnings = Arc::clone(&context.warnings);
         let authorization = authorization.clone();
         let serve = move |accepted: Accepted| {
@@ -266,11 +270,11 @@ fn listen(
                 &on_panic,
             );
         };
-        let (quota, shutdown) = (quota.clone(), shutdown.clone());
+        let quota = quota.clone();
+        let shutdown = shutdown.clone();
         actix_rt::spawn(async move { listener.run(quota, shutdown, warnings, serve).await })
     };
-    let named = config.listeners.controller.iter();
-    let accepting = named.zip(bound).map(accept).collect();
+    let accepting = listeners.iter().zip(bound).map(accept).collect();
     Listening {
         shutdown: shutdown.clone(),
         accepting: Mutex::new(accepting),
@@ -288,7 +292,7 @@ fn serve(
     use actix::Actor;
     let transport = match accepted.stream.into_transport() {
         Ok(transport) => transport,
-        Err(error) => return log::debug!("{} was lost: {error}", accepted.peer),
+        Err(error) => return log::debug!("dropped the connection from {}: {error}", accepted.peer),
     };
     let watch = PanicWatch::new(
         format!("connection of {}", accepted.peer),

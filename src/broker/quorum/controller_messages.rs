@@ -1,37 +1,36 @@
-//! What the controller is asked and answers, as bytes, for a controller on another node.
+//! The wire format of controller requests and replies between nodes.
 //!
-//! Each message has a version and a kind in front of its fields. Whoever adds a field writes the message
-//! as the next version, and only to nodes that know it; a new question is a new kind. Invariant: bytes
-//! that are no message are an error that names them, and allocate nothing beyond their own length.
+//! Each message has a version and a kind, followed by its fields. A new field needs a new message
+//! version, sent only to nodes that support it; a new request needs a new kind. Invariant: invalid
+//! input returns a descriptive error and allocates no more than its own length.
 
 use milena_metadata::controller::{ControllerUnavailable, Reply, Request};
 use milena_storage::quorum_log::codec::{CodecError, decode, encode};
 
-/// The version of every message there is.
+/// The version of all current messages.
 const VERSION: u8 = 1;
 
-/// Why bytes are no message.
+/// Why a message cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum UnreadableMessage {
-    #[error("a message of the controller ends before it begins")]
+    #[error("controller message is truncated")]
     Empty,
-    /// A later broker wrote it.
+    /// The message comes from a newer release.
     #[error(
-        "a message of the controller is of kind {kind}, version {version}, which this broker does not \
-         know: it comes from a newer one"
+        "controller message has unknown kind {kind}, version {version}; the sender runs a newer release"
     )]
     Unknown { kind: u8, version: u8 },
-    #[error("a message of the controller: {0}")]
+    #[error("malformed controller message: {0}")]
     Damaged(#[from] CodecError),
 }
 
-/// Something that crosses the network.
+/// A type that nodes send to each other.
 pub(super) trait Message: Sized {
     fn write(&self) -> Result<Vec<u8>, CodecError>;
     fn read(bytes: &[u8]) -> Result<Self, UnreadableMessage>;
 }
 
-/// The fields of a kind as a tuple, to be written and to be read.
+/// Turns a variant's fields into a tuple, usable as an expression and as a pattern.
 macro_rules! fields {
     ({ $($field:ident),* }) => { ($($field,)*) };
     (($field:ident)) => { ($field,) };
@@ -118,7 +117,7 @@ messages! {
     22 RemoveDelegationTokens(done)
 }
 
-/// The index of the metadata log that holds what the reply tells of, and the reply.
+/// A reply with the metadata log index that it reflects.
 pub(super) type Outcome = Result<(u64, Reply), ControllerUnavailable>;
 
 impl Message for Outcome {
@@ -147,7 +146,7 @@ mod tests {
     use milena_wire::model::{BrokerId, Uuid};
 
     #[test]
-    fn requests_and_replies_come_back_as_they_were() {
+    fn requests_and_replies_round_trip() {
         let requests = [
             Request::CreateTopics {
                 topics: vec![NewTopic {
@@ -185,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_broker_says_is_named() {
+    fn unknown_and_malformed_messages_are_rejected() {
         let unknown = UnreadableMessage::Unknown {
             kind: 99,
             version: 1,

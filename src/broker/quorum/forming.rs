@@ -1,11 +1,14 @@
-//! How several fresh nodes become one cluster, and how a new one finds the cluster there is.
+//! Bootstraps a new cluster from empty nodes, and lets an empty node discover an existing cluster.
 //!
-//! The founders are the nodes of `controller.quorum.voters`, or else those at
-//! `controller.quorum.bootstrap.servers`. The one with the lowest id names the cluster, once every other one
-//! has said that it knows of none; the others take the name over. Then each begins the metadata log, if all name
-//! the same founders and nobody knows of more than its first entry. Everybody else, and a node that lost its
-//! log, gets the log from the leader, as `actors/quorum` has it. Invariant: a node that cannot ask waits, and
-//! says for whom; it never guesses.
+//! The founders are the nodes in `controller.quorum.voters`, or else those at
+//! `controller.quorum.bootstrap.servers`. The founder with the lowest id generates the cluster id
+//! once all others have reported that they know none, and the others adopt it. Each founder then
+//! initializes the metadata log, provided that all agree on the set of founders and none has more
+//! than the first entry. Any other node, including one that lost its log, replicates the log from
+//! the leader (see `actors/quorum`).
+//!
+//! Invariant: a node that cannot reach the others waits and logs which ones are missing; it never
+//! guesses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,29 +21,29 @@ use super::node_messages::Introduction;
 use crate::config::Address;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
-/// How long until those who have not answered are asked once more.
-const PAUSE: Duration = Duration::from_millis(50);
-/// How often it is said that others are waited for, and how long nothing is said.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
-const SILENCE: Duration = Duration::from_secs(3);
+/// The delay between rounds of requests.
+const ROUND_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval between log lines about missing nodes, and the delay before the first.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const FIRST_LOG_DELAY: Duration = Duration::from_secs(3);
 
-const ALL_ANSWER: &str = "the voters, which all answer; those that have lost their metadata log cannot vote, so a majority must have its disks back";
+const ALL_VOTERS_RESPOND: &str = "a majority of voters with their metadata log; all voters respond, but those that lost their log cannot vote, so restore their disks";
 
-/// Who is waited for, and when that was said last.
+/// The nodes that are being waited for, and the schedule for logging them.
 pub(super) struct Missing {
-    /// How the sentence begins.
-    what: &'static str,
+    /// The start of the log line.
+    prefix: &'static str,
     nodes: Vec<String>,
-    next_told: Instant,
+    next_log: Instant,
     since: Instant,
 }
 
 impl Missing {
-    pub(super) fn new(what: &'static str) -> Missing {
+    pub(super) fn new(prefix: &'static str) -> Missing {
         Missing {
-            what,
+            prefix,
             nodes: Vec::new(),
-            next_told: Instant::now() + SILENCE,
+            next_log: Instant::now() + FIRST_LOG_DELAY,
             since: Instant::now(),
         }
     }
@@ -58,39 +61,40 @@ impl Missing {
         self.since.elapsed() < node.stale_name_timeout
     }
 
-    /// Whether it is time to say for whom.
+    /// Whether the next log line is due.
     fn is_due(&self) -> bool {
-        Instant::now() >= self.next_told
+        Instant::now() >= self.next_log
     }
 
-    /// Waits a little, and now and then says for whom.
+    /// Logs the missing nodes if that is due, and sleeps until the next round.
     pub(super) async fn pause(&mut self) {
         let nodes = std::mem::take(&mut self.nodes);
         if self.is_due() && !nodes.is_empty() {
-            log::warn!("{} {}", self.what, nodes.join(", "));
-            self.next_told = Instant::now() + TELL_INTERVAL;
+            log::warn!("{} {}", self.prefix, nodes.join(", "));
+            self.next_log = Instant::now() + LOG_INTERVAL;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(ROUND_INTERVAL).await;
     }
 }
 
-/// What one round of questions has found.
+/// The result of contacting every known node once.
 struct Round {
-    met: Vec<Introduction>,
-    /// Everybody that this node was told of has answered.
+    peers: Vec<Introduction>,
+    /// Whether every contact responded.
     is_complete: bool,
-    /// This node was among them, or the configuration says that it is.
+    /// Whether this node is a founder, by configuration or because it reached itself at a bootstrap
+    /// address.
     is_founder: bool,
 }
 
-/// Asks everybody once. The error is the sentence of a node that refuses this one.
-async fn ask_all(node: &QuorumNode, missing: &mut Missing) -> Result<Round, String> {
+/// Contacts every known node once. Fails with the message of a node that rejects this one.
+async fn contact_all(node: &QuorumNode, missing: &mut Missing) -> Result<Round, String> {
     let mut round = Round {
-        met: Vec::new(),
+        peers: Vec::new(),
         is_complete: true,
         is_founder: node.state().founders.is_some(),
     };
-    // Its own address is left out where the letters say that it is its own.
+    // `contacts` omits an address that is textually equal to this node's own.
     let own = |server: &Address| server.to_string() == node.address;
     let is_listed = node.servers.iter().any(own);
     let mut responded = BTreeSet::from_iter(is_listed.then_some(node.run));
@@ -98,15 +102,15 @@ async fn ask_all(node: &QuorumNode, missing: &mut Missing) -> Result<Round, Stri
         let is_server = contact.node.is_none();
         match node.meet(&contact).await {
             // One node responds under two names, so a founder may be hidden behind a stale one.
-            Ok(met) if is_server && !responded.insert(met.run) && missing.may_be_stale(node) => {
+            Ok(peer) if is_server && !responded.insert(peer.run) && missing.may_be_stale(node) => {
                 round.is_complete = false;
                 missing.add(
                     &contact,
-                    &format!("node {} responds here and at another address", met.node),
+                    &format!("node {} responds here and at another address", peer.node),
                 );
             }
-            Ok(met) if met.run == node.run => round.is_founder = true,
-            Ok(met) => round.met.push(met),
+            Ok(peer) if peer.run == node.run => round.is_founder = true,
+            Ok(peer) => round.peers.push(peer),
             Err(NoAnswer::Refused(reason)) => return Err(reason),
             Err(error) => {
                 round.is_complete = false;
@@ -119,20 +123,24 @@ async fn ask_all(node: &QuorumNode, missing: &mut Missing) -> Result<Round, Stri
     Ok(round)
 }
 
-/// Who would begin a cluster with this node, after everybody has answered.
+/// Returns the founders according to a complete round.
 fn founders(node: &QuorumNode, round: &Round) -> BTreeSet<BrokerId> {
-    let others = round.met.iter().map(|met| met.node);
-    others.chain([node.id]).collect()
+    round
+        .peers
+        .iter()
+        .map(|peer| peer.node)
+        .chain([node.id])
+        .collect()
 }
 
-/// The id of the cluster that this node belongs to from now on; `drawn` if it begins one. The error is
-/// the sentence of a node that refuses this one.
+/// Returns the id of this node's cluster, which is `drawn` if this node creates it. Fails with the
+/// message of a node that rejects this one.
 pub(super) async fn find_cluster(node: &QuorumNode, drawn: Uuid) -> Result<ClusterId, String> {
-    let mut missing = Missing::new("this node is new, and waits for");
+    let mut missing = Missing::new("this node has no cluster id yet; waiting for");
     loop {
-        refuse_another_self(node).await?;
-        let round = ask_all(node, &mut missing).await?;
-        if let Some(cluster) = round.met.iter().find_map(|met| met.cluster.clone()) {
+        check_own_address(node).await?;
+        let round = contact_all(node, &mut missing).await?;
+        if let Some(cluster) = round.peers.iter().find_map(|peer| peer.cluster.clone()) {
             return Ok(cluster);
         }
         let is_first = founders(node, &round).first() == Some(&node.id);
@@ -140,17 +148,16 @@ pub(super) async fn find_cluster(node: &QuorumNode, drawn: Uuid) -> Result<Clust
             return Ok(drawn.to_string());
         }
         if round.is_complete && !round.is_founder {
-            let wait = "it knows of no cluster yet";
-            node.contacts()
-                .iter()
-                .for_each(|contact| missing.add(contact, wait));
+            for contact in node.contacts() {
+                missing.add(&contact, "it has no cluster id yet");
+            }
         }
         missing.pause().await;
     }
 }
 
-/// Who answers at this node's own address should be itself.
-async fn refuse_another_self(node: &QuorumNode) -> Result<(), String> {
+/// Fails if another process with this node's id responds at its configured address.
+async fn check_own_address(node: &QuorumNode) -> Result<(), String> {
     let Some(address) = node.voters.get(&node.id).cloned() else {
         return Ok(());
     };
@@ -164,16 +171,17 @@ async fn refuse_another_self(node: &QuorumNode) -> Result<(), String> {
     }
 }
 
-/// Whether a node whose metadata log is empty takes part in beginning the cluster: it is one of the founders,
-/// all of them agree who they are, and nobody knows of more than that. Otherwise the log is somewhere else.
+/// Whether a node with an empty log takes part in initializing the cluster. That requires that it
+/// is a founder, that all founders agree on their set, and that none has more than the first entry.
+/// Otherwise it must replicate the log.
 pub(super) async fn is_new(node: &QuorumNode) -> Result<bool, String> {
     if node.address.is_empty() {
         return Ok(false);
     }
-    let mut missing = Missing::new("the new cluster waits for");
+    let mut missing = Missing::new("cannot initialize the new cluster yet; waiting for");
     loop {
-        let round = ask_all(node, &mut missing).await?;
-        if round.met.iter().any(|met| met.has_begun == Some(true)) {
+        let round = contact_all(node, &mut missing).await?;
+        if round.peers.iter().any(|peer| peer.has_begun == Some(true)) {
             return Ok(false);
         }
         if round.is_complete {
@@ -181,18 +189,19 @@ pub(super) async fn is_new(node: &QuorumNode) -> Result<bool, String> {
                 return Ok(false);
             }
             let named = node.state().founders.clone();
-            // The others read it before they begin, so that two sets never begin both.
+            // Publish the set before initializing, so that two different sets never both
+            // initialize.
             let ours = named.clone().unwrap_or_else(|| founders(node, &round));
             node.state().founders = Some(ours.clone());
             if let Some(other) = round
-                .met
+                .peers
                 .iter()
-                .find(|met| met.founders.as_ref().is_some_and(|theirs| *theirs != ours))
+                .find(|peer| peer.founders.as_ref().is_some_and(|theirs| *theirs != ours))
             {
                 return Err(disagreement(node, &ours, other));
             }
-            let agrees = |met: &Introduction| met.founders.is_some() && met.has_begun.is_some();
-            if named.is_some() && round.met.iter().all(agrees) {
+            let agrees = |peer: &Introduction| peer.founders.is_some() && peer.has_begun.is_some();
+            if named.is_some() && round.peers.iter().all(agrees) {
                 return Ok(true);
             }
         }
@@ -200,26 +209,26 @@ pub(super) async fn is_new(node: &QuorumNode) -> Result<bool, String> {
     }
 }
 
-/// Looks who may be the reason that nobody leads the quorum, when it is time to say so.
+/// Probes the voters while the quorum has no leader, if a log line about them is due.
 pub(super) async fn look_for_voters(node: &QuorumNode, missing: &mut Missing) {
     if !missing.is_due() {
         return;
     }
     for contact in node.contacts() {
         match node.meet(&contact).await {
-            Ok(met) => note_move(node, met.node, &contact.address).await,
+            Ok(peer) => update_moved_address(node, peer.node, &contact.address).await,
             Err(error) => missing.add(&contact, &error.to_string()),
         }
     }
     if missing.nodes.is_empty() {
-        missing.nodes.push(ALL_ANSWER.to_owned());
+        missing.nodes.push(ALL_VOTERS_RESPOND.to_owned());
     }
 }
 
-/// A node has answered at this address, and has moved if it does not where it was known to be. Without a leader nobody
-/// writes that down.
-async fn note_move(node: &QuorumNode, met: BrokerId, at: &Address) {
-    let Some(address) = node.address_of(met).filter(|known| known != at) else {
+/// Updates the address of a node that responded at `at` and no longer responds at its known
+/// address. Without a leader, the move cannot be recorded in the log.
+async fn update_moved_address(node: &QuorumNode, peer: BrokerId, at: &Address) {
+    let Some(address) = node.address_of(peer).filter(|known| known != at) else {
         return;
     };
     let before = Contact {
@@ -229,9 +238,9 @@ async fn note_move(node: &QuorumNode, met: BrokerId, at: &Address) {
     if !node
         .meet(&before)
         .await
-        .is_ok_and(|there| there.node == met)
+        .is_ok_and(|there| there.node == peer)
     {
-        node.learn(met, &at.to_string());
+        node.learn(peer, &at.to_string());
     }
 }
 
@@ -241,7 +250,7 @@ fn disagreement(node: &QuorumNode, ours: &BTreeSet<BrokerId>, other: &Introducti
         nodes.join(",")
     };
     format!(
-        "node {} would begin a cluster of the voters {}, and node {} one of {}; give all of them the same controller.quorum.voters",
+        "node {} would create a cluster with the voters {}, but node {} with the voters {}; give all of them the same controller.quorum.voters",
         node.id,
         list(ours),
         other.node,

@@ -1,9 +1,11 @@
-//! Tells the controller that this broker lives, and that it wants to stop (Kafka's `BrokerLifecycleManager`).
+//! Sends a broker's heartbeats and its controlled shutdown request (Kafka's
+//! `BrokerLifecycleManager`).
 //!
-//! Only where there are other brokers. A heartbeat is always at the controller; the next one takes its place
-//! after `broker.heartbeat.interval.ms`. The first ones let the broker in, which was registered as fenced.
-//! Their responses renew the [`LeaderLease`]. None is sent while a directory hangs, so that the controller fences
-//! the broker. Invariant: one that stops serves until others lead what it led, unless nobody else can.
+//! Used only in a cluster. One heartbeat is always parked at the controller, and the next replaces
+//! it after `broker.heartbeat.interval.ms`. The first heartbeats unfence the broker, and the
+//! responses renew its [`LeaderLease`]. None is sent while a directory is stalled, so that the
+//! controller fences the broker. Invariant: a stopping broker keeps serving until its leaderships
+//! have moved, unless no other broker can take them.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,25 +26,25 @@ use milena_metadata::{EffectiveConfig, Image, Refusal};
 use milena_net::LocalBoxFuture;
 use milena_wire::model::BrokerId;
 
-/// The shortest time from one heartbeat to the next, whatever the configuration says.
+/// The lower bound of the heartbeat interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// How long until a controller is asked once more that did not answer.
+/// The delay before retrying a failed heartbeat.
 const RETRY: Duration = Duration::from_millis(10);
-/// How long a broker that stops waits for others to lead what it led.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it then tells its clients who leads (KIP-951). From a closed connection librdkafka learns that only a second
-/// or two later.
+/// The timeout of a controlled shutdown.
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the broker then keeps redirecting clients to the new leaders (KIP-951). From a closed
+/// connection, librdkafka would learn of them only a second or two later.
 const REDIRECT_TIME: Duration = Duration::from_millis(250);
-/// How often it looks whether there are others at all.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// How often a stopping broker checks whether any other broker is alive.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The outcome of a heartbeat.
 type Response = Result<Result<(), Refusal>, ControllerUnavailable>;
 
-/// The times of a session, as the configuration has them.
+/// The configured timing of a broker's session.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SessionTimes {
-    /// How long a broker may be silent.
+    /// `broker.session.timeout.ms`.
     pub(super) timeout: Duration,
     interval: Duration,
     /// How long a broker retries its registration while its id is in use.
@@ -64,17 +66,17 @@ impl SessionTimes {
     }
 }
 
-/// See the module.
+/// Owns the heartbeat task of one broker.
 pub(in crate::broker) struct Heartbeats {
     controller: ControllerChannel,
     times: SessionTimes,
     tell_fatal: watch::Sender<Option<Fatal>>,
-    begun: OnceLock<(Speaker, JoinHandle<()>)>,
+    running: OnceLock<(HeartbeatSender, JoinHandle<()>)>,
 }
 
-/// A registered broker.
+/// Sends the heartbeats of one registration.
 #[derive(Clone)]
-struct Speaker {
+struct HeartbeatSender {
     controller: ControllerChannel,
     image: Arc<ArcSwap<Image>>,
     broker: BrokerId,
@@ -88,7 +90,7 @@ impl Drop for Heartbeats {
 }
 
 impl Heartbeats {
-    /// Those of a broker that is not registered yet.
+    /// Creates the heartbeats of a broker that is not registered yet.
     pub(super) fn new(
         controller: ControllerChannel,
         times: SessionTimes,
@@ -98,11 +100,11 @@ impl Heartbeats {
             controller,
             times,
             tell_fatal,
-            begun: OnceLock::new(),
+            running: OnceLock::new(),
         }
     }
 
-    /// The broker has registered, and its partitions are open.
+    /// Starts the heartbeats, once the broker is registered and its partitions are open.
     pub(in crate::broker) fn begin(
         &self,
         image: Arc<ArcSwap<Image>>,
@@ -110,42 +112,42 @@ impl Heartbeats {
         broker_epoch: i64,
         lease: Arc<LeaderLease>,
     ) {
-        let speaker = Speaker {
+        let sender = HeartbeatSender {
             controller: self.controller.clone(),
             image,
             broker,
             broker_epoch,
         };
-        self.begun.get_or_init(|| {
-            let living = speaker
+        self.running.get_or_init(|| {
+            let task = sender
                 .clone()
                 .run(self.times, lease, self.tell_fatal.clone());
-            (speaker, actix_rt::spawn(living))
+            (sender, actix_rt::spawn(task))
         });
     }
 
     fn end(&self) {
-        if let Some((_, living)) = self.begun.get() {
-            living.abort();
+        if let Some((_, task)) = self.running.get() {
+            task.abort();
         }
     }
 
-    /// Has others lead what this broker leads, and waits for it.
+    /// Performs a controlled shutdown, and waits until the leaderships have moved.
     pub(in crate::broker) async fn leave(&self) {
         self.end();
-        let Some((speaker, _)) = self.begun.get() else {
+        let Some((sender, _)) = self.running.get() else {
             return;
         };
         tokio::select! {
             biased;
-            () = speaker.be_alone() => {}
-            () = speaker.hand_over() => {}
+            () = sender.wait_until_last_broker() => {}
+            () = sender.request_shutdown() => {}
         }
     }
 }
 
-impl Speaker {
-    async fn say(&self, wants_to_stop: bool) -> Response {
+impl HeartbeatSender {
+    async fn send_heartbeat(&self, wants_to_stop: bool) -> Response {
         let request = Request::Heartbeat(Heartbeat {
             broker: self.broker,
             broker_epoch: self.broker_epoch,
@@ -153,7 +155,7 @@ impl Speaker {
             wants_to_stop,
         });
         match self.controller.clone().ask(request).await? {
-            Reply::Heartbeat(answer) => Ok(answer),
+            Reply::Heartbeat(response) => Ok(response),
             _ => Err(ControllerUnavailable::Undecided),
         }
     }
@@ -167,7 +169,7 @@ impl Speaker {
         let (responded, responses) = watch::channel(Instant::now());
         tokio::select! {
             biased;
-            () = self.live(times.interval, &responded, tell_fatal) => {}
+            () = self.send_until_fatal(times.interval, &responded, tell_fatal) => {}
             () = self.renew_lease(times, &lease, responses) => {}
         }
     }
@@ -205,7 +207,7 @@ impl Speaker {
     }
 
     /// Sends heartbeats until the broker must end, and publishes the time of each successful response.
-    async fn live(
+    async fn send_until_fatal(
         &self,
         interval: Duration,
         responded: &watch::Sender<Instant>,
@@ -232,17 +234,17 @@ impl Speaker {
                 }
                 std::future::pending().await
             };
-            let mut current = Box::pin(self.say(false));
-            let answer = tokio::select! {
+            let mut current = Box::pin(self.send_heartbeat(false));
+            let response = tokio::select! {
                 biased;
-                answer = timeout(interval, &mut current) => answer,
+                response = timeout(interval, &mut current) => response,
                 never = await_previous => never,
             };
-            let Ok(answer) = answer else {
+            let Ok(response) = response else {
                 held = Some(current);
                 continue;
             };
-            match answer {
+            match response {
                 Ok(Ok(())) => {
                     responded.send_replace(Instant::now());
                 }
@@ -262,8 +264,8 @@ impl Speaker {
         }
     }
 
-    /// Waits until no other broker could lead anything.
-    async fn be_alone(&self) {
+    /// Waits until no other broker is alive.
+    async fn wait_until_last_broker(&self) {
         let is_other = |id: BrokerId| id != self.broker;
         while self
             .image
@@ -271,21 +273,26 @@ impl Speaker {
             .alive_brokers()
             .any(|known| is_other(known.id))
         {
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn hand_over(&self) {
+    async fn request_shutdown(&self) {
         let image = self.image.load_full();
-        let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        let has_led = partitions.any(|partition| partition.leader == self.broker);
+        let has_led = image
+            .topics
+            .values()
+            .flat_map(|topic| &topic.partitions)
+            .any(|partition| partition.leader == self.broker);
         let fenced = async {
-            while self.say(true).await.is_err() {
+            while self.send_heartbeat(true).await.is_err() {
                 sleep(RETRY).await;
             }
         };
-        if timeout(LEAVE_TIMEOUT, fenced).await.is_err() {
-            log::warn!("this broker stops before others lead what it led: no controller answers");
+        if timeout(CONTROLLED_SHUTDOWN_TIMEOUT, fenced).await.is_err() {
+            log::warn!(
+                "controlled shutdown timed out because no controller responded; stopping without moving the leaderships"
+            );
         } else if has_led {
             sleep(REDIRECT_TIME).await;
         }

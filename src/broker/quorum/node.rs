@@ -1,8 +1,8 @@
-//! This node among those of its cluster: whom it knows, and what it knows of itself.
+//! The state that a node keeps about itself and its peers.
 //!
-//! Lives on the thread of the quorum. `asking` has how it asks others, `answering` what it answers. Nodes
-//! are found where the configuration has them, else where they said that they are, else where the metadata
-//! log has them. Invariant: nodes that do not belong together tell each other so, and nothing else.
+//! Used on the quorum's thread; `asking` sends its requests and `answering` handles those of its
+//! peers. A peer's address comes from the configuration, else from the peer itself, else from the
+//! metadata log. Invariant: nodes of different clusters exchange only rejections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,14 +22,14 @@ use milena_net::Network;
 use milena_net::connector::Random;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
-/// Who answers here for what.
+/// The local actors that handle the requests of peers.
 #[derive(Clone)]
 pub(super) struct Answering {
     pub(super) quorum: Addr<QuorumActor>,
     pub(super) controller: Addr<ControllerActor>,
 }
 
-/// How far this node is with its metadata log.
+/// The state of this node's metadata log.
 #[derive(Default)]
 pub(super) enum Log {
     #[default]
@@ -42,19 +42,19 @@ pub(super) enum Log {
 pub(super) struct State {
     pub(super) cluster: Option<ClusterId>,
     pub(super) log: Log,
-    /// The voters with which this node would begin a cluster.
+    /// The initial voters with which this node would create a cluster.
     pub(super) founders: Option<BTreeSet<BrokerId>>,
-    /// Runs of other nodes that were there before the cluster began.
+    /// The incarnations of peers that were seen before the cluster was initialized.
     pub(super) first_runs: BTreeSet<Uuid>,
-    /// This run began the cluster, and had nobody to ask whether there was one.
+    /// Whether this incarnation created the cluster without any peer to consult.
     pub(super) began_alone: bool,
-    /// Why this node cannot go on: others have it as a member of their cluster.
+    /// A fatal error: peers know this node as a member of a different cluster.
     pub(super) is_missed: Option<String>,
-    /// Where nodes are that the configuration does not name.
+    /// The learned addresses of nodes that the configuration does not list.
     pub(super) addresses: BTreeMap<BrokerId, Address>,
-    /// Where the metadata log has them.
+    /// The addresses recorded in the metadata log.
     in_log: BTreeMap<BrokerId, String>,
-    /// Those that it has listen nowhere, wherever they were as controllers.
+    /// Observers that have no address in the log, even if they once had one as controllers.
     pub(super) without_listener: BTreeSet<BrokerId>,
     pub(super) rejections: Rejections,
     pub(super) stalled: StalledDirectories,
@@ -62,23 +62,23 @@ pub(super) struct State {
     is_dispensable: bool,
 }
 
-/// Somebody who may know the cluster.
+/// An address at which a node of the cluster may be found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Contact {
-    /// Who should be there, where that is known.
+    /// The node expected there, if known.
     pub(super) node: Option<BrokerId>,
     pub(super) address: Address,
 }
 
-/// See the module.
+/// This node as a participant of the node-to-node protocol.
 pub(super) struct QuorumNode {
     pub(super) id: BrokerId,
     pub(super) run: Uuid,
-    /// Where others reach this one, `host:port`; empty if nobody does.
+    /// This node's controller listener as `host:port`; empty if it has none.
     pub(super) address: String,
-    /// Its configuration has it vote.
+    /// Whether the configuration makes this node a voter.
     pub(super) votes: bool,
-    /// Its configuration names no other node.
+    /// Whether the configuration names no other node.
     pub(super) names_only_itself: bool,
     /// `controller.quorum.voters`.
     pub(super) voters: BTreeMap<BrokerId, Address>,
@@ -131,20 +131,24 @@ impl QuorumNode {
         }
     }
 
-    /// All of it happens on one thread, and it is never held while anybody waits.
+    /// Locks the state. The lock is used on one thread only, and never held across an `await`.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Everybody who may know the cluster, but for this node where its own address is known.
+    /// Returns the distinct addresses of all known peers, without this node's own.
     pub(super) fn contacts(&self) -> Vec<Contact> {
         let voters = self
             .voters
             .iter()
             .map(|(id, address)| (Some(*id), address.clone()));
         let servers = self.servers.iter().map(|address| (None, address.clone()));
-        let known = self.state().addresses.clone().into_iter();
-        let known = known.map(|(id, address)| (Some(id), address));
+        let known = self
+            .state()
+            .addresses
+            .clone()
+            .into_iter()
+            .map(|(id, address)| (Some(id), address));
         let mut contacts: Vec<Contact> = Vec::new();
         for (node, address) in voters.chain(servers).chain(known) {
             let is_known = contacts.iter().any(|contact| contact.address == address);
@@ -155,20 +159,20 @@ impl QuorumNode {
         contacts
     }
 
-    /// Where a node is, if this one knows. The configuration outranks what is said.
+    /// Returns a node's address. A configured address takes precedence over a learned one.
     pub(super) fn address_of(&self, node: BrokerId) -> Option<Address> {
         let configured = self.voters.get(&node).cloned();
         configured.or_else(|| self.state().addresses.get(&node).cloned())
     }
 
-    /// A node said where it is.
+    /// Records an address that the node itself reported.
     pub(super) fn learn(&self, node: BrokerId, address: &str) {
         if let Some(address) = Address::read(address).filter(|_| node != self.id) {
             self.state().addresses.insert(node, address);
         }
     }
 
-    /// Somebody says where another node is, which counts where it has not said so itself.
+    /// Records an address reported by a third node, unless one is known already.
     pub(super) fn learn_from_others(&self, node: BrokerId, address: &str) {
         if self.address_of(node).is_none() {
             self.learn(node, address);
@@ -188,7 +192,8 @@ impl QuorumNode {
         };
     }
 
-    /// The metadata log of this node says where one is. When that changes, the node has moved.
+    /// Records a node's address from the metadata log. A change there means that the node has
+    /// moved.
     fn learn_from_log(&self, node: BrokerId, address: &str) {
         let known = self.state().in_log.get(&node).map(|known| known == address);
         if known != Some(true) {
@@ -212,17 +217,17 @@ impl QuorumNode {
         self.state().cluster = Some(cluster);
     }
 
-    /// The metadata log was opened, and has nothing.
+    /// Records that the metadata log is open and empty.
     pub(super) fn found_empty_log(&self) {
         self.state().log = Log::Empty;
     }
 
-    /// From now on questions are answered by these; by nobody once the broker has stopped.
+    /// Sets the actors that handle requests, or `None` when the broker has stopped.
     pub(super) fn serve(&self, answering: Option<Answering>) {
         self.state().log = answering.map_or(Log::NotOpen, Log::Served);
     }
 
-    /// Whether the quorum and the controller of this node run.
+    /// Whether this node's quorum and controller are running.
     pub(super) fn is_served(&self) -> bool {
         self.answering().is_some()
     }
@@ -234,7 +239,7 @@ impl QuorumNode {
         }
     }
 
-    /// How the quorum is, seen from this node.
+    /// Returns the local view of the quorum, and updates the peer state from it.
     pub(super) async fn quorum_status(&self) -> QuorumDescription {
         let Some(answering) = self.answering() else {
             return QuorumDescription::default();
@@ -255,8 +260,8 @@ impl QuorumNode {
         status
     }
 
-    /// Why this node does not belong to the cluster, if a majority of those it knows says so, or one that
-    /// knows another node with its id.
+    /// Returns the reason to abort the start, if a majority of the contacts rejects this node or
+    /// one reports a duplicate id.
     pub(super) fn refusal(&self) -> Option<String> {
         let known = self.contacts().len();
         self.state().rejections.fatal_reason(known)

@@ -1,9 +1,9 @@
-//! What nodes of one cluster ask each other on the controller listener, in a request of our own
-//! (`api::controller_listener`): who asks whom, what kind of question it is, and its bytes.
+//! The envelope of requests between nodes: the request kind, the sender and recipient, and the
+//! payload. It is carried in a Milena-specific request on the controller listener
+//! (`api::controller_listener`).
 //!
-//! What voters and the controller say has versions of its own. Whoever changes anything else writes the
-//! next version of the request. Invariant: a question that is
-//! understood names its sender, and whom it takes the other for.
+//! Raft and controller payloads have their own versions; any other change needs a new version of
+//! the request. Invariant: every valid request identifies its sender and its intended recipient.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,27 +13,27 @@ use serde::{Deserialize, Serialize};
 use milena_storage::quorum_log::codec::{CodecError, decode, encode};
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
-/// What is asked.
+/// The kind of a request between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Question {
-    /// Who are you? Answered with an [`Introduction`].
+    /// Returns the node's [`Introduction`].
     Introduce,
-    /// Something between voters (`actors::quorum`).
+    /// A Raft request (`actors::quorum`).
     Vote,
-    /// Something of the controller (`controller_messages`).
+    /// A controller request (`controller_messages`).
     Change,
-    /// How is the quorum? Answered with a `QuorumDescription`.
+    /// Returns a `QuorumDescription`.
     Describe,
-    /// As [`Question::Change`], for heartbeats, which are answered late.
+    /// Like [`Question::Change`], for heartbeats, which the controller parks.
     Heartbeat,
-    /// A change of the members (`ChangeMember`).
+    /// A membership change (`ChangeMember`).
     Members,
-    /// What is this node asked? Answered with a question for it (`visitors`).
+    /// An observer's long poll, which returns the next Raft request for it.
     Fetch,
 }
 
 impl Question {
-    /// In the order of their numbers.
+    /// All kinds, indexed by their number on the wire.
     const ALL: [Question; 7] = [
         Question::Introduce,
         Question::Vote,
@@ -45,45 +45,44 @@ impl Question {
     ];
 }
 
-/// Who asks, and whom.
+/// The sender and the intended recipient of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sender {
-    /// Its cluster, once it belongs to one.
+    /// The sender's cluster, once it has joined one.
     pub(super) cluster: Option<ClusterId>,
-    /// Its `node.id`.
     pub(super) node: BrokerId,
-    /// This run of its process.
+    /// Identifies this start of the sender's process.
     pub(super) run: Uuid,
-    /// The node that it wants to reach; none for whoever is at an address.
+    /// The intended recipient; `None` accepts any node at the address.
     pub(super) to: Option<BrokerId>,
-    /// Where it is reached itself; empty if nowhere.
+    /// The sender's controller listener; empty if it has none.
     pub(super) address: String,
 }
 
-/// Who a node is.
+/// A node's identity and its knowledge of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Introduction {
-    /// Its `node.id`.
     pub(super) node: BrokerId,
-    /// Its cluster, once it belongs to one.
+    /// The node's cluster, once it has joined one.
     pub(super) cluster: Option<ClusterId>,
-    /// This run of its process.
+    /// Identifies this start of the node's process.
     pub(super) run: Uuid,
-    /// Whether its cluster had begun before the run that asks; none while it does not know.
+    /// Whether the cluster was initialized before the requesting incarnation appeared; `None` if
+    /// not known yet.
     pub(super) has_begun: Option<bool>,
-    /// The voters with which it would begin a cluster; none while it does not know.
+    /// The initial voters with which it would create a cluster; `None` if not known yet.
     pub(super) founders: Option<BTreeSet<BrokerId>>,
-    /// Who leads the quorum, if it knows.
+    /// The quorum's leader, if known.
     pub(super) leader: Option<BrokerId>,
-    /// Where the members of the quorum are reached.
+    /// The addresses of the quorum's members.
     pub(super) addresses: BTreeMap<BrokerId, String>,
 }
 
-/// What stands in front of the bytes of a question.
+/// Encodes the header that precedes a request's payload.
 pub(super) fn write_head(question: Question, sender: &Sender) -> Result<Bytes, CodecError> {
     let sender = encode(sender)?;
-    let length = u16::try_from(sender.len());
-    let length = length.map_err(|_| CodecError::Encode("the sender is too long".to_owned()))?;
+    let length = u16::try_from(sender.len())
+        .map_err(|_| CodecError::Encode("the sender is too long".to_owned()))?;
     let mut head = BytesMut::with_capacity(3 + sender.len());
     let kind = Question::ALL.iter().position(|kind| *kind == question);
     head.put_u8(
@@ -95,19 +94,21 @@ pub(super) fn write_head(question: Question, sender: &Sender) -> Result<Bytes, C
     Ok(head.freeze())
 }
 
-/// The parts of a question. The error is a sentence.
+/// Splits a request into its kind, sender and payload.
 pub(super) fn read(mut body: Bytes) -> Result<(Question, Sender, Bytes), String> {
     let Some([kind, high, low]) = body.first_chunk().copied() else {
-        return Err("the question is cut off".to_owned());
+        return Err("the node request is truncated".to_owned());
     };
-    let question = Question::ALL.get(usize::from(kind));
-    let question = question.ok_or_else(|| format!("question {kind} comes from a newer broker"))?;
+    let question = Question::ALL.get(usize::from(kind)).ok_or_else(|| {
+        format!("unknown node request kind {kind}; the sender runs a newer release")
+    })?;
     let end = 3 + usize::from(u16::from_be_bytes([high, low]));
     if end > body.len() {
-        return Err("the question is cut off".to_owned());
+        return Err("the node request is truncated".to_owned());
     }
     let head = body.split_to(end);
-    let sender = decode(&head[3..]).map_err(|error| format!("who asks is not known: {error}"))?;
+    let sender =
+        decode(&head[3..]).map_err(|error| format!("malformed node request header: {error}"))?;
     Ok((*question, sender, body))
 }
 
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_comes_back_in_its_parts_and_nonsense_does_not() {
+    fn a_request_round_trips_and_malformed_ones_are_rejected() {
         let sender = Sender {
             cluster: Some("c".to_owned()),
             node: BrokerId(1),

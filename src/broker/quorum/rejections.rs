@@ -21,7 +21,7 @@ pub(super) const WRONG_NODE: &str = "answers at the address of node";
 /// How long an earlier incarnation of this node may appear to be alive.
 const EARLIER_INCARNATION: Duration = Duration::from_secs(3);
 
-/// Whether a rejection says that the request reached another node than its recipient.
+/// Whether a rejection means that the request reached a node other than its recipient.
 pub(super) fn is_wrong_node(refused: &Refused) -> bool {
     refused.code == ErrorCode::InconsistentVoterSet && refused.reason.contains(WRONG_NODE)
 }
@@ -134,8 +134,9 @@ mod tests {
                 code: ErrorCode::DuplicateBrokerRegistration,
                 reason: "in use".to_owned(),
             };
-            let recorded = rejections.record(&address, Purpose::Votes, Err(refused));
-            recorded.unwrap_err();
+            rejections
+                .record(&address, Purpose::Votes, Err(refused))
+                .unwrap_err();
         };
         reject(&mut rejections);
         // The controller may have become unreachable right after it saw the previous incarnation.

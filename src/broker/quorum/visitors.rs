@@ -1,7 +1,9 @@
-//! Questions for nodes that listen nowhere: brokers that are no controllers fetch them from the leader.
+//! Delivers Raft requests to observers. An observer has no controller listener, so it long-polls
+//! the leader for them.
 //!
-//! Each of a node's two fetchers has one question at a time and brings its answer with the next fetch.
-//! Invariant: who asked hears at once when the answer will not come, because its fetcher came without it.
+//! Each of an observer's two pollers holds one request at a time, and returns the response with its
+//! next poll. Invariant: if a poll arrives without the expected response, the request fails
+//! immediately.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,16 +15,16 @@ use tokio::time::Instant;
 
 use milena_wire::model::{BrokerId, Uuid};
 
-/// How many fetchers a node has, so that a sign of life does not wait for a disk.
+/// The number of pollers per observer. With two, a heartbeat does not wait behind a flush.
 pub(super) const FETCHERS: u8 = 2;
-/// How long a fetch waits for a question.
-const WAIT: Duration = Duration::from_secs(1);
+/// How long a poll waits for a request.
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a fetcher brings.
+/// An observer's poll.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Fetch {
     pub(super) fetcher: u8,
-    /// The answer to the question it was given last, and that question's ticket.
+    /// The ticket of the poller's previous request, and the response to it.
     pub(super) answer: Option<(u64, Bytes)>,
 }
 
@@ -47,144 +49,145 @@ impl Fetch {
     }
 }
 
-/// A question with its ticket, as a fetcher gets it; none when nobody asked.
+/// Encodes the response to a poll: a ticket and a request, or nothing if the poll timed out.
 pub(super) fn write_question(question: Option<(u64, Bytes)>) -> Vec<u8> {
     question.map_or_else(Vec::new, |(ticket, question)| {
         [&ticket.to_be_bytes()[..], &question].concat()
     })
 }
 
-/// The other way round.
+/// Decodes the response to a poll.
 pub(super) fn read_question(mut bytes: Bytes) -> Option<(u64, Bytes)> {
     let ticket = bytes.try_get_u64().ok()?;
     Some((ticket, bytes))
 }
 
-/// How long after its last fetch a node may still be there.
-const ABSENCE: Duration = Duration::from_millis(200);
+/// How long after its last poll an incarnation still counts as alive.
+const LIVENESS_WINDOW: Duration = Duration::from_millis(200);
 
-/// Another process fetches as this node.
+/// Another process is polling with the same node id.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct InUse;
 
 #[derive(Default)]
-struct Visitor {
-    /// The process that fetches, how many fetches of it wait, and when the last one ended.
+struct ObserverQueue {
+    /// The polling incarnation, its number of waiting polls, and when the last one ended.
     run: Uuid,
-    fetching: usize,
-    last_fetch: Option<Instant>,
+    waiting_polls: usize,
+    last_poll: Option<Instant>,
     next_ticket: u64,
     waiting: VecDeque<(u64, Bytes)>,
-    askers: BTreeMap<u64, oneshot::Sender<Bytes>>,
-    /// The question that each fetcher has.
-    given: BTreeMap<u8, u64>,
-    asked: Arc<Notify>,
+    callers: BTreeMap<u64, oneshot::Sender<Bytes>>,
+    /// The ticket of the request that each poller holds.
+    in_flight: BTreeMap<u8, u64>,
+    notify: Arc<Notify>,
 }
 
-impl Visitor {
-    /// A process begins to fetch. What was asked of an earlier one is lost, and its askers hear so.
+impl ObserverQueue {
+    /// Registers a poll. A new incarnation fails all requests to the previous one.
     fn enter(&mut self, run: Uuid) -> Result<(), InUse> {
         if self.run != run {
-            let is_there = |ended: Instant| ended.elapsed() < ABSENCE;
-            if self.fetching > 0 || self.last_fetch.is_some_and(is_there) {
+            let is_recent = |ended: Instant| ended.elapsed() < LIVENESS_WINDOW;
+            if self.waiting_polls > 0 || self.last_poll.is_some_and(is_recent) {
                 return Err(InUse);
             }
-            *self = Visitor {
+            *self = ObserverQueue {
                 run,
                 next_ticket: self.next_ticket,
-                ..Visitor::default()
+                ..ObserverQueue::default()
             };
         }
-        self.fetching += 1;
+        self.waiting_polls += 1;
         Ok(())
     }
 
-    /// The next question that somebody still wants answered.
+    /// Hands this poller the next request whose caller is still waiting.
     fn next(&mut self, fetcher: u8) -> Option<(u64, Bytes)> {
         while let Some((ticket, question)) = self.waiting.pop_front() {
             if self
-                .askers
+                .callers
                 .get(&ticket)
-                .is_some_and(|asker| !asker.is_closed())
+                .is_some_and(|caller| !caller.is_closed())
             {
-                self.given.insert(fetcher, ticket);
+                self.in_flight.insert(fetcher, ticket);
                 return Some((ticket, question));
             }
-            self.askers.remove(&ticket);
+            self.callers.remove(&ticket);
         }
         None
     }
 }
 
-/// See the module.
+/// The request queues of all observers, on the leader.
 #[derive(Default)]
-pub(super) struct Visitors(Mutex<BTreeMap<BrokerId, Visitor>>);
+pub(super) struct Visitors(Mutex<BTreeMap<BrokerId, ObserverQueue>>);
 
-/// A fetch that waits, also one whose connection breaks.
-struct Fetching<'a>(&'a Visitors, BrokerId);
+/// A guard that counts a waiting poll, even if its connection breaks.
+struct PollGuard<'a>(&'a Visitors, BrokerId);
 
-impl Drop for Fetching<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
-        if let Some(visitor) = self.0.lock().get_mut(&self.1) {
-            visitor.fetching = visitor.fetching.saturating_sub(1);
-            visitor.last_fetch = Some(Instant::now());
+        if let Some(queue) = self.0.lock().get_mut(&self.1) {
+            queue.waiting_polls = queue.waiting_polls.saturating_sub(1);
+            queue.last_poll = Some(Instant::now());
         }
     }
 }
 
 impl Visitors {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, Visitor>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, ObserverQueue>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks a node that has fetched before; none if it gives no answer.
+    /// Queues a request for an observer that has polled before. Returns `None` if there is no
+    /// response.
     pub(super) async fn ask(&self, node: BrokerId, question: Bytes) -> Option<Bytes> {
         let answer = {
             let mut visitors = self.lock();
-            let visitor = visitors.get_mut(&node)?;
-            let (asker, answer) = oneshot::channel();
-            visitor.next_ticket += 1;
-            visitor.askers.retain(|_, asker| !asker.is_closed());
-            visitor.askers.insert(visitor.next_ticket, asker);
-            visitor.waiting.push_back((visitor.next_ticket, question));
-            visitor.asked.notify_one();
+            let queue = visitors.get_mut(&node)?;
+            let (caller, answer) = oneshot::channel();
+            queue.next_ticket += 1;
+            queue.callers.retain(|_, caller| !caller.is_closed());
+            queue.callers.insert(queue.next_ticket, caller);
+            queue.waiting.push_back((queue.next_ticket, question));
+            queue.notify.notify_one();
             answer
         };
         answer.await.ok()
     }
 
-    /// Takes the answer that a fetcher brings, and waits for a question to it.
+    /// Handles a poll: completes the previous request, and waits for the next one.
     pub(super) async fn fetch(
         &self,
         node: BrokerId,
         run: Uuid,
         fetch: Fetch,
     ) -> Result<Option<(u64, Bytes)>, InUse> {
-        let asked = {
+        let notify = {
             let mut visitors = self.lock();
-            let visitor = visitors.entry(node).or_default();
-            visitor.enter(run)?;
-            let given = visitor.given.remove(&fetch.fetcher);
-            let asker = given.and_then(|ticket| visitor.askers.remove(&ticket));
-            // Without its answer the asker is dropped, which tells it.
-            if let (Some(asker), Some((ticket, answer))) = (asker, fetch.answer)
-                && given == Some(ticket)
+            let queue = visitors.entry(node).or_default();
+            queue.enter(run)?;
+            let in_flight = queue.in_flight.remove(&fetch.fetcher);
+            let caller = in_flight.and_then(|ticket| queue.callers.remove(&ticket));
+            // Without a matching response the sender is dropped, which fails the request.
+            if let (Some(caller), Some((ticket, answer))) = (caller, fetch.answer)
+                && in_flight == Some(ticket)
             {
-                let _ = asker.send(answer);
+                let _ = caller.send(answer);
             }
-            Arc::clone(&visitor.asked)
+            Arc::clone(&queue.notify)
         };
-        let _fetching = Fetching(self, node);
+        let _guard = PollGuard(self, node);
         let next = || self.lock().get_mut(&node)?.next(fetch.fetcher);
         let question = async {
             loop {
                 if let Some(question) = next() {
                     return question;
                 }
-                asked.notified().await;
+                notify.notified().await;
             }
         };
-        Ok(tokio::time::timeout(WAIT, question).await.ok())
+        Ok(tokio::time::timeout(POLL_TIMEOUT, question).await.ok())
     }
 }
 
@@ -193,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_fetcher_brings_and_gets_comes_back_as_it_was() {
+    fn polls_and_their_responses_round_trip() {
         for answer in [None, Some((7, Bytes::from_static(b"yes")))] {
             let fetch = Fetch { fetcher: 1, answer };
             assert_eq!(Fetch::read(fetch.clone().write()), Some(fetch));
@@ -206,12 +209,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_question_is_fetched_and_its_answer_brought_or_given_up() {
-        let (visitors, node) = (Visitors::default(), BrokerId(4));
+    async fn a_request_completes_with_the_next_poll_or_fails() {
+        let visitors = Visitors::default();
+        let node = BrokerId(4);
         let run = Uuid([1; 16]);
         let fetch = async |answer| {
-            let fetched = visitors.fetch(node, run, Fetch { fetcher: 0, answer });
-            fetched.await.unwrap()
+            visitors
+                .fetch(node, run, Fetch { fetcher: 0, answer })
+                .await
+                .unwrap()
         };
         assert_eq!(visitors.ask(node, Bytes::new()).await, None);
         assert_eq!(fetch(None).await, None);
@@ -219,15 +225,15 @@ mod tests {
             let (ticket, _) = fetch(None).await.unwrap();
             fetch(Some((ticket, Bytes::from_static(b"yes")))).await
         };
-        let (told, _) = tokio::join!(visitors.ask(node, Bytes::from_static(b"well?")), answered);
-        assert_eq!(told.as_deref(), Some(&b"yes"[..]));
+        let (result, _) = tokio::join!(visitors.ask(node, Bytes::from_static(b"well?")), answered);
+        assert_eq!(result.as_deref(), Some(&b"yes"[..]));
         let lost = async {
             fetch(None).await.unwrap();
-            // It was started again meanwhile.
+            // The observer restarted and lost the request.
             fetch(None).await
         };
-        let (told, _) = tokio::join!(visitors.ask(node, Bytes::new()), lost);
-        assert_eq!(told, None);
+        let (result, _) = tokio::join!(visitors.ask(node, Bytes::new()), lost);
+        assert_eq!(result, None);
         let another = async || {
             let fetch = Fetch {
                 fetcher: 0,
@@ -236,7 +242,7 @@ mod tests {
             visitors.fetch(node, Uuid([2; 16]), fetch).await
         };
         assert_eq!(another().await, Err(InUse));
-        tokio::time::sleep(ABSENCE).await;
+        tokio::time::sleep(LIVENESS_WINDOW).await;
         assert_eq!(another().await, Ok(None));
     }
 }

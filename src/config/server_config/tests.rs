@@ -1,4 +1,4 @@
-//! Configurations that load, and the sentence of each that does not.
+//! Tests valid configurations and the error messages for invalid ones.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::config::{Address, Listener, SecurityProtocol};
 use milena_metadata::config_check::check_value;
 use milena_security::Principal;
 
-/// What a KRaft quick-start file of Kafka 4.4 holds, in our own layout.
+/// The settings of Kafka 4.4's KRaft quick-start file.
 const KAFKA_QUICK_START: &str = "\
 process.roles=broker,controller
 node.id=1
@@ -49,27 +49,27 @@ fn load(text: &str) -> Result<ServerConfig, ConfigError> {
 
 fn notices(config: &ServerConfig) -> String {
     let lines = config.notices.iter().map(|notice| match notice {
-        Notice::Told(text) => format!("told: {text}\n"),
-        Notice::Warned(text) => format!("warned: {text}\n"),
+        Notice::Told(text) => format!("info: {text}\n"),
+        Notice::Warned(text) => format!("warning: {text}\n"),
     });
     lines.collect()
 }
 
-/// Loads each text, which must be refused, and puts the sentences below each other.
+/// Loads each text and compares the error messages, one per line, with `expected`.
 #[track_caller]
-fn refused(texts: &[&str], expected: Expect) {
-    let sentences: String = texts
+fn assert_rejected(texts: &[&str], expected: Expect) {
+    let messages: String = texts
         .iter()
         .map(|text| match load(text) {
             Ok(_) => format!("accepted: {text}\n"),
             Err(error) => format!("{error}\n"),
         })
         .collect();
-    expected.assert_eq(&sentences);
+    expected.assert_eq(&messages);
 }
 
 #[test]
-fn nothing_at_all_is_a_broker_on_loopback() {
+fn empty_configuration_is_a_broker_on_loopback() {
     let config = ServerConfig::of(&[]).unwrap();
     assert_eq!(config.node.id, BrokerId(1));
     assert_eq!(config.listeners.open.len(), 1);
@@ -87,7 +87,7 @@ fn nothing_at_all_is_a_broker_on_loopback() {
 }
 
 #[test]
-fn a_quick_start_file_of_kafka_is_accepted_as_it_is() {
+fn kafkas_quick_start_file_is_accepted() {
     let config = load(KAFKA_QUICK_START).unwrap();
     assert_eq!(config.listeners.open.len(), 1);
     assert_eq!(config.listeners.controller.len(), 1);
@@ -96,13 +96,13 @@ fn a_quick_start_file_of_kafka_is_accepted_as_it_is() {
         "localhost:9092"
     );
     expect![[r#"
-        told: listener PLAINTEXT://:9092 listens on every address, and clients are told localhost:9092; set advertised.listeners if they do not reach that
+        info: listener PLAINTEXT://:9092 binds all interfaces and is advertised as localhost:9092; set advertised.listeners if clients cannot reach that address
     "#]]
     .assert_eq(&notices(&config));
 }
 
 #[test]
-fn the_file_we_ship_loads_without_a_remark_and_says_only_defaults() {
+fn shipped_file_has_only_defaults_and_no_notices() {
     let text = include_str!("../../../config/server.properties");
     let config = load(text).unwrap();
     assert_eq!(notices(&config), "");
@@ -117,7 +117,7 @@ fn the_file_we_ship_loads_without_a_remark_and_says_only_defaults() {
 }
 
 #[test]
-fn overrides_outrank_the_file_and_later_lines_earlier_ones() {
+fn overrides_and_later_lines_take_precedence() {
     let overrides = [("num.partitions".to_owned(), "7".to_owned())];
     let config = ServerConfig::load(Sources {
         file: Some(("a.properties", b"num.partitions=3\nnode.id=4\nnode.id=5\n")),
@@ -127,19 +127,19 @@ fn overrides_outrank_the_file_and_later_lines_earlier_ones() {
     .unwrap();
     assert_eq!((config.topics.partitions, config.node.id), (7, BrokerId(5)));
     expect![[r#"
-        warned: a.properties, line 3: node.id is set again, and this value counts, not that of a.properties, line 2
+        warning: a.properties, line 3: node.id is set again; this value overrides the one from a.properties, line 2
     "#]]
     .assert_eq(&notices(&config));
 }
 
 #[test]
-fn an_empty_host_is_advertised_as_the_machine() {
+fn empty_host_is_advertised_as_the_host_name() {
     let config = load("listeners=PLAINTEXT://:0").unwrap();
-    let told = Address {
+    let actual = Address {
         host: "box.example.org".to_owned(),
         port: 0,
     };
-    assert_eq!(config.listeners.open[0].advertised, told);
+    assert_eq!(config.listeners.open[0].advertised, actual);
 }
 
 #[test]
@@ -151,14 +151,14 @@ fn listeners_have_any_names_and_their_own_advertised_addresses() {
          inter.broker.listener.name=INSIDE",
     )
     .unwrap();
-    let told: Vec<String> = config
+    let actual: Vec<String> = config
         .listeners
         .open
         .iter()
         .map(|listener| format!("{} {}", listener.name, listener.advertised))
         .collect();
     assert_eq!(
-        told,
+        actual,
         ["INSIDE 10.0.0.1:9092", "OUTSIDE [2001:db8::1]:19092"]
     );
     assert_eq!(
@@ -168,7 +168,7 @@ fn listeners_have_any_names_and_their_own_advertised_addresses() {
 }
 
 #[test]
-fn the_usual_listeners_of_a_compose_file_are_taken() {
+fn typical_compose_listeners_are_accepted() {
     let config = load(
         "controller.listener.names=CONTROLLER\n\
          listeners=DOCKER://0.0.0.0:9094,CONTROLLER://0.0.0.0:9093,LOCAL://0.0.0.0:9092\n\
@@ -177,15 +177,15 @@ fn the_usual_listeners_of_a_compose_file_are_taken() {
          inter.broker.listener.name=DOCKER",
     )
     .unwrap();
-    let told = |listener: &Listener| format!("{} {}", listener.name, listener.advertised);
-    let open: Vec<String> = config.listeners.open.iter().map(told).collect();
+    let actual = |listener: &Listener| format!("{} {}", listener.name, listener.advertised);
+    let open: Vec<String> = config.listeners.open.iter().map(actual).collect();
     assert_eq!(open, ["DOCKER kafka:9094", "LOCAL localhost:9092"]);
     let controller = &config.listeners.controller[0].advertised;
     assert_eq!(controller.to_string(), "box.example.org:9093");
 }
 
 #[test]
-fn a_listener_called_controller_is_that_of_controllers_unless_another_is() {
+fn listener_named_controller_is_the_default_controller_listener() {
     let listeners = "listeners=A://:9092,CONTROLLER://:9093\n\
                      listener.security.protocol.map=A:PLAINTEXT,CONTROLLER:PLAINTEXT\n";
     let open = |text: &str| -> Vec<String> {
@@ -202,56 +202,56 @@ fn a_listener_called_controller_is_that_of_controllers_unless_another_is() {
 }
 
 #[test]
-fn a_listener_that_is_not_advertised_is_open_and_clients_are_not_told_of_it() {
+fn unadvertised_listener_is_opened_with_a_warning() {
     let text = "listeners=PLAINTEXT://0.0.0.0:9092,INSIDE://0.0.0.0:9094\n\
                 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,INSIDE:PLAINTEXT\n";
     let config = load(&format!("{text}advertised.listeners=INSIDE://a:9094")).unwrap();
-    let told: Vec<bool> = config
+    let actual: Vec<bool> = config
         .listeners
         .open
         .iter()
         .map(Listener::is_advertised)
         .collect();
     assert_eq!(
-        (told, config.listeners.inter_broker.as_str()),
+        (actual, config.listeners.inter_broker.as_str()),
         (vec![false, true], "INSIDE")
     );
     expect![[r#"
-        warned: listener PLAINTEXT://0.0.0.0:9092 is not in advertised.listeners, so clients that connect there are told of no broker; add it there, or take it out of listeners
+        warning: listener PLAINTEXT://0.0.0.0:9092 is not in advertised.listeners, so its clients receive no broker address; advertise it, or remove it from listeners
     "#]]
     .assert_eq(&notices(&config));
 }
 
 #[test]
-fn every_address_is_told_as_the_name_of_the_machine_but_0_0_0_0_wants_to_be_explained() {
+fn wildcard_hosts_advertise_the_host_name_except_0_0_0_0() {
     for every in [
         "listeners=PLAINTEXT://:9092",
         "listeners=PLAINTEXT://[::]:9092",
     ] {
         let config = load(every).unwrap();
-        let told = config.listeners.open[0].advertised.to_string();
-        assert_eq!(told, "box.example.org:9092", "{every}");
+        let actual = config.listeners.open[0].advertised.to_string();
+        assert_eq!(actual, "box.example.org:9092", "{every}");
     }
     assert!(load("listeners=PLAINTEXT://0.0.0.0:9092").is_err());
 }
 
 #[test]
-fn unknown_keys_are_warned_of_with_the_nearest_one() {
+fn unknown_keys_cause_warnings_with_suggestions() {
     let config = load(
         "log.dris=/x\nzookeeper.connect=a:2181\nmy.own=1\nlistener.name.a.max.connections.per.ip=1\n",
     )
     .unwrap();
     expect![[r#"
-        warned: server.properties, line 1: no key is called log.dris, and it does nothing; was log.dirs meant?
-        warned: server.properties, line 2: zookeeper.connect does nothing: Kafka 4 and Milena need no ZooKeeper
-        warned: server.properties, line 3: no key is called my.own, and it does nothing; config/reference.md lists them all
-        warned: server.properties, line 4: listener.name.a.max.connections.per.ip does nothing: only ssl.*, sasl.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix
+        warning: server.properties, line 1: unknown key log.dris is ignored; did you mean log.dirs?
+        warning: server.properties, line 2: zookeeper.connect is ignored: Kafka 4 and Milena do not use ZooKeeper
+        warning: server.properties, line 3: unknown key my.own is ignored; config/reference.md lists all keys
+        warning: server.properties, line 4: listener.name.a.max.connections.per.ip is ignored: only ssl.*, sasl.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix
     "#]]
     .assert_eq(&notices(&config));
 }
 
 #[test]
-fn the_strongest_alias_counts_in_the_unit_of_its_key() {
+fn aliases_apply_by_precedence_and_are_converted() {
     let retention = |text: &str| load(text).unwrap().values.text("log.retention.ms").unwrap();
     assert_eq!(retention(""), "604800000");
     assert_eq!(retention("log.retention.hours=1"), "3600000");
@@ -267,7 +267,7 @@ fn the_strongest_alias_counts_in_the_unit_of_its_key() {
 }
 
 #[test]
-fn idle_producers_and_old_records_are_looked_for_together_as_often_as_either_asks() {
+fn retention_check_uses_the_shorter_of_both_intervals() {
     let interval = |text: &str| load(text).unwrap().upkeep.retention_check_interval_ms;
     assert_eq!(interval(""), 300_000);
     assert_eq!(interval("producer.id.expiration.check.interval.ms=5"), 5);
@@ -296,7 +296,7 @@ fn partitions_are_spread_over_several_directories() {
 }
 
 #[test]
-fn secrets_are_hidden_where_values_are_shown() {
+fn secrets_are_hidden_in_listings() {
     let config = load("ssl.keystore.password=hunter2").unwrap();
     let listing: Vec<String> = config.values.listing().collect();
     assert!(listing.contains(&"ssl.keystore.password = [hidden]".to_owned()));
@@ -320,7 +320,7 @@ fn no_limit_is_written_as_minus_one() {
 }
 
 #[test]
-fn the_largest_request_fits_into_the_memory_for_all_unless_that_was_set() {
+fn request_memory_default_grows_to_fit_the_largest_request() {
     let all = |text: &str| load(text).unwrap().limits.queued_request_bytes_max;
     assert_eq!(all(""), Some(256 << 20));
     assert_eq!(
@@ -335,22 +335,22 @@ fn the_largest_request_fits_into_the_memory_for_all_unless_that_was_set() {
 }
 
 #[test]
-fn what_is_written_around_a_name_or_a_value_by_accident_is_told() {
+fn stray_quotes_comments_and_invisible_characters_cause_warnings() {
     let config = load(
         "num.partitions\u{a0}=3\nlog.dirs=\"/data\"\nbroker.rack=a # left\nmetadata.log.dir=/m\u{9e}\n",
     )
     .unwrap();
     assert_eq!(config.topics.partitions, 3);
     expect![[r#"
-        warned: server.properties, line 1: num.partitions\u{a0} is read as num.partitions; take the invisible letter out
-        warned: server.properties, line 2: log.dirs is taken as it is written; the quotes are part of the value, leave them out
-        warned: server.properties, line 3: broker.rack is taken as it is written; a comment behind a value is part of it, give it a line of its own
-        warned: server.properties, line 4: metadata.log.dir is taken as it is written; a letter that nobody sees is part of the value, type it anew and save the file as UTF-8
+        warning: server.properties, line 1: num.partitions\u{a0} is read as num.partitions; remove the invisible character
+        warning: server.properties, line 2: log.dirs is used exactly as written; the quotes are part of the value, so remove them
+        warning: server.properties, line 3: broker.rack is used exactly as written; a trailing comment is part of the value, so move it to its own line
+        warning: server.properties, line 4: metadata.log.dir is used exactly as written; the value contains an invisible character, so retype it and save the file as UTF-8
     "#]].assert_eq(&notices(&config));
 }
 
 #[test]
-fn variables_outrank_the_file_and_overrides_the_variables() {
+fn precedence_is_file_then_variables_then_overrides() {
     let set = |name: &str, value: &str| (format!("KAFKA_{name}"), value.to_owned());
     let given = variables([
         set("NODE_ID", "2"),
@@ -368,23 +368,23 @@ fn variables_outrank_the_file_and_overrides_the_variables() {
     let config = ServerConfig::load_with_variables(sources, &given).unwrap();
     assert_eq!((config.node.id, config.topics.partitions), (BrokerId(2), 4));
     assert_eq!(config.node.rack.as_deref(), Some("r"));
-    // Container images listen at every address where the advertised ones are all that is known.
+    // As in container images, the advertised port is bound on all interfaces.
     assert_eq!(config.listeners.open[0].bind.to_string(), "0.0.0.0:9092");
     expect![[r#"
-        warned: KAFKA_LOG_DRIS: no key is called log.dris, and it does nothing; was log.dirs meant?
-        told: listener PLAINTEXT://0.0.0.0:9092 listens on every address, and clients are told localhost:9092; set advertised.listeners if they do not reach that
+        warning: KAFKA_LOG_DRIS: unknown key log.dris is ignored; did you mean log.dirs?
+        info: listener PLAINTEXT://0.0.0.0:9092 binds all interfaces and is advertised as localhost:9092; set advertised.listeners if clients cannot reach that address
     "#]].assert_eq(&notices(&config));
     let wrong = variables([set("NUM_PARTITIONS", "many")]);
-    let told = ServerConfig::load_with_variables(Sources::default(), &wrong).unwrap_err();
+    let actual = ServerConfig::load_with_variables(Sources::default(), &wrong).unwrap_err();
     assert_eq!(
-        told.to_string(),
+        actual.to_string(),
         "KAFKA_NUM_PARTITIONS: Invalid value many for configuration num.partitions: Not a number of type INT"
     );
 }
 
 #[test]
-fn bad_values_are_refused_with_key_value_and_way_out() {
-    refused(
+fn invalid_values_are_rejected_with_key_value_and_remedy() {
+    assert_rejected(
         &[
             "num.partitions=0",
             "node.id=-1",
@@ -411,7 +411,7 @@ fn bad_values_are_refused_with_key_value_and_way_out() {
 }
 
 #[test]
-fn a_listener_has_its_own_settings_of_tls_and_one_that_cannot_be_is_refused() {
+fn per_listener_tls_settings_are_applied_and_validated() {
     let listeners = "listeners=PLAINTEXT://:9092,OUT://:9093\n\
                      listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OUT:SSL\n";
     let own = "ssl.client.auth=required\nlistener.name.out.ssl.client.auth=requested\n";
@@ -432,16 +432,16 @@ fn a_listener_has_its_own_settings_of_tls_and_one_that_cannot_be_is_refused() {
 }
 
 #[test]
-fn what_is_not_built_is_refused_rather_than_pretended() {
-    refused(
+fn unsupported_features_are_rejected() {
+    assert_rejected(
         &[
             "authorizer.class.name=com.example.Authorizer",
             "remote.log.storage.system.enable=true",
             "replica.selector.class=com.example.Selector",
         ],
         expect![[r#"
-            authorizer.class.name=com.example.Authorizer is no authorizer there is here; set it to org.apache.kafka.metadata.authorizer.StandardAuthorizer, or leave it out and let everybody do everything
-            server.properties, line 1: Invalid value true for configuration remote.log.storage.system.enable: Tiered storage is not built yet; leave it out.
+            authorizer.class.name=com.example.Authorizer is not a supported authorizer; set it to org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove it to disable authorization
+            server.properties, line 1: Invalid value true for configuration remote.log.storage.system.enable: Tiered storage is not implemented yet; leave this key unset.
             server.properties, line 1: Invalid value com.example.Selector for configuration replica.selector.class: String must be one of: , org.apache.kafka.common.replica.RackAwareReplicaSelector
         "#]],
     );
@@ -451,7 +451,7 @@ const THREE_VOTERS: &str = "controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093\
                             listeners=PLAINTEXT://a:9092,CONTROLLER://a:9093\n";
 
 #[test]
-fn several_voters_are_a_cluster_whose_internal_topics_are_replicated_as_in_kafka() {
+fn several_voters_enable_kafkas_replication_defaults() {
     let factor = |text: &str| {
         let config = load(text).unwrap();
         assert_eq!(notices(&config), "");
@@ -465,7 +465,7 @@ fn several_voters_are_a_cluster_whose_internal_topics_are_replicated_as_in_kafka
 }
 
 #[test]
-fn a_single_node_stays_one_when_others_reach_it_by_another_name() {
+fn single_node_stays_single_with_another_advertised_name() {
     let advertised = "advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093";
     for instead in [
         "advertised.listeners=PLAINTEXT://192.168.1.5:9092,CONTROLLER://192.168.1.5:9093",
@@ -482,8 +482,8 @@ fn a_single_node_stays_one_when_others_reach_it_by_another_name() {
 }
 
 #[test]
-fn voters_that_cannot_become_a_cluster_are_refused() {
-    refused(
+fn impossible_quorum_settings_are_rejected() {
+    assert_rejected(
         &[
             "controller.quorum.voters=1@a:9093,2@b:9093",
             "node.id=4\ncontroller.quorum.voters=1@a:9093,2@b:9093",
@@ -497,16 +497,16 @@ fn voters_that_cannot_become_a_cluster_are_refused() {
             "process.roles=controller\nlisteners=PLAINTEXT://a:9092,CONTROLLER://a:9093",
         ],
         expect![[r#"
-            controller.quorum.voters says that other nodes reach this one at a:9093, where it does not listen; add CONTROLLER://a:9093 to listeners
-            controller.quorum.voters does not name this node, node.id=4; add 4@HOST:PORT there, on every node
+            controller.quorum.voters lists this node at a:9093, but it has no controller listener; add CONTROLLER://a:9093 to listeners
+            controller.quorum.voters does not name this node, node.id=4; add 4@HOST:PORT to it on every node
             controller.quorum.voters names node 1 twice, at a:9093 as well; give each voter its own node.id
-            listeners=PLAINTEXT://127.0.0.1:9092 has no listener at which other nodes reach this controller; add CONTROLLER://HOST:9093 there
-            controller.quorum.bootstrap.servers holds a, which is not host:port; correct it or leave it out
-            process.roles= names no role; leave it out, or set process.roles=broker,controller
-            process.roles=broker has no controller to follow; name one, controller.quorum.bootstrap.servers=HOST:PORT, or set process.roles=broker,controller
-            controller.quorum.voters names this node, node.id=1, which does not vote with process.roles=broker; take it out there, or add controller to process.roles
-            process.roles=controller serves no clients; replace PLAINTEXT://127.0.0.1:9092 in listeners by CONTROLLER://HOST:9093
-            process.roles=controller serves no clients; take PLAINTEXT://a:9092 out of listeners
+            listeners=PLAINTEXT://127.0.0.1:9092 has no controller listener for other nodes to connect to; add CONTROLLER://HOST:9093 to it
+            controller.quorum.bootstrap.servers contains a, which is not host:port; correct or remove it
+            process.roles is empty; remove it, or set process.roles=broker,controller
+            process.roles=broker requires a controller; set controller.quorum.bootstrap.servers=HOST:PORT, or set process.roles=broker,controller
+            controller.quorum.voters names this node, node.id=1, but process.roles=broker cannot vote; remove it from the voters, or add controller to process.roles
+            process.roles=controller serves no clients; replace PLAINTEXT://127.0.0.1:9092 in listeners with CONTROLLER://HOST:9093
+            process.roles=controller serves no clients; remove PLAINTEXT://a:9092 from listeners
         "#]],
     );
 }
@@ -525,7 +525,7 @@ fn a_node_may_have_one_role() {
 }
 
 #[test]
-fn the_files_of_three_brokers_are_one_cluster() {
+fn shipped_three_broker_files_form_one_cluster() {
     for (id, text) in [
         (1, include_str!("../../../config/broker-1.properties")),
         (2, include_str!("../../../config/broker-2.properties")),
@@ -540,8 +540,8 @@ fn the_files_of_three_brokers_are_one_cluster() {
 }
 
 #[test]
-fn impossible_listeners_are_refused() {
-    refused(
+fn invalid_listeners_are_rejected() {
+    assert_rejected(
         &[
             "listeners=PLAINTEXT",
             "listeners=PLAINTEXT://:70000",
@@ -559,27 +559,27 @@ fn impossible_listeners_are_refused() {
             "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER\ninter.broker.listener.name=CONTROLLER",
         ],
         expect![[r#"
-            listeners holds PLAINTEXT, which is not NAME://host:port with a port up to 65535, for example PLAINTEXT://127.0.0.1:9092; correct it
-            listeners holds PLAINTEXT://:70000, which is not NAME://host:port with a port up to 65535, for example PLAINTEXT://127.0.0.1:9092; correct it
-            listeners would tell clients to connect to PLAINTEXT://0.0.0.0:9092, which is no address of a machine; set advertised.listeners to one that clients reach
-            advertised.listeners would tell clients to connect to PLAINTEXT://[::]:9092, which is no address of a machine; set advertised.listeners to one that clients reach
-            advertised.listeners names OUTSIDE://a:9092, and listeners has no OUTSIDE; add it there or take it out here
-            listeners holds PLAINTEXT twice; give each listener a name of its own
-            listeners=A://:9092,B://127.0.0.1:9092 gives A and B the same port 9092; give each listener a port of its own
-            listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL does not say which protocol listener A speaks; add A:PLAINTEXT to it
-            listener.security.protocol.map holds A:TLS, which is not NAME:PROTOCOL with PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL; correct it
-            controller.listener.names=CONTROLLER names no listener of listeners=PLAINTEXT://127.0.0.1:9092; add CONTROLLER://:9093 there or take the name out here
-            listeners=PLAINTEXT://127.0.0.1:9092 holds controller listeners only; add one for clients, for example PLAINTEXT://127.0.0.1:9092
-            inter.broker.listener.name=INSIDE names no listener of listeners=PLAINTEXT://127.0.0.1:9092; name one of them
-            inter.broker.listener.name=PLAINTEXT and security.inter.broker.protocol=PLAINTEXT are both set; leave one of them out
-            inter.broker.listener.name=CONTROLLER is a controller listener; name one of the others
+            listeners contains PLAINTEXT, which is not NAME://host:port with a port up to 65535, for example PLAINTEXT://127.0.0.1:9092; correct it
+            listeners contains PLAINTEXT://:70000, which is not NAME://host:port with a port up to 65535, for example PLAINTEXT://127.0.0.1:9092; correct it
+            listeners would advertise the wildcard address PLAINTEXT://0.0.0.0:9092; set advertised.listeners to an address that clients can reach
+            advertised.listeners would advertise the wildcard address PLAINTEXT://[::]:9092; set advertised.listeners to an address that clients can reach
+            advertised.listeners contains OUTSIDE://a:9092, but listeners has no OUTSIDE; add that listener or remove the entry
+            listeners contains PLAINTEXT twice; give each listener a unique name
+            listeners=A://:9092,B://127.0.0.1:9092 gives A and B the same port 9092; give each listener a different port
+            listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL has no entry for listener A; add A:PLAINTEXT to it
+            listener.security.protocol.map contains A:TLS, which is not NAME:PROTOCOL with PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL; correct it
+            controller.listener.names=CONTROLLER names no listener of listeners=PLAINTEXT://127.0.0.1:9092; add CONTROLLER://:9093 to listeners or remove the name
+            listeners=PLAINTEXT://127.0.0.1:9092 contains controller listeners only; add one for clients, for example PLAINTEXT://127.0.0.1:9092
+            inter.broker.listener.name=INSIDE names no listener of listeners=PLAINTEXT://127.0.0.1:9092; choose one of them
+            inter.broker.listener.name=PLAINTEXT and security.inter.broker.protocol=PLAINTEXT are both set; remove one of them
+            inter.broker.listener.name=CONTROLLER is a controller listener; choose a broker listener
         "#]],
     );
 }
 
 #[test]
-fn values_that_do_not_go_together_are_refused() {
-    refused(
+fn conflicting_values_are_rejected() {
+    assert_rejected(
         &[
             "node.id=1\nbroker.id=2",
             "queued.max.request.bytes=1000",
@@ -593,22 +593,22 @@ fn values_that_do_not_go_together_are_refused() {
             "controller.quorum.voters=one",
         ],
         expect![[r#"
-            node.id=1 and broker.id=2 are the same thing with two values; leave broker.id out
+            node.id=1 and broker.id=2 must be equal; remove broker.id
             socket.request.max.bytes=104857600 is above queued.max.request.bytes=1000; lower the first or raise the second
-            server.properties, line 1: Invalid value 3 # three for configuration num.partitions: Not a number of type INT; a comment behind a value is part of it, give it a line of its own
-            server.properties, line 1: Invalid value "3" for configuration num.partitions: Not a number of type INT; the quotes are part of the value, leave them out
-            max.connections.per.ip=0 lets nobody in; raise it, or name addresses in max.connections.per.ip.overrides
+            server.properties, line 1: Invalid value 3 # three for configuration num.partitions: Not a number of type INT; a trailing comment is part of the value, so move it to its own line
+            server.properties, line 1: Invalid value "3" for configuration num.partitions: Not a number of type INT; the quotes are part of the value, so remove them
+            max.connections.per.ip=0 rejects all connections; raise it, or list addresses in max.connections.per.ip.overrides
             max.connections.per.ip.overrides holds somewhere:5, which is not address:count, for example 127.0.0.1:200; correct it
-            log.retention.ms=0 would keep nothing; set -1 for ever, or at least 1
+            log.retention.ms=0 would keep nothing; set -1 for unlimited retention, or at least 1
             connection.failed.authentication.delay.ms=100 is not below connections.max.idle.ms=50; lower the first or raise the second
             group.consumer.session.timeout.ms=70000 is above group.consumer.max.session.timeout.ms=60000; lower the first or raise the second
-            controller.quorum.voters holds one, which is not id@host:port; correct it or leave it out
+            controller.quorum.voters contains one, which is not id@host:port; correct or remove it
         "#]],
     );
 }
 
 #[test]
-fn every_default_passes_its_own_key() {
+fn every_key_has_a_valid_default_and_a_description() {
     for table in [
         keys::broker_table(),
         keys::dynamic_only_table(),
@@ -622,7 +622,7 @@ fn every_default_passes_its_own_key() {
             }
             assert!(
                 key.documentation.ends_with('.'),
-                "{} has no sentence",
+                "{} has no description",
                 key.name
             );
         }
@@ -639,7 +639,7 @@ fn synonyms_and_aliases_name_keys_that_exist_with_the_same_bounds() {
         };
         let broker = brokers.get(synonym).expect(synonym);
         if key.name == "streams.assignor.name" {
-            // One of the broker's list.
+            // Its synonym is a list, of which it selects one entry.
             continue;
         }
         assert_eq!(broker.config_type, key.config_type, "{}", key.name);
@@ -654,7 +654,7 @@ fn synonyms_and_aliases_name_keys_that_exist_with_the_same_bounds() {
 
 #[test]
 fn the_tables_have_as_many_keys_as_a_kafka_4_4_broker_describes() {
-    // The latter ones Kafka has without describing them.
+    // Kafka has the keys named here but does not describe them.
     let ours = |name: &str| {
         name.starts_with("milena.")
             || name == "log.initial.task.delay.ms"
@@ -679,7 +679,7 @@ fn the_tables_have_as_many_keys_as_a_kafka_4_4_broker_describes() {
 }
 
 #[test]
-fn booleans_are_kept_as_readers_compare_them() {
+fn booleans_are_normalized_to_lower_case() {
     let config = load("auto.create.topics.enable=FALSE").unwrap();
     assert!(!config.topics.auto_create);
     let tables = config.tables();
@@ -688,7 +688,7 @@ fn booleans_are_kept_as_readers_compare_them() {
 }
 
 #[test]
-fn an_authorizer_knows_its_super_users() {
+fn super_users_are_parsed() {
     let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let config = |users, class| {
         let pairs = [("authorizer.class.name", class), ("super.users", users)];
@@ -704,12 +704,12 @@ fn an_authorizer_knows_its_super_users() {
     let error = config("a", class).unwrap_err().to_string();
     assert_eq!(
         error,
-        "super.users=a: \"a\" is no principal; write it as User:NAME"
+        "super.users=a: \"a\" is not a valid principal; write it as User:NAME"
     );
 
     let open = config("User:a", "").unwrap();
     assert_eq!(open.authorizer, None);
-    let told =
+    let actual =
         |notice: &Notice| matches!(notice, Notice::Warned(text) if text.contains("super.users"));
-    assert!(open.notices.iter().any(told), "{:?}", open.notices);
+    assert!(open.notices.iter().any(actual), "{:?}", open.notices);
 }

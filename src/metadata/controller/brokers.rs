@@ -1,4 +1,4 @@
-//! Brokers come, are fenced, and go (Kafka's `ClusterControlManager`).
+//! Registers, fences and unregisters brokers (Kafka's `ClusterControlManager`).
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use crate::refusal::Refusal;
 use milena_wire::model::BrokerId;
 
 impl Planner<'_, '_> {
-    /// Registers a broker that starts; answers with its broker epoch. The same run asking again
-    /// keeps its epoch, and is fenced if it was. The first broker of a cluster finalizes the cluster's
-    /// features.
+    /// Registers a broker and returns its broker epoch. A repeated registration of the same
+    /// incarnation keeps its epoch and its fenced state. The first registration in a cluster
+    /// finalizes the feature levels.
     pub(super) fn register_broker(
         &mut self,
         registration: BrokerRegistration,
@@ -21,28 +21,31 @@ impl Planner<'_, '_> {
         let broker = registration.broker;
         if broker.0 < 0 {
             return Err(Refusal::InvalidRequest(format!(
-                "{broker} is no broker id: it must not be negative."
+                "Broker ID {broker} is invalid: it must not be negative."
             )));
         }
         let known = self.image().brokers.get(&broker).cloned();
-        let is_same_run = |known: &Arc<BrokerImage>| known.incarnation == registration.incarnation;
+        let is_same_incarnation =
+            |known: &Arc<BrokerImage>| known.incarnation == registration.incarnation;
         let is_alone = self.is_alone(broker);
-        let is_old = |known: &Arc<BrokerImage>| {
-            let last_epoch = registration.last_epoch.filter(|_| !is_same_run(known));
+        let has_stale_epoch = |known: &Arc<BrokerImage>| {
+            let last_epoch = registration
+                .last_epoch
+                .filter(|_| !is_same_incarnation(known));
             last_epoch.is_some_and(|last| last != known.broker_epoch)
         };
-        let unclean = registration.unclean || known.as_ref().is_some_and(is_old);
+        let unclean = registration.unclean || known.as_ref().is_some_and(has_stale_epoch);
         let fenced = match &known {
-            Some(known) if is_same_run(known) => known.fenced,
-            // Who is not fenced has a session: it lives, or will be fenced soon.
+            Some(known) if is_same_incarnation(known) => known.fenced,
+            // An unfenced broker has a session: it is either alive or about to be fenced.
             Some(known) if registration.fenced && !known.fenced && !is_alone => {
                 return Err(Refusal::DuplicateBrokerRegistration(format!(
-                    "node.id={broker} is in use by another broker; give this one its own"
+                    "node.id={broker} is in use by another broker; configure a unique node.id"
                 )));
             }
             _ => registration.fenced && !is_alone,
         };
-        // A broker that was unregistered may have had any directories.
+        // Without a previous registration, the broker may have had any directories.
         let lacks_directory = known.as_ref().is_none_or(|known| {
             let is_kept = |directory| registration.directories.contains(directory);
             !known.directories.iter().all(is_kept)
@@ -64,7 +67,7 @@ impl Planner<'_, '_> {
             self.lose_unassigned_replicas(broker);
         }
         if unclean {
-            // Others in sync surely have every acknowledged record; this broker may have lost some.
+            // This broker may have lost records; the other ISR members have every acknowledged one.
             self.take_out(broker, true);
             if self.leads_any(broker) {
                 self.write(MetadataRecord::RaiseLeaderEpochs { broker });
@@ -77,8 +80,9 @@ impl Planner<'_, '_> {
         Ok(epoch)
     }
 
-    /// Whether this is the only broker, in the process of this controller: an earlier run of it is over, as
-    /// it has the directories now, and nobody could lead in its place.
+    /// Whether `broker` is the only broker and runs in this controller's process. Its previous
+    /// incarnation must then have exited, because the new one holds the directories, and no other
+    /// broker could take over its partitions.
     fn is_alone(&self, broker: BrokerId) -> bool {
         let brokers = &self.image().brokers;
         broker == self.config().node && brokers.keys().all(|known| *known == broker)
@@ -89,10 +93,12 @@ impl Planner<'_, '_> {
         if let Some(known) = known.filter(|known| known.incarnation == registration.incarnation) {
             return Ok(known.broker_epoch);
         }
-        let brokers = self.image().brokers.values();
-        // One that is registered no more had an epoch as well, below the place in the log where it was.
+        // Unregistered brokers had epochs too, all of them below the current log index.
         let written = i64::try_from(self.image().version).unwrap_or(i64::MAX);
-        let highest = brokers
+        let highest = self
+            .image()
+            .brokers
+            .values()
             .map(|broker| broker.broker_epoch)
             .fold(written, i64::max);
         highest
@@ -108,7 +114,7 @@ impl Planner<'_, '_> {
             .any(|partition| partition.leader == broker)
     }
 
-    /// Fences a broker for this reason, or lets it lead again when there is none.
+    /// Fences a broker for the given reason, or unfences it if `reason` is `None`.
     pub(super) fn fence_broker(
         &mut self,
         broker: BrokerId,
@@ -132,9 +138,9 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// Carries out what a heartbeat changes; [`Sessions`](super::Sessions) says whether it does. Whoever
-    /// wants to stop is fenced: it leads nothing and is in sync with nobody from then on, and clients ask
-    /// others.
+    /// Applies a heartbeat for which [`Sessions`](super::Sessions) reported a state change. A
+    /// broker that wants to shut down is fenced: it loses its leaderships and leaves every ISR, so
+    /// clients move to other brokers.
     pub(super) fn take_heartbeat(&mut self, heartbeat: &Heartbeat) -> Result<(), Refusal> {
         self.judge_broker_epoch(heartbeat.broker, heartbeat.broker_epoch)?;
         let reason = heartbeat.wants_to_stop.then_some(FencingReason::Stopped);
@@ -148,7 +154,7 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// The registration of a broker.
+    /// Returns the broker's registration, or BROKER_ID_NOT_REGISTERED.
     pub(super) fn registered(&self, broker: BrokerId) -> Result<Arc<BrokerImage>, Refusal> {
         self.image().brokers.get(&broker).cloned().ok_or_else(|| {
             Refusal::BrokerIdNotRegistered(format!(

@@ -1,8 +1,8 @@
-//! Values set on topics, brokers, groups and client-metrics subscriptions (Kafka's
-//! `ConfigurationControlManager`, and what its brokers check before they ask).
+//! Alters the configuration of topics, brokers, groups and client-metrics subscriptions (Kafka's
+//! `ConfigurationControlManager`, plus the validation that Kafka's brokers do before forwarding).
 //!
-//! A resource changes wholly or not at all. Kafka refuses values of topics and groups with
-//! INVALID_CONFIG, those of brokers and subscriptions with INVALID_REQUEST.
+//! The changes to one resource are atomic. As in Kafka, invalid values of topics and groups are
+//! rejected with INVALID_CONFIG, and those of brokers and subscriptions with INVALID_REQUEST.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ impl Planner<'_, '_> {
         resources
             .into_iter()
             .map(|(resource, operations)| {
-                let after = self.judge_alteration(&resource, &operations, replace)?;
+                let after = self.validate_alteration(&resource, &operations, replace)?;
                 if !validate_only {
                     self.write_values(&resource, after);
                     self.follow_settings(&resource);
@@ -43,7 +43,7 @@ impl Planner<'_, '_> {
             .collect()
     }
 
-    /// Plans what it takes to get a resource's values to be `after`.
+    /// Writes the records that change the resource's values to `after`.
     fn write_values(&mut self, resource: &ConfigResource, after: ConfigValues) {
         let before = self.values_of(resource);
         let removed = before
@@ -68,15 +68,15 @@ impl Planner<'_, '_> {
         values.map(|values| (**values).clone()).unwrap_or_default()
     }
 
-    /// The values the resource would have, if all of it may be.
-    fn judge_alteration(
+    /// Validates the operations and returns the resource's resulting values.
+    fn validate_alteration(
         &self,
         resource: &ConfigResource,
         operations: &[ConfigOperation],
         replace: bool,
     ) -> Result<ConfigValues, Refusal> {
-        judge_operations(operations)?;
-        self.judge_resource_name(resource)?;
+        validate_operations(operations)?;
+        self.validate_resource_name(resource)?;
         let before = self.values_of(resource);
         let mut after = if replace {
             ConfigValues::new()
@@ -92,7 +92,7 @@ impl Planner<'_, '_> {
         if resource.kind == ResourceKind::Broker {
             self.keep_min_isr_cluster_wide(&resource.name, &before, &mut after)?;
         }
-        self.judge_values_of(resource, &before, &after)?;
+        self.validate_resource_values(resource, &before, &after)?;
         if resource.kind == ResourceKind::Topic && self.image().topic(&resource.name).is_none() {
             return Err(Refusal::UnknownTopicOrPartition(format!(
                 "The topic '{}' does not exist.",
@@ -131,7 +131,7 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// What an operation makes of its key's value; `None` is the default.
+    /// Returns the key's value after the operation; `None` resets it to the default.
     fn value_after(
         &self,
         resource: &ConfigResource,
@@ -139,9 +139,9 @@ impl Planner<'_, '_> {
         operation: &ConfigOperation,
     ) -> Result<Option<String>, Refusal> {
         let key = &operation.key;
-        let asked = operation.value.as_deref().unwrap_or_default();
+        let operand = operation.value.as_deref().unwrap_or_default();
         let verb = match operation.operation {
-            Operation::Set => return Ok(Some(asked.to_owned())),
+            Operation::Set => return Ok(Some(operand.to_owned())),
             Operation::Delete => return Ok(None),
             Operation::Append => "APPEND",
             Operation::Subtract => "SUBTRACT",
@@ -154,21 +154,22 @@ impl Planner<'_, '_> {
         };
         let current = match before.get(key) {
             Some(value) => value.clone(),
-            None => self.value_unset(resource, known),
+            None => self.inherited_value(resource, known),
         };
         let mut list: Vec<&str> = entries(&current).collect();
         if operation.operation == Operation::Append {
             let mut present: BTreeSet<&str> = list.iter().copied().collect();
-            list.extend(entries(asked).filter(|entry| present.insert(entry)));
+            list.extend(entries(operand).filter(|entry| present.insert(entry)));
         } else {
-            let removed: BTreeSet<&str> = entries(asked).collect();
+            let removed: BTreeSet<&str> = entries(operand).collect();
             list.retain(|entry| !removed.contains(entry));
         }
         Ok(Some(list.join(",")))
     }
 
-    /// The value a key of a resource has when none is set on it: what a list grows from.
-    fn value_unset(&self, resource: &ConfigResource, key: &'static ConfigKey) -> String {
+    /// Returns the value that a key inherits when the resource does not set it. APPEND and SUBTRACT
+    /// start from this value.
+    fn inherited_value(&self, resource: &ConfigResource, key: &'static ConfigKey) -> String {
         let effective = match resource.kind {
             ResourceKind::Topic => self.topic_layers("").topic_value(key).value,
             ResourceKind::Broker => self.topic_layers("").broker_value(key).value,
@@ -187,12 +188,12 @@ impl Planner<'_, '_> {
         }
     }
 
-    fn judge_resource_name(&self, resource: &ConfigResource) -> Result<(), Refusal> {
+    fn validate_resource_name(&self, resource: &ConfigResource) -> Result<(), Refusal> {
         let name = &resource.name;
-        let refuse = |why: &str| Err(Refusal::InvalidRequest(why.to_owned()));
+        let reject = |why: &str| Err(Refusal::InvalidRequest(why.to_owned()));
         match resource.kind {
             ResourceKind::Topic if name.is_empty() => {
-                refuse("Default topic resources are not allowed.")
+                reject("Default topic resources are not allowed.")
             }
             ResourceKind::Topic => {
                 validate_topic_name(name).map_err(|error| invalid_name(name, &error))
@@ -200,20 +201,20 @@ impl Planner<'_, '_> {
             ResourceKind::Broker if name.is_empty() => Ok(()),
             ResourceKind::Broker => match name.parse::<i32>() {
                 Ok(id) if self.image().brokers.contains_key(&BrokerId(id)) => Ok(()),
-                Ok(id) => refuse(&format!("No broker with id {id} is registered.")),
-                Err(_) => refuse(&format!("Node id must be an integer, but it is: {name}")),
+                Ok(id) => reject(&format!("No broker with id {id} is registered.")),
+                Err(_) => reject(&format!("Node id must be an integer, but it is: {name}")),
             },
             ResourceKind::Group if name.is_empty() => {
-                refuse("Default group resources are not allowed.")
+                reject("Default group resources are not allowed.")
             }
             ResourceKind::ClientMetrics if name.is_empty() => {
-                refuse("Subscription name can't be empty")
+                reject("Subscription name can't be empty")
             }
             ResourceKind::Group | ResourceKind::ClientMetrics => Ok(()),
         }
     }
 
-    fn judge_values_of(
+    fn validate_resource_values(
         &self,
         resource: &ConfigResource,
         before: &ConfigValues,
@@ -228,18 +229,18 @@ impl Planner<'_, '_> {
             }
             ResourceKind::Group => check_group(tables, &self.topic_layers(""), after)
                 .map_err(|error| Refusal::InvalidConfig(error.0)),
-            ResourceKind::ClientMetrics => judge_subscription(after).and_then(|()| {
+            ResourceKind::ClientMetrics => validate_subscription(after).and_then(|()| {
                 let unknown = "Unknown client metrics configuration";
                 check_known(&tables.client_metrics, unknown, after)
                     .map_err(|error| Refusal::InvalidRequest(error.0))
             }),
-            ResourceKind::Broker => self.judge_broker_values(&resource.name, before, after),
+            ResourceKind::Broker => self.validate_broker_values(&resource.name, before, after),
         }
     }
 
-    /// Judges what is new among a broker's values. A key nobody knows is taken as Kafka takes it:
-    /// it may belong to something plugged in.
-    fn judge_broker_values(
+    /// Validates the changed values of a broker. Unknown keys are accepted, because in Kafka they
+    /// may belong to a plugin.
+    fn validate_broker_values(
         &self,
         broker: &str,
         before: &ConfigValues,
@@ -254,11 +255,13 @@ impl Planner<'_, '_> {
                 .filter_map(|(key, value)| Some((tables.broker_key(key)?, value)))
         };
         let names = |which: fn(UpdateMode) -> bool| {
-            let keys = new().map(|(key, _)| key);
-            let names = keys.filter(|key| which(key.update_mode));
-            names.map(|key| key.name).collect::<Vec<_>>().join(", ")
+            new()
+                .filter(|(key, _)| which(key.update_mode))
+                .map(|(key, _)| key.name)
+                .collect::<Vec<_>>()
+                .join(", ")
         };
-        // Users of one listener are read from the file, at the start.
+        // A listener's users are read from the file, and only at startup.
         let of_listener = after.keys().filter(|key| {
             key.starts_with("listener.name.")
                 && dynamic_limits::is_fixed_for_listener(tables, key)
@@ -273,31 +276,32 @@ impl Planner<'_, '_> {
                 "Cannot update these configs dynamically: [{fixed}]"
             )));
         }
-        let of_one = names(|mode| mode == UpdateMode::PerBroker);
-        if broker.is_empty() && !of_one.is_empty() {
+        let per_broker = names(|mode| mode == UpdateMode::PerBroker);
+        if broker.is_empty() && !per_broker.is_empty() {
             return Err(Refusal::InvalidRequest(format!(
                 "Cannot update these configs at default cluster level, broker id must be \
-                 specified: [{of_one}]"
+                 specified: [{per_broker}]"
             )));
         }
-        let mine = broker.is_empty() || broker == self.config().node.to_string();
+        let is_local = broker.is_empty() || broker == self.config().node.to_string();
         for (key, value) in new() {
             check_value(key, value).map_err(|error| Refusal::InvalidRequest(error.0))?;
-            if key.name == CORDONED_LOG_DIRS && mine {
+            if key.name == CORDONED_LOG_DIRS && is_local {
                 check_cordoned(value, &self.config().log_dirs)
                     .map_err(|error| Refusal::InvalidRequest(error.0))?;
             }
         }
         let id = broker.parse().map_or(self.config().node, BrokerId);
         let now = ConfigLayers::of_broker(self.image(), tables, id);
-        let then = match broker.is_empty() {
-            true => now.clone().with_values_of_all_brokers(after),
-            false => now.clone().with_broker_values(after),
+        let proposed = if broker.is_empty() {
+            now.clone().with_values_of_all_brokers(after)
+        } else {
+            now.clone().with_broker_values(after)
         };
         dynamic_limits::check_changed_values(tables, before, after)
-            .and_then(|()| dynamic_limits::check_effective_values(tables, &now, &then))
+            .and_then(|()| dynamic_limits::check_effective_values(tables, &now, &proposed))
             .map_err(|error| Refusal::InvalidRequest(error.0))?;
-        check_broker(tables, &now, &then).map_err(|error| Refusal::InvalidRequest(error.0))
+        check_broker(tables, &now, &proposed).map_err(|error| Refusal::InvalidRequest(error.0))
     }
 }
 
@@ -314,8 +318,8 @@ fn reject_provider_references(before: &ConfigValues, after: &ConfigValues) -> Re
     Ok(())
 }
 
-/// Judges what is asked, whatever the resource.
-fn judge_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
+/// Validates the operations on one resource, independently of its kind.
+fn validate_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
     // These bound the work for one resource. A request may delete every key and set as many others.
     if operations.len() > 2 * VALUES_PER_RESOURCE_MAX {
         return Err(Refusal::InvalidConfig(format!(
@@ -353,8 +357,8 @@ fn judge_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
     )))
 }
 
-/// Judges the interval of a subscription, for which Kafka has a sentence of its own (KIP-714).
-fn judge_subscription(values: &ConfigValues) -> Result<(), Refusal> {
+/// Validates a subscription's `interval.ms`, for which Kafka has a specific message (KIP-714).
+fn validate_subscription(values: &ConfigValues) -> Result<(), Refusal> {
     let Some(text) = values.get("interval.ms") else {
         return Ok(());
     };

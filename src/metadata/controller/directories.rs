@@ -1,7 +1,8 @@
-//! Log directories of brokers: which are online, which take no new replicas, what lies where
-//! (KIP-858 and KIP-1066; Kafka's `handleDirectoriesOffline` and `handleAssignReplicasToDirs`).
+//! Tracks the log directories of brokers: which are online, which are cordoned, and which directory
+//! holds each replica (KIP-858 and KIP-1066; Kafka's `handleDirectoriesOffline` and
+//! `handleAssignReplicasToDirs`).
 //!
-//! Invariant: a broker leads no partition whose directory it cannot use.
+//! Invariant: a broker never leads a partition whose replica is in an offline directory.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,12 @@ use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicId};
 
-/// Partitions by the directory in which a broker has put them.
+/// A broker's partitions, grouped by log directory and topic.
 pub type Assignments = Vec<(DirectoryId, Vec<(TopicId, Vec<i32>)>)>;
 
 impl Planner<'_, '_> {
-    /// A broker lost directories while it runs, or spares others than before: what a heartbeat says.
+    /// Records a running broker's offline and cordoned directories, which Kafka reports in
+    /// heartbeats.
     pub(super) fn change_directories(
         &mut self,
         broker: BrokerId,
@@ -47,8 +49,9 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// A broker tells where replicas are. Partitions that are gone, and those of others, are passed
-    /// over: the broker learns of them by itself.
+    /// Records which directory holds each of a broker's replicas. Deleted partitions, and
+    /// partitions without a replica on that broker, are skipped; the broker sees those changes in
+    /// the metadata.
     pub(super) fn assign_directories(
         &mut self,
         broker: BrokerId,
@@ -59,10 +62,11 @@ impl Planner<'_, '_> {
         let known = self.registered(broker)?;
         let mut leaders_may_change = false;
         for (directory, topics) in assignments {
-            // One that the broker does not have is the same as none.
-            let directory = match known.has_online(directory) {
-                true => directory,
-                false => LOST_DIRECTORY,
+            // A directory that is not online on the broker counts as lost.
+            let directory = if known.has_online(directory) {
+                directory
+            } else {
+                LOST_DIRECTORY
             };
             let mut moved: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
             for (topic, partitions) in topics {
@@ -123,14 +127,18 @@ impl Planner<'_, '_> {
         }
     }
 
-    /// Refuses what an earlier run of a broker says.
-    pub(super) fn judge_broker_epoch(&self, broker: BrokerId, told: i64) -> Result<(), Refusal> {
+    /// Rejects a request from an earlier registration of the broker.
+    pub(super) fn judge_broker_epoch(
+        &self,
+        broker: BrokerId,
+        broker_epoch: i64,
+    ) -> Result<(), Refusal> {
         let current = self.registered(broker)?.broker_epoch;
-        if current == told {
+        if current == broker_epoch {
             return Ok(());
         }
         Err(Refusal::StaleBrokerEpoch(format!(
-            "Expected broker epoch {current}, but got broker epoch {told}"
+            "Expected broker epoch {current}, but got broker epoch {broker_epoch}"
         )))
     }
 }

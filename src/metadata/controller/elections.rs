@@ -1,7 +1,7 @@
-//! Who leads a partition when brokers come and go.
+//! Elects partition leaders when brokers, log directories or topic settings change.
 //!
-//! Called by the broker family. What follows for each partition is decided in
-//! [`super::partition_changes`]; all that a broker leaves or takes up is one write.
+//! [`super::partition_changes`] computes the change for each partition. All changes caused by one
+//! broker event are written in one log entry.
 
 use super::Planner;
 use super::partition_changes::{Draft, ElectionRules, Loss};
@@ -12,63 +12,68 @@ use crate::records::{ConfigResource, ResourceKind};
 use milena_wire::model::BrokerId;
 
 impl Planner<'_, '_> {
-    /// Takes a broker out of every place it leads or is in sync. One that stopped `uncleanly` may have lost
-    /// records: it stays where nobody else has them, and is no eligible leader any more.
-    pub(super) fn take_out(&mut self, broker: BrokerId, uncleanly: bool) {
-        let concerned = |_: &Image, partition: &PartitionImage| {
+    /// Removes a broker from all leaderships and ISRs. After an unclean shutdown it may have lost
+    /// records, so it also stops being an eligible leader, but it stays in an ISR if no other
+    /// replica has the records.
+    pub(super) fn take_out(&mut self, broker: BrokerId, unclean_shutdown: bool) {
+        let is_affected = |_: &Image, partition: &PartitionImage| {
             let eligible = &partition.special().eligible;
-            let holds = partition.isr.contains(&broker) || partition.leader == broker;
+            let is_member = partition.isr.contains(&broker) || partition.leader == broker;
             let is_sole = *partition.isr == [broker] && eligible.is_empty();
-            match uncleanly {
-                true => (holds && !is_sole) || eligible.contains(&broker),
-                false => holds,
+            if unclean_shutdown {
+                (is_member && !is_sole) || eligible.contains(&broker)
+            } else {
+                is_member
             }
         };
-        let loss = match uncleanly {
-            true => Loss::Newest,
-            false => Loss::Nothing,
+        let loss = if unclean_shutdown {
+            Loss::Newest
+        } else {
+            Loss::Nothing
         };
-        self.change_partitions(concerned, |draft| draft.lose(broker, loss));
+        self.change_partitions(is_affected, |draft| draft.lose(broker, loss));
     }
 
-    /// Takes a broker out of what it leads, is in sync with or may lead, in directories it cannot use. Their
-    /// disks may come back empty, so it is no eligible leader any more where there are other replicas.
+    /// Removes a broker from the leadership, ISR and eligible leaders of the partitions in its
+    /// offline directories. The disk may come back empty, so the replica is not eligible if the
+    /// partition has others.
     pub(super) fn take_out_of_offline_directories(&mut self, broker: BrokerId) {
-        let concerned = |image: &Image, partition: &PartitionImage| {
+        let is_affected = |image: &Image, partition: &PartitionImage| {
             let is_in_sync = partition.isr.contains(&broker) || partition.leader == broker;
-            let holds = is_in_sync || partition.special().eligible.contains(&broker);
-            holds && image.is_in_offline_directory(partition, broker)
+            let is_member = is_in_sync || partition.special().eligible.contains(&broker);
+            is_member && image.is_in_offline_directory(partition, broker)
         };
-        self.change_partitions(concerned, |draft| {
-            let loss = match draft.replicas.len() > 1 {
-                true => Loss::All,
-                false => Loss::Nothing,
+        self.change_partitions(is_affected, |draft| {
+            let loss = if draft.replicas.len() > 1 {
+                Loss::All
+            } else {
+                Loss::Nothing
             };
             draft.lose(broker, loss);
         });
     }
 
-    /// Lets a broker lead what nobody leads, where it may.
+    /// Runs an election for each leaderless partition that has a replica on `broker`.
     pub(super) fn bring_in(&mut self, broker: BrokerId) {
-        let concerned = |_: &Image, partition: &PartitionImage| {
+        let is_affected = |_: &Image, partition: &PartitionImage| {
             partition.leader == BrokerId::NONE && partition.replicas.contains(&broker)
         };
-        self.change_partitions(concerned, |_| {});
+        self.change_partitions(is_affected, |_| {});
     }
 
-    /// Settings changed: what nobody leads may be led by a replica that lacks records now, and who is an
-    /// eligible leader hangs on `min.insync.replicas`.
+    /// Re-evaluates partitions after a configuration change, which may enable unclean elections or
+    /// change the eligible leaders through `min.insync.replicas`.
     pub(super) fn follow_settings(&mut self, resource: &ConfigResource) {
-        let concerned = |_: &Image, partition: &PartitionImage| {
+        let is_affected = |_: &Image, partition: &PartitionImage| {
             partition.leader == BrokerId::NONE || !partition.special().eligible.is_empty()
         };
         match resource.kind {
             ResourceKind::Topic => {
                 let topic = self.image().topic(&resource.name).cloned();
                 let topics = topic.iter().map(|topic| &**topic);
-                self.change_partitions_of(topics, concerned, |_| {});
+                self.change_partitions_of(topics, is_affected, |_| {});
             }
-            ResourceKind::Broker => self.change_partitions(concerned, |_| {}),
+            ResourceKind::Broker => self.change_partitions(is_affected, |_| {}),
             ResourceKind::Group | ResourceKind::ClientMetrics => {}
         }
     }
@@ -84,30 +89,33 @@ impl Planner<'_, '_> {
         }
     }
 
-    /// Plans a change of all partitions that are concerned.
+    /// Applies `change` to every partition for which `is_affected` returns true.
     fn change_partitions(
         &mut self,
-        concerned: impl Fn(&Image, &PartitionImage) -> bool,
+        is_affected: impl Fn(&Image, &PartitionImage) -> bool,
         change: impl Fn(&mut Draft<'_>),
     ) {
-        // Cheap to copy; what is written meanwhile must not change what is gone through.
+        // Iterate over a cheap copy, because the writes modify the planned image.
         let image = self.image().clone();
-        let topics = image.topic_ids.values();
-        let topics = topics.filter_map(|id| image.topic_by_id(id));
-        self.change_partitions_of(topics.map(|topic| &**topic), concerned, change);
+        let topics = image
+            .topic_ids
+            .values()
+            .filter_map(|id| image.topic_by_id(id))
+            .map(|topic| &**topic);
+        self.change_partitions_of(topics, is_affected, change);
     }
 
     fn change_partitions_of<'t>(
         &mut self,
         topics: impl Iterator<Item = &'t TopicImage>,
-        concerned: impl Fn(&Image, &PartitionImage) -> bool,
+        is_affected: impl Fn(&Image, &PartitionImage) -> bool,
         change: impl Fn(&mut Draft<'_>),
     ) {
         let mut records = Vec::new();
         for topic in topics {
             let mut rules = None;
             for (partition, index) in topic.partitions.iter().zip(0..) {
-                if concerned(self.image(), partition) {
+                if is_affected(self.image(), partition) {
                     let rules = rules.get_or_insert_with(|| self.election_rules(topic));
                     let mut draft = Draft::new(self.image(), partition, *rules);
                     change(&mut draft);
@@ -119,7 +127,7 @@ impl Planner<'_, '_> {
     }
 }
 
-/// Whether a broker is alive and can use its replica.
+/// Whether a broker is alive and its replica is in an online directory.
 pub(super) fn can_lead(image: &Image, partition: &PartitionImage, broker: BrokerId) -> bool {
     is_alive(image, broker) && !image.is_in_offline_directory(partition, broker)
 }

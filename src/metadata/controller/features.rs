@@ -1,11 +1,13 @@
 //! Finalized features: `metadata.version`, `group.version` and `transaction.version` (KIP-584, KIP-778,
 //! KIP-848, KIP-890).
 //!
-//! The ranges and levels are those of a Kafka 4.4 cluster, so that tools recognise one. A new cluster
-//! begins at the highest levels; one that was begun by an earlier release keeps its own until
-//! somebody raises them. The level of `metadata.version` changes nothing here: our records carry
-//! their own schema. That of `group.version` lets members speak the consumer protocol,
-//! that of `transaction.version` tells clients by which rules they may go; the coordinator takes both.
+//! The ranges and levels match a Kafka 4.4 cluster, so that Kafka's tools recognise them. A new
+//! cluster starts at the highest levels; a cluster created by an earlier release keeps its levels
+//! until an operator raises them.
+//!
+//! `metadata.version` has no effect, because Milena's records carry their own schema version.
+//! `group.version` enables the consumer group protocol. `transaction.version` advertises which
+//! transaction protocol clients may use; the coordinator accepts both.
 
 use super::Planner;
 use super::requests::{FeatureUpdate, UpgradeType};
@@ -13,38 +15,36 @@ use crate::image::Image;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 
-/// The feature's name.
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The lowest level accepted (Kafka's 3.3-IV3).
 pub const METADATA_VERSION_MIN: i16 = 7;
-/// The highest level, at which a cluster begins (Kafka's 4.4-IV2).
+/// The highest level, at which a new cluster starts (Kafka's 4.4-IV2).
 pub const METADATA_VERSION_MAX: i16 = 33;
 
-/// The feature that lets members speak the consumer protocol, at level 1.
+/// The feature that enables the consumer group protocol at level 1.
 pub const GROUP_VERSION: &str = "group.version";
 
-/// The feature that lets producers have a new epoch after each transaction, at level 2.
+/// The feature that bumps the producer epoch after each transaction at level 2.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
 /// Eligible leader replicas (KIP-966). The controller tracks them at every level, so the feature can be
 /// enabled but not disabled.
 const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
-/// Our own feature: its level says which metadata records every node of the cluster reads. Below level
-/// 1, where nobody set it, those are the records of stored format 2. Level 1 has reassignments and
-/// eligible leader replicas, too, and level 2 what is known of users.
+/// Milena's own feature, whose level specifies the metadata records that every node can read.
+/// Unset, it allows the records of stored format 2. Level 1 adds reassignments and eligible leader
+/// replicas; level 2 adds ACLs, credentials, quotas and delegation tokens.
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
-/// The highest level of it.
 pub const RECORDS_VERSION_MAX: i16 = 2;
 
-/// The level of [`RECORDS_VERSION`]. Ask it of the planned image before planning a record that needs
-/// one above 1: what the level does not allow is never written. Every cluster with a broker is at 1.
+/// Returns the level of [`RECORDS_VERSION`]. Check it on the planned image before writing a record
+/// that needs a level above 1. Every cluster with a registered broker is at level 1 or higher.
 pub fn records_level(image: &Image) -> i16 {
     let level = image.features.get(RECORDS_VERSION);
     level.copied().unwrap_or_default()
 }
 
-/// The features there are: the lowest and the highest level accepted. A cluster begins at the
+/// The supported features, each with its lowest and highest level. A new cluster starts at the
 /// highest.
 pub const FEATURES: &[(&str, i16, i16)] = &[
     (ELR_VERSION, 0, 1),
@@ -55,18 +55,22 @@ pub const FEATURES: &[(&str, i16, i16)] = &[
 ];
 
 impl Planner<'_, '_> {
-    /// A broker registers. The first one of a cluster finalizes the highest levels. A cluster of an
-    /// earlier release keeps its own until somebody raises them, but for that of the metadata records: a
-    /// node without others reads whatever it writes. Releases below level 1 could have no others.
+    /// Finalizes feature levels when a broker registers.
+    ///
+    /// A new cluster gets the highest levels. An existing cluster keeps its levels, except that
+    /// [`RECORDS_VERSION`] is raised where that is safe: to the maximum on a single node, and to 1
+    /// otherwise, because releases below level 1 supported only one node.
     pub(super) fn finalize_features(&mut self) {
         let is_new = !self.image().features.contains_key(METADATA_VERSION);
         let is_alone = self.config().is_alone && self.image().brokers.len() == 1;
         let readable = if is_alone { RECORDS_VERSION_MAX } else { 1 };
-        let records = records_level(self.image()) < readable;
-        let records = records.then_some((RECORDS_VERSION, readable));
-        let highest = FEATURES.iter().map(|(name, _, highest)| (*name, *highest));
-        let levels = highest.filter(|_| is_new);
-        let levels = levels.chain(records.filter(|_| !is_new));
+        let records = (!is_new && records_level(self.image()) < readable)
+            .then_some((RECORDS_VERSION, readable));
+        let levels = FEATURES
+            .iter()
+            .filter(|_| is_new)
+            .map(|(name, _, highest)| (*name, *highest))
+            .chain(records);
         for (name, level) in levels {
             self.write(MetadataRecord::FeatureLevel {
                 name: name.to_owned(),
@@ -81,10 +85,10 @@ impl Planner<'_, '_> {
         validate_only: bool,
     ) -> Result<(), Refusal> {
         for update in updates {
-            self.judge_feature(update).map_err(|sentence| {
+            self.validate_feature_update(update).map_err(|message| {
                 Refusal::InvalidUpdateVersion(format!(
                     "The update failed for all features since the following feature had an \
-                     error: {sentence}"
+                     error: {message}"
                 ))
             })?;
         }
@@ -103,11 +107,11 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    fn judge_feature(&self, update: &FeatureUpdate) -> Result<(), String> {
+    fn validate_feature_update(&self, update: &FeatureUpdate) -> Result<(), String> {
         let FeatureUpdate { feature, level, .. } = update;
-        let invalid = |why: String| {
+        let invalid = |reason: String| {
             Err(format!(
-                "Invalid update version {level} for feature {feature}. {why}"
+                "Invalid update version {level} for feature {feature}. {reason}"
             ))
         };
         let node = self.config().node;
@@ -130,9 +134,9 @@ impl Planner<'_, '_> {
         let is_metadata = *name == METADATA_VERSION;
         let current = self.image().features.get(*name).copied();
         let current = current.unwrap_or(if is_metadata { METADATA_VERSION_MAX } else { 0 });
-        let refused = |why: &str| {
+        let unsupported_downgrade = |reason: &str| {
             Err(format!(
-                "Unsupported metadata.version downgrade from {current} to {level}. {why}"
+                "Unsupported metadata.version downgrade from {current} to {level}. {reason}"
             ))
         };
         match update.upgrade_type {
@@ -148,15 +152,15 @@ impl Planner<'_, '_> {
                 invalid("Eligible leader replicas cannot be disabled.".to_owned())
             }
             _ if *name == RECORDS_VERSION && *level < current && self.knows_users() => invalid(
-                "Nodes of that level could not read the ACLs, credentials, quotas and delegation tokens there are."
+                "The cluster has ACLs, credentials, quotas or delegation tokens, which nodes at that level cannot read."
                     .to_owned(),
             ),
-            UpgradeType::SafeDowngrade if is_metadata && *level < current => refused(
+            UpgradeType::SafeDowngrade if is_metadata && *level < current => unsupported_downgrade(
                 "Refusing to perform the requested downgrade because it might delete metadata \
                  information.",
             ),
             UpgradeType::UnsafeDowngrade if is_metadata && *level < current => {
-                refused("Unsafe metadata downgrade is not supported in this version.")
+                unsupported_downgrade("Unsafe metadata downgrade is not supported in this version.")
             }
             _ => Ok(()),
         }

@@ -1,10 +1,12 @@
-//! The controller: decides every change of the cluster's metadata, one file per record family.
+//! The controller state machine, which decides every change of the cluster metadata.
 //!
-//! It plans on `planned`, an image that already holds what earlier plans wrote, while `committed`
-//! follows the log. So many changes share one write, and two plans never make the same topic
-//! twice. [`Pipeline`] brings the plans into the log; `actors::quorum::controller` is its shell.
-//! Invariants: `planned` is `committed` plus the records of all plans that are not committed yet;
-//! losing leadership sets it back to `committed`.
+//! Requests are planned against `planned`, an image that includes the uncommitted records of
+//! earlier requests, while `committed` follows the log. Many changes can therefore share one write,
+//! and two requests never create the same topic. [`Pipeline`] orders the plans into the log;
+//! `actors::quorum::controller` is the actor that drives it.
+//!
+//! Invariants: `planned` is `committed` plus the records of all uncommitted plans. Losing
+//! leadership resets it to `committed`.
 
 mod brokers;
 mod configs;
@@ -52,40 +54,40 @@ use milena_wire::model::BrokerId;
 /// How many partitions one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
-/// What the controller is told once.
+/// The controller's static configuration.
 #[derive(Debug, Clone)]
 pub struct ControllerConfig {
-    /// The tables of keys, and the values of the broker's file.
     pub tables: ConfigTables,
-    /// The node this controller runs on; effective values are told as they are there.
+    /// The node that runs this controller. Effective values are resolved as on this node.
     pub node: BrokerId,
     /// `num.partitions`, for topics created with -1.
     pub num_partitions: i32,
     /// `default.replication.factor`, for topics created with -1.
     pub default_replication_factor: i16,
-    /// The log directories of the node, by every path they are known by.
+    /// The node's log directories, under every path that refers to them.
     pub log_dirs: Vec<String>,
-    /// Whether no other node can be part of the cluster.
+    /// Whether this is a single-node cluster that no other node can join.
     pub is_alone: bool,
 }
 
-/// The controller machine.
+/// The controller state machine. See the module documentation for its invariants.
 #[derive(Debug)]
 pub struct Controller {
     config: ControllerConfig,
-    /// What the log holds.
+    /// The image of the committed records.
     committed: Image,
-    /// What it will hold once every plan is committed.
+    /// The image after all uncommitted plans.
     planned: Image,
     /// How many planned records are not committed yet.
-    ahead: usize,
-    /// Records were committed that were not planned here: `planned` must be taken anew.
+    uncommitted: usize,
+    /// Whether `planned` must be rebuilt from `committed`, for example after replaying records of
+    /// another controller.
     stale: bool,
-    /// Which names of `planned` may collide.
+    /// An index of the topic names in `planned` that can collide.
     names: CollidingNames,
 }
 
-/// Sixteen random bytes at each call.
+/// A source of 16 random bytes per call.
 pub type Random<'a> = &'a mut dyn FnMut() -> [u8; 16];
 
 impl Controller {
@@ -94,20 +96,21 @@ impl Controller {
         !self.config.is_alone || self.planned().brokers.len() > 1
     }
 
-    /// A controller that has seen no record yet.
+    /// Creates a controller with an empty image.
     pub fn new(config: ControllerConfig) -> Controller {
         Controller {
             config,
             committed: Image::default(),
             planned: Image::default(),
-            ahead: 0,
+            uncommitted: 0,
             stale: false,
             names: CollidingNames::default(),
         }
     }
 
-    /// Plans one request. The records are in `planned` at once; the reply is to be held until they
-    /// are committed. A reply without records may tell of earlier plans, and waits for those.
+    /// Plans one request and applies its records to `planned`. The caller must hold the reply until
+    /// the records are committed. A reply without records can reflect earlier plans, and must wait
+    /// for those.
     pub fn handle(&mut self, request: Request, random: Random<'_>) -> Plan {
         self.refresh();
         let mut planner = Planner {
@@ -117,48 +120,48 @@ impl Controller {
         };
         let reply = planner.plan(request);
         let records = planner.records;
-        self.ahead += records.len();
+        self.uncommitted += records.len();
         Plan { records, reply }
     }
 
-    /// Takes a committed record, in the order of the log.
+    /// Replays a committed record. Records must arrive in log order.
     pub fn replay(&mut self, record: &MetadataRecord) {
         self.committed.replay(record);
-        match self.ahead {
+        match self.uncommitted {
             0 => self.stale = true,
             1 => {
-                // Both hold the same now; sharing it halves the memory of a large cluster.
-                self.ahead = 0;
+                // Both images are equal now; sharing them halves the memory of a large cluster.
+                self.uncommitted = 0;
                 self.committed = self.planned.clone();
             }
-            _ => self.ahead -= 1,
+            _ => self.uncommitted -= 1,
         }
     }
 
-    /// Everything up to this place in the log is replayed.
+    /// Records that the log has been replayed up to index `version`.
     pub fn handle_replayed(&mut self, version: u64) {
         self.committed.version = version;
         self.planned.version = version;
     }
 
-    /// Forgets every plan that is not committed: others lead now, and may or may not commit them.
+    /// Discards all uncommitted plans. The new leader may or may not commit them.
     pub fn handle_lost_leadership(&mut self) {
-        self.ahead = 0;
+        self.uncommitted = 0;
         self.stale = true;
     }
 
-    /// Takes over a whole state, as a snapshot tells it; plans that are not in it are forgotten.
+    /// Replaces the state with the image of a snapshot, and discards uncommitted plans.
     pub fn handle_loaded(&mut self, image: Image) {
         self.committed = image;
         self.handle_lost_leadership();
     }
 
-    /// What the log holds.
+    /// Returns the image of the committed records.
     pub fn committed(&self) -> &Image {
         &self.committed
     }
 
-    /// What the log will hold once every plan is committed.
+    /// Returns the image after all uncommitted plans.
     pub fn planned(&self) -> &Image {
         if self.stale {
             &self.committed
@@ -176,7 +179,7 @@ impl Controller {
     }
 }
 
-/// One request being planned.
+/// The state of one request while it is planned.
 struct Planner<'a, 'r> {
     controller: &'a mut Controller,
     random: Random<'r>,
@@ -271,7 +274,7 @@ impl Planner<'_, '_> {
         }
     }
 
-    /// What is planned so far, this request's own records included.
+    /// Returns the planned image, including the records of this request so far.
     fn image(&self) -> &Image {
         &self.controller.planned
     }
@@ -280,7 +283,7 @@ impl Planner<'_, '_> {
         &self.controller.config
     }
 
-    /// The layers around a topic, as they are on this node.
+    /// Returns the configuration layers of a topic on this node.
     fn topic_layers(&self, topic: &str) -> ConfigLayers<'_> {
         ConfigLayers::of_topic(
             self.image(),
@@ -290,7 +293,7 @@ impl Planner<'_, '_> {
         )
     }
 
-    /// Plans a record: whatever is asked next already sees it.
+    /// Adds a record to the plan and applies it to the planned image.
     fn write(&mut self, record: MetadataRecord) {
         self.controller
             .names

@@ -1,7 +1,8 @@
-//! Topic names that differ only in `.` and `_`, which collide in the names of metrics.
+//! An index of topic names that contain `.` or `_`. Names that differ only in these characters
+//! collide in metric names.
 //!
-//! Kept beside the planned image, so that creating a topic does not look at every other.
-//! Invariant: holds exactly the names of the image that contain one of the two characters.
+//! It is kept beside the planned image, so that creating a topic does not scan all topics.
+//! Invariant: it holds exactly the image's names that contain one of the two characters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,21 +11,20 @@ use crate::image::Image;
 use crate::records::MetadataRecord;
 use milena_wire::model::{collision_key, has_collision_characters};
 
-/// Names by what they look like with `.` and `_` made one.
+/// Topic names by collision key, in which `.` and `_` are the same character.
 #[derive(Debug, Default)]
 pub(super) struct CollidingNames {
     by_key: HashMap<String, BTreeSet<Arc<str>>>,
 }
 
 impl CollidingNames {
-    /// The names of an image.
     pub(super) fn of(image: &Image) -> CollidingNames {
         let mut names = CollidingNames::default();
         image.topic_ids.keys().for_each(|name| names.add(name));
         names
     }
 
-    /// A name that collides with this one.
+    /// Returns an existing name that collides with `name`.
     pub(super) fn find(&self, name: &str) -> Option<&Arc<str>> {
         if !has_collision_characters(name) {
             return None;
@@ -32,7 +32,7 @@ impl CollidingNames {
         self.by_key.get(&collision_key(name))?.first()
     }
 
-    /// Follows a record that is about to be replayed into `image`.
+    /// Updates the index for a record that is about to be replayed into `image`.
     pub(super) fn note(&mut self, image: &Image, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic { name, .. } => self.add(&name.as_str().into()),

@@ -1,10 +1,12 @@
-//! What becomes of a partition when its replicas, or the brokers that have them, change (Kafka's
+//! Computes the new state of a partition when its replicas or their brokers change (Kafka's
 //! `PartitionChangeBuilder`).
 //!
-//! Whoever plans a change says what shall be; a [`Draft`] draws the consequences: a reassignment that is
-//! complete ends, who drops out while fewer than `min.insync.replicas` are in sync stays an eligible
-//! leader (KIP-966), and another leader is elected if the old one cannot stay. Invariants: the leader is in
-//! sync; one replica always is, also when its broker is gone, since it has every committed record.
+//! The caller sets the requested change on a [`Draft`], which derives the consequences. A complete
+//! reassignment ends. A replica that leaves an ISR smaller than `min.insync.replicas` remains an
+//! eligible leader (KIP-966). A new leader is elected if the old one cannot stay.
+//!
+//! Invariants: the leader is in the ISR. The ISR is never empty: its last member stays even when
+//! its broker is down, because it has every committed record.
 
 use super::elections::can_lead;
 use super::partitions::directory_on;
@@ -13,26 +15,26 @@ use crate::records::MetadataRecord;
 use crate::special_replicas::SpecialReplicas;
 use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
-/// What the settings of a topic say about its leaders.
+/// The topic settings that affect elections.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ElectionRules {
-    /// A replica that lacks records may lead when no other one can.
+    /// `unclean.leader.election.enable`.
     pub(super) unclean: bool,
     /// `min.insync.replicas`.
     pub(super) min_isr: usize,
 }
 
-/// What a broker that is gone may lack of what it had.
+/// The records that a failed broker may have lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Loss {
     Nothing,
-    /// The newest records: its machine lost its power.
+    /// The unflushed tail of the log, after an unclean shutdown.
     Newest,
-    /// All of them: its disk is gone.
+    /// The whole log, after a disk failure.
     All,
 }
 
-/// A partition as it shall be; at first as it is.
+/// The target state of a partition, initialized to its current state.
 #[derive(Debug)]
 pub(super) struct Draft<'a> {
     image: &'a Image,
@@ -41,9 +43,9 @@ pub(super) struct Draft<'a> {
     pub(super) replicas: Vec<BrokerId>,
     pub(super) isr: Vec<BrokerId>,
     pub(super) special: SpecialReplicas,
-    /// The first replica shall lead, if it can.
+    /// Whether to elect the preferred replica if it can lead.
     pub(super) prefers_first: bool,
-    /// A broker that leads nothing from now on.
+    /// A broker that is being removed from the leadership and the ISR.
     lost: Option<(BrokerId, Loss)>,
 }
 
@@ -65,35 +67,36 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// A broker is gone.
+    /// Removes a failed broker from the ISR and excludes it from the election.
     pub(super) fn lose(&mut self, broker: BrokerId, loss: Loss) {
         self.isr.retain(|id| *id != broker);
         self.lost = Some((broker, loss));
     }
 
-    /// The records that make the partition what follows from this draft; none when it stays as it is.
+    /// Returns the records that apply this change, or none if the partition is unchanged.
     pub(super) fn records(mut self, (topic_id, partition): (TopicId, i32)) -> Vec<MetadataRecord> {
         self.complete_reassignment();
-        self.choose_eligible();
+        self.update_eligible();
         let leader = self.elect();
-        // Whoever was elected is in sync now, and nobody else may be left to wait for.
+        // The election may have added the last missing replica to the ISR.
         if self.complete_reassignment() {
-            self.choose_eligible();
+            self.update_eligible();
         }
-        self.keep_one_in_sync();
+        self.keep_isr_non_empty();
         self.assert_invariants(leader);
         let before = self.before;
-        // Who was a replica must not fetch as one any more, so the leader epoch rises also when the
-        // leader stays.
+        // A removed replica must no longer fetch as a follower, so the leader epoch is bumped even
+        // if the leader stays.
         let removes = before.replicas.iter().any(|id| !self.replicas.contains(id));
         let leader = (leader != before.leader || removes).then_some(leader);
         let directories = || self.replicas.iter().map(|id| self.directory_of(*id));
         let moves = *self.replicas != *before.replicas;
         let replicas = moves.then(|| (self.replicas.clone(), directories().collect()));
         let isr = (*self.isr != *before.isr).then_some(self.isr);
-        let special = self.special;
-        let special = special.records_since(before.special(), (topic_id, partition));
-        let special: Vec<MetadataRecord> = special.collect();
+        let special: Vec<MetadataRecord> = self
+            .special
+            .records_since(before.special(), (topic_id, partition))
+            .collect();
         if leader.is_none() && replicas.is_none() && isr.is_none() && special.is_empty() {
             return special;
         }
@@ -126,9 +129,9 @@ impl<'a> Draft<'a> {
         );
     }
 
-    /// Ends the reassignment once all that it adds are in sync, and no fewer than `min.insync.replicas`.
-    /// When it leaves fewer replicas than there were, all of them must be, or it would take away the
-    /// last good ones. Says whether it did.
+    /// Completes the reassignment once all adding replicas are in the ISR and the remaining ISR
+    /// meets `min.insync.replicas`. If the replication factor shrinks, all remaining replicas must
+    /// be in the ISR, so that the last good ones are not removed. Returns whether it completed.
     fn complete_reassignment(&mut self) -> bool {
         if !self.special.is_reassigning() {
             return false;
@@ -138,14 +141,16 @@ impl<'a> Draft<'a> {
         } = &self.special;
         let stays = |id: &BrokerId| !removing.contains(id);
         let staying = |ids: &[BrokerId]| ids.iter().copied().filter(stays).collect::<Vec<_>>();
-        let (replicas, isr) = (staying(&self.replicas), staying(&self.isr));
-        let expected = match adding.len() < removing.len() {
-            true => replicas.clone(),
-            false => staying(adding),
+        let replicas = staying(&self.replicas);
+        let isr = staying(&self.isr);
+        let expected = if adding.len() < removing.len() {
+            replicas.clone()
+        } else {
+            staying(adding)
         };
-        // While nobody leads, an eligible leader that is to go may be the first to come back.
-        let is_led = isr.iter().any(|id| self.can_lead(*id));
-        let is_safe = is_led && isr.len() >= self.enough_in_sync(&replicas);
+        // Without a live leader, a removing replica that is eligible may be the first to return.
+        let has_live_leader = isr.iter().any(|id| self.can_lead(*id));
+        let is_safe = has_live_leader && isr.len() >= self.effective_min_isr(&replicas);
         let is_complete = is_safe && expected.iter().all(|id| isr.contains(id));
         if is_complete {
             (self.replicas, self.isr) = (replicas, isr);
@@ -155,35 +160,40 @@ impl<'a> Draft<'a> {
         is_complete
     }
 
-    /// While too few are in sync the leader commits nothing, so who drops out then keeps all that is
-    /// committed (`replication::Partition::committed_end`).
-    fn choose_eligible(&mut self) {
-        let enough = self.enough_in_sync(&self.replicas);
+    /// Updates the eligible leader replicas. The leader commits nothing while the ISR is below the
+    /// minimum, so a replica that leaves the ISR then has every committed record
+    /// (`replication::Partition::committed_end`).
+    fn update_eligible(&mut self) {
+        let min_isr = self.effective_min_isr(&self.replicas);
         let special = &mut self.special;
-        if self.isr.len() >= enough {
+        if self.isr.len() >= min_isr {
             special.eligible.clear();
             special.last_known.clear();
             return;
         }
         let others = self.replicas.iter().filter(|id| !self.isr.contains(id));
         let lost = |id: &BrokerId| {
-            let lost = self.lost.filter(|(lost, _)| lost == id);
-            lost.map_or(Loss::Nothing, |(_, loss)| loss)
+            self.lost
+                .filter(|(lost, _)| lost == id)
+                .map_or(Loss::Nothing, |(_, loss)| loss)
         };
-        let was = |id: &BrokerId| special.eligible.contains(id) || self.before.isr.contains(id);
-        let eligible = others
+        let had_all_records =
+            |id: &BrokerId| special.eligible.contains(id) || self.before.isr.contains(id);
+        let eligible: Vec<BrokerId> = others
             .clone()
-            .filter(|id| was(id) && lost(id) == Loss::Nothing);
-        let eligible: Vec<BrokerId> = eligible.copied().collect();
-        let was_known = |id: &BrokerId| was(id) || special.last_known.contains(id);
-        let last_known = others.filter(|id| was_known(id) && !eligible.contains(id));
-        let last_known = last_known.filter(|id| lost(id) != Loss::All);
-        special.last_known = last_known.copied().collect();
+            .filter(|id| had_all_records(id) && lost(id) == Loss::Nothing)
+            .copied()
+            .collect();
+        let was_known = |id: &BrokerId| had_all_records(id) || special.last_known.contains(id);
+        special.last_known = others
+            .filter(|id| was_known(id) && !eligible.contains(id) && lost(id) != Loss::All)
+            .copied()
+            .collect();
         special.eligible = eligible;
     }
 
-    /// Kafka's `effectiveMinIsr`, as the leader counts it.
-    fn enough_in_sync(&self, replicas: &[BrokerId]) -> usize {
+    /// Returns Kafka's `effectiveMinIsr`, computed as the leader computes it.
+    fn effective_min_isr(&self, replicas: &[BrokerId]) -> usize {
         self.rules.min_isr.min(replicas.len())
     }
 
@@ -192,8 +202,8 @@ impl<'a> Draft<'a> {
         !is_lost && can_lead(self.image, self.before, broker)
     }
 
-    /// The leader: one in sync, else an eligible one, else any if the topic allows that; none if nobody
-    /// is there.
+    /// Elects a leader: from the ISR, else from the eligible replicas, else any live replica if
+    /// unclean elections are enabled. Returns `BrokerId::NONE` if there is no candidate.
     fn elect(&mut self) -> BrokerId {
         let can_lead = |id: &BrokerId| self.can_lead(*id);
         let replicas = || self.replicas.iter().copied();
@@ -205,9 +215,12 @@ impl<'a> Draft<'a> {
         let special = &self.special;
         let eligible = replicas().find(|id| special.eligible.contains(id) && can_lead(id));
         if let Some(leader) = eligible {
-            // Those in sync before, all of them away, have as much.
-            let was = |id: &BrokerId| special.eligible.contains(id) || self.isr.contains(id);
-            let eligible = replicas().filter(|id| *id != leader && was(id)).collect();
+            // The previous ISR members are all down, but they too have every committed record.
+            let had_all_records =
+                |id: &BrokerId| special.eligible.contains(id) || self.isr.contains(id);
+            let eligible = replicas()
+                .filter(|id| *id != leader && had_all_records(id))
+                .collect();
             self.special.eligible = eligible;
             self.isr = vec![leader];
             return leader;
@@ -225,8 +238,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Leaves the last one in sync, or an eligible one, in its place.
-    fn keep_one_in_sync(&mut self) {
+    /// Refills an empty ISR with its last member, or with an eligible replica.
+    fn keep_isr_non_empty(&mut self) {
         if !self.isr.is_empty() {
             return;
         }
@@ -243,11 +256,12 @@ impl<'a> Draft<'a> {
         self.special.eligible.retain(|id| !isr.contains(id));
     }
 
-    /// The log directory of a replica: a new one goes to the broker's only one, else the broker chooses.
+    /// Returns the log directory of a replica; for a new replica, that of [`directory_on`].
     fn directory_of(&self, broker: BrokerId) -> DirectoryId {
-        match self.before.replicas.contains(&broker) {
-            true => self.before.directory_of(broker),
-            false => directory_on(self.image, broker),
+        if self.before.replicas.contains(&broker) {
+            self.before.directory_of(broker)
+        } else {
+            directory_on(self.image, broker)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Partitions: more of them, and who is in sync (Kafka's `ReplicationControlManager`).
+//! Handles CreatePartitions and AlterPartition (Kafka's `ReplicationControlManager`).
 
 use super::elections::{can_lead, is_alive};
 use super::partition_changes::{Draft, ElectionRules};
@@ -9,7 +9,7 @@ use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use milena_wire::model::{BrokerId, DirectoryId, TopicId};
 
-/// Where the replicas of a new partition are, the preferred leader first.
+/// The replica assignment of a new partition, with the preferred leader first.
 pub(super) type Replicas = Vec<BrokerId>;
 
 impl Planner<'_, '_> {
@@ -18,13 +18,15 @@ impl Planner<'_, '_> {
         topics: Vec<NewPartitions>,
         validate_only: bool,
     ) -> Vec<Result<(), Refusal>> {
-        let more = topics.iter().map(|topic| self.partitions_more(topic));
-        let more = more.fold(0usize, usize::saturating_add);
-        let too_many = more > PARTITIONS_PER_REQUEST_MAX;
+        let added = topics
+            .iter()
+            .map(|topic| self.added_partition_count(topic))
+            .fold(0usize, usize::saturating_add);
+        let too_many = added > PARTITIONS_PER_REQUEST_MAX;
         topics
             .into_iter()
             .map(|topic| {
-                let (id, first, placed) = self.place_more(&topic, too_many)?;
+                let (id, first, placed) = self.assign_added_partitions(&topic, too_many)?;
                 if !validate_only {
                     self.write_partitions(id, first, placed);
                 }
@@ -33,28 +35,28 @@ impl Planner<'_, '_> {
             .collect()
     }
 
-    /// How many partitions a topic shall get in addition.
-    fn partitions_more(&self, asked: &NewPartitions) -> usize {
-        let wanted = usize::try_from(asked.count).unwrap_or(0);
-        let topic = self.image().topic(&asked.topic);
+    /// Returns how many partitions the request adds to a topic.
+    fn added_partition_count(&self, request: &NewPartitions) -> usize {
+        let wanted = usize::try_from(request.count).unwrap_or(0);
+        let topic = self.image().topic(&request.topic);
         topic.map_or(0, |topic| wanted.saturating_sub(topic.partitions.len()))
     }
 
-    /// The topic, the index of its first new partition, and where the new ones go. `too_many` is
-    /// whether the whole request asks for more than it may.
-    fn place_more(
+    /// Returns the topic id, the index of the first new partition, and the new partitions'
+    /// replicas. `too_many` is whether the whole request exceeds the partition limit.
+    fn assign_added_partitions(
         &mut self,
-        asked: &NewPartitions,
+        request: &NewPartitions,
         too_many: bool,
     ) -> Result<(TopicId, usize, Vec<Replicas>), Refusal> {
-        let topic = self.image().topic(&asked.topic).cloned();
+        let topic = self.image().topic(&request.topic).cloned();
         let topic = topic.ok_or_else(|| Refusal::UnknownTopicOrPartition(String::new()))?;
         let present = topic.partitions.len();
-        let wanted = usize::try_from(asked.count).unwrap_or(0);
+        let wanted = usize::try_from(request.count).unwrap_or(0);
         if wanted < present {
             return Err(Refusal::InvalidPartitions(format!(
                 "The topic {} currently has {present} partition(s); {} would not be an increase.",
-                asked.topic, asked.count
+                request.topic, request.count
             )));
         }
         if wanted == present {
@@ -65,29 +67,29 @@ impl Planner<'_, '_> {
         if too_many {
             return Err(too_many_partitions());
         }
-        let more = wanted - present;
-        let placed = match &asked.assignments {
-            Some(assignments) => self.place_more_by_hand(&topic, more, assignments)?,
+        let added = wanted - present;
+        let placed = match &request.assignments {
+            Some(assignments) => self.validate_added_assignments(&topic, added, assignments)?,
             None => {
                 let factor = topic
                     .partitions
                     .first()
                     .map_or(1, |p| p.replication_factor());
-                self.place(more, factor)?
+                self.place(added, factor)?
             }
         };
         Ok((topic.id, present, placed))
     }
 
-    fn place_more_by_hand(
+    fn validate_added_assignments(
         &self,
         topic: &TopicImage,
-        more: usize,
+        added: usize,
         assignments: &[Replicas],
     ) -> Result<Vec<Replicas>, Refusal> {
-        if assignments.len() != more {
+        if assignments.len() != added {
             return Err(Refusal::InvalidReplicaAssignment(format!(
-                "Attempted to add {more} additional partition(s), but only {} assignment(s) were \
+                "Attempted to add {added} additional partition(s), but only {} assignment(s) were \
                  specified.",
                 assignments.len()
             )));
@@ -99,7 +101,7 @@ impl Planner<'_, '_> {
         Ok(assignments.to_vec())
     }
 
-    /// Lets the controller choose.
+    /// Assigns replicas automatically.
     pub(super) fn place(
         &mut self,
         partitions: usize,
@@ -112,7 +114,8 @@ impl Planner<'_, '_> {
         })
     }
 
-    /// Judges the replicas someone chose for a new partition; `factor` is that of earlier partitions.
+    /// Validates a manual assignment for a new partition. `factor` is the replication factor of the
+    /// earlier partitions.
     pub(super) fn judge_assignment(
         &self,
         partition: usize,
@@ -129,37 +132,40 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// Judges replicas someone chose, alive or not.
+    /// Validates a manual replica list, without regard to whether the brokers are alive.
     pub(super) fn judge_replicas(
         &self,
         replicas: &[BrokerId],
         factor: Option<usize>,
     ) -> Result<(), Refusal> {
-        let refuse = |why: String| Err(Refusal::InvalidReplicaAssignment(why));
+        let reject = |why: String| Err(Refusal::InvalidReplicaAssignment(why));
         if replicas.is_empty() {
-            return refuse(
+            return reject(
                 "The manual partition assignment includes an empty replica list.".to_owned(),
             );
         }
         // A list with more entries than there are brokers is invalid within that many, however long it is.
-        let checked = replicas.iter().take(self.image().brokers.len() + 1);
-        let mut sorted: Vec<BrokerId> = checked.copied().collect();
+        let mut sorted: Vec<BrokerId> = replicas
+            .iter()
+            .take(self.image().brokers.len() + 1)
+            .copied()
+            .collect();
         sorted.sort();
         for (place, broker) in sorted.iter().enumerate() {
             if !self.image().brokers.contains_key(broker) {
-                return refuse(format!(
+                return reject(format!(
                     "The manual partition assignment includes broker {broker}, but no such broker \
                      is registered."
                 ));
             }
             if place > 0 && sorted.get(place - 1) == Some(broker) {
-                return refuse(format!(
+                return reject(format!(
                     "The manual partition assignment includes the broker {broker} more than once."
                 ));
             }
         }
         if let Some(factor) = factor.filter(|factor| *factor != replicas.len()) {
-            return refuse(format!(
+            return reject(format!(
                 "The manual partition assignment includes a partition with {} replica(s), but \
                  this is not consistent with previous partitions, which have {factor} replica(s).",
                 replicas.len()
@@ -168,7 +174,7 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// Plans new partitions: every live replica is in sync, the first of them leads.
+    /// Writes new partitions. All live replicas form the ISR, and the first of them leads.
     pub(super) fn write_partitions(&mut self, topic: TopicId, first: usize, placed: Vec<Replicas>) {
         for (replicas, index) in placed.into_iter().zip(first..) {
             let image = self.image();
@@ -203,8 +209,10 @@ impl Planner<'_, '_> {
                 "Expected broker epoch {current}, but got broker epoch {broker_epoch}"
             )));
         }
-        let each = partitions.iter();
-        Ok(each.map(|change| self.change_isr(broker, change)).collect())
+        Ok(partitions
+            .iter()
+            .map(|change| self.change_isr(broker, change))
+            .collect())
     }
 
     fn change_isr(
@@ -223,9 +231,9 @@ impl Planner<'_, '_> {
             ))
         })?;
         let rules = self.election_rules(topic);
-        judge_isr_change(self.image(), broker, partition, change)?;
-        if leaves(broker, partition, change) {
-            judge_leaving(self.image(), broker, partition, rules)?;
+        validate_isr_change(self.image(), broker, partition, change)?;
+        if is_self_removal(broker, partition, change) {
+            validate_self_removal(self.image(), broker, partition, rules)?;
         }
         let mut draft = Draft::new(self.image(), partition, rules);
         draft.isr = change.isr.iter().map(|(id, _)| *id).collect();
@@ -244,54 +252,53 @@ impl Planner<'_, '_> {
     }
 }
 
-fn judge_isr_change(
+fn validate_isr_change(
     image: &Image,
     broker: BrokerId,
     partition: &PartitionImage,
     change: &IsrChange,
 ) -> Result<(), Refusal> {
     let known = (partition.leader_epoch.0, partition.partition_epoch);
-    let told = (change.leader_epoch.0, change.partition_epoch);
+    let requested = (change.leader_epoch.0, change.partition_epoch);
     let epochs = || {
         format!(
             "The leader and partition epochs are {} and {}, not {} and {}.",
-            known.0, known.1, told.0, told.1
+            known.0, known.1, requested.0, requested.1
         )
     };
-    if told.0 > known.0 || told.1 > known.1 {
+    if requested.0 > known.0 || requested.1 > known.1 {
         return Err(Refusal::NotController(epochs()));
     }
-    if told.0 < known.0 {
+    if requested.0 < known.0 {
         return Err(Refusal::FencedLeaderEpoch(epochs()));
     }
-    let leaves = leaves(broker, partition, change);
-    if broker != partition.leader && !leaves {
-        let sentence = format!("The leader is {}, not {broker}.", partition.leader);
-        return Err(Refusal::InvalidRequest(sentence));
+    let is_self_removal = is_self_removal(broker, partition, change);
+    if broker != partition.leader && !is_self_removal {
+        let message = format!("The leader is {}, not {broker}.", partition.leader);
+        return Err(Refusal::InvalidRequest(message));
     }
-    if told.1 < known.1 {
+    if requested.1 < known.1 {
         return Err(Refusal::InvalidUpdateVersion(epochs()));
     }
     let mut ids: Vec<BrokerId> = change.isr.iter().map(|(id, _)| *id).collect();
-    let holds_leader = leaves || ids.contains(&partition.leader);
+    let holds_leader = is_self_removal || ids.contains(&partition.leader);
     let all_replicas = ids.iter().all(|id| partition.replicas.contains(id));
     ids.sort();
     ids.dedup();
     if !holds_leader || !all_replicas || ids.len() != change.isr.len() {
         return Err(Refusal::InvalidRequest(
-            "The replicas in sync must be different replicas of the partition, the leader among \
-             them."
+            "The ISR must consist of distinct replicas of the partition and include the leader."
                 .to_owned(),
         ));
     }
     for (id, epoch) in &change.isr {
-        let fits = image
+        let is_eligible = image
             .brokers
             .get(id)
             .is_some_and(|b| !b.fenced && (*epoch == -1 || *epoch == b.broker_epoch));
-        if !fits {
+        if !is_eligible {
             return Err(Refusal::IneligibleReplica(format!(
-                "Broker {id} is fenced, or was registered again since."
+                "Broker {id} is fenced or has a stale broker epoch."
             )));
         }
         if image.is_in_offline_directory(partition, *id) {
@@ -303,30 +310,35 @@ fn judge_isr_change(
     Ok(())
 }
 
-/// Whether a replica in sync asks for nothing but to be so no more, because it has no space for records.
-fn leaves(broker: BrokerId, partition: &PartitionImage, change: &IsrChange) -> bool {
+/// Whether the request only removes its sender from the ISR, which a replica does when its disk is
+/// full.
+fn is_self_removal(broker: BrokerId, partition: &PartitionImage, change: &IsrChange) -> bool {
     let others = partition.isr.iter().filter(|id| **id != broker);
     partition.isr.contains(&broker) && others.eq(change.isr.iter().map(|(id, _)| id))
 }
 
-/// Nobody leaves who is needed: the others could not go on.
-fn judge_leaving(
+/// Rejects a replica's request to leave the ISR if the remaining members are below the minimum.
+fn validate_self_removal(
     image: &Image,
     broker: BrokerId,
     partition: &PartitionImage,
     rules: ElectionRules,
 ) -> Result<(), Refusal> {
-    let others = partition.isr.iter().filter(|id| **id != broker);
-    let able = others.filter(|id| can_lead(image, partition, **id)).count();
-    if able < rules.min_isr.min(partition.replicas.len()).max(1) {
+    let remaining = partition
+        .isr
+        .iter()
+        .filter(|id| **id != broker && can_lead(image, partition, **id))
+        .count();
+    if remaining < rules.min_isr.min(partition.replicas.len()).max(1) {
         return Err(Refusal::IneligibleReplica(format!(
-            "Broker {broker} stays in sync: {able} others are too few."
+            "Broker {broker} cannot leave the ISR: {remaining} remaining replicas are too few."
         )));
     }
     Ok(())
 }
 
-/// The directory a new replica goes to: the broker's only one, else the broker chooses.
+/// Returns the directory for a new replica: the broker's only directory, or zero to let the broker
+/// choose.
 pub(super) fn directory_on(image: &Image, broker: BrokerId) -> DirectoryId {
     match image
         .brokers
@@ -338,13 +350,13 @@ pub(super) fn directory_on(image: &Image, broker: BrokerId) -> DirectoryId {
     }
 }
 
-/// The refusal of a request that asks for too many partitions at once.
+/// The error for a request that exceeds [`PARTITIONS_PER_REQUEST_MAX`].
 pub(super) fn too_many_partitions() -> Refusal {
     Refusal::PolicyViolation("Excessively large number of partitions per request.".to_owned())
 }
 
-/// The refusal of something that is not there. It stands beside the name of what was asked for and
-/// does not repeat it: one request may name a million partitions of a topic with a long name.
+/// The error for an unknown topic or partition. The message omits the name, which the response
+/// already has: one request can list a million partitions of a topic with a long name.
 pub(super) fn unknown(what: &str) -> Refusal {
     Refusal::UnknownTopicOrPartition(format!("There is no such {what}."))
 }

@@ -1,9 +1,9 @@
-//! The way of a change through the controller: planned, proposed, committed, answered.
+//! Moves controller requests through their stages: planned, proposed, committed, answered.
 //!
-//! A request is planned at once, on top of everything planned before. Its records join the next
-//! proposal; one proposal is under way at a time, so that whatever is asked meanwhile shares the next
-//! flush. `actors::quorum::controller` carries out the [`Step`]s and tells of their outcome. Invariant:
-//! nobody is answered from what is only planned.
+//! A request is planned immediately, on top of all earlier plans, and its records join the next
+//! proposal. Only one proposal is in flight at a time, so the requests that arrive meanwhile share
+//! the next flush. `actors::quorum::controller` executes the [`Step`]s and reports their outcome.
+//! Invariant: no reply is based on uncommitted state.
 
 use std::collections::VecDeque;
 
@@ -14,113 +14,118 @@ use crate::image::Image;
 use crate::records::MetadataRecord;
 use milena_wire::model::BrokerId;
 
-/// How many records make a proposal full. A single plan may be larger: it is never split.
+/// The number of records at which a proposal is full. A single plan is never split, and can be
+/// larger.
 const PROPOSAL_RECORDS_MAX: usize = 20_000;
-/// How many askers may wait; who comes then is told that the controller is busy.
-const ASKERS_MAX: usize = 10_000;
+/// The maximum number of waiting requests; further ones fail with `Busy`.
+const WAITING_REQUESTS_MAX: usize = 10_000;
 
 /// Why the controller gave no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ControllerUnavailable {
-    /// Another node is the controller, or none. Nothing was changed.
+    /// This node is not the active controller. Nothing was changed.
     #[error("this node is not the controller")]
     NotController {
-        /// Who is, if known.
+        /// The active controller, if known.
         leader: Option<BrokerId>,
     },
-    /// Too many wait already. Nothing was changed.
-    #[error("the controller has too many requests to answer")]
+    /// Too many requests are waiting. Nothing was changed.
+    #[error("the controller has too many pending requests")]
     Busy,
     /// The disk of the metadata log is full. Nothing was changed.
-    #[error("the disk of the metadata log is full; delete topics or make space, and try again")]
+    #[error("the disk of the metadata log is full; delete topics or free disk space, then retry")]
     Full,
-    /// What was asked may take effect, or not.
-    #[error("the fate of the change is not known")]
+    /// The request may or may not take effect.
+    #[error("the outcome of the change is unknown")]
     Undecided,
 }
 
-/// A proposal that was not seen to be committed.
+/// Why a proposal is not known to be committed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This node does not lead the quorum; nothing was written.
     #[error("this node does not lead the quorum")]
     NotLeader {
-        /// Who does, if known.
+        /// The current leader, if known.
         leader: Option<BrokerId>,
     },
-    /// Leadership was lost, or the disk failed, while the entry was on its way: it may yet be
-    /// committed, or not.
-    #[error("the fate of the proposal is not known")]
+    /// Leadership was lost or the disk failed while the entry was in flight. It may still be
+    /// committed.
+    #[error("the outcome of the proposal is unknown")]
     Undecided,
 }
 
-/// Which leadership a proposal belongs to: outcomes of earlier ones come too late.
+/// The period of leadership in which a proposal was made. Outcomes from earlier periods are
+/// ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leadership(u64);
 
-/// Somebody who waits, and the answer that is held back.
+/// A waiting caller and the reply that is held for it.
 type Held<A> = (A, Reply);
 
-/// What the shell is to do. `A` is whoever asked.
+/// An action for the controller actor. `A` identifies the caller of a request.
 #[derive(Debug)]
 pub enum Step<A> {
-    /// Propose these records as one entry, and tell [`Pipeline::handle_proposed`] of the outcome.
+    /// Propose these records as one entry, and pass the outcome to [`Pipeline::handle_proposed`].
     Propose(Leadership, Vec<MetadataRecord>),
-    /// After a while, ask [`Pipeline::settle`] for what is to be done then.
+    /// Call [`Pipeline::settle`] after a delay.
     SettleLater(Leadership),
-    /// Answer once this node's readers see the metadata of this version, or at once without one.
+    /// Send the replies once this node has published this metadata version, or immediately for
+    /// `None`.
     Answer(Option<u64>, Vec<(A, Reply)>),
-    /// Refuse.
+    /// Fail these requests.
     Refuse(Vec<A>, ControllerUnavailable),
     /// Log and count a committed unclean election. Only the active controller does.
     Report(UncleanElection),
 }
 
-/// Whether plans may be made.
+/// Whether this node may plan requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LeadershipState {
     /// Another node leads.
-    Follows { leader: Option<BrokerId> },
-    /// This node leads, and nothing it does not know of is on its way into the log.
-    Leads,
-    /// This node leads, but a proposal was lost from sight: plans wait for an entry proposed after
-    /// it, which cannot be committed before the fate of the lost one is sealed.
-    Settles {
+    Follower { leader: Option<BrokerId> },
+    /// This node leads, and knows the outcome or state of every proposal in flight.
+    Leader,
+    /// This node leads, but the outcome of a proposal is unknown. Planning waits for a later, empty
+    /// entry: once that is committed, the earlier one is either committed or discarded.
+    Resolving {
         /// The index of that entry, once it is committed.
         until: Option<u64>,
     },
 }
 
-/// Records that are proposed together, and who waits for them.
+/// Records that are proposed together, and the callers that wait for them.
 #[derive(Debug)]
 struct Batch<A> {
     records: Vec<MetadataRecord>,
     held: Vec<Held<A>>,
 }
 
-/// See the module.
+/// Batches the controller's plans into proposals, and holds each reply until its records are
+/// committed.
 #[derive(Debug)]
 pub struct Pipeline<A> {
     controller: Controller,
     state: LeadershipState,
-    /// Rises when proposals under way stop counting.
+    /// Incremented whenever the proposals in flight become obsolete.
     leadership: u64,
-    /// Who waits for the proposal under way.
+    /// The callers that wait for the proposal in flight.
     proposed: Option<Vec<Held<A>>>,
-    /// What is proposed next.
+    /// The batches to propose next.
     pending: VecDeque<Batch<A>>,
-    /// Committed, but not yet replayed here: the quorum tells the two on different ways.
+    /// Entries that are committed but not replayed here yet; the quorum reports the two events
+    /// separately.
     committed: VecDeque<(u64, Vec<Held<A>>)>,
     /// The index up to which the controller has replayed.
     replayed: u64,
 }
 
 impl<A> Pipeline<A> {
-    /// A pipeline of a node that does not lead yet.
+    /// Creates the pipeline of a node that is not the leader yet.
     pub fn new(controller: Controller) -> Pipeline<A> {
         Pipeline {
             controller,
-            state: LeadershipState::Follows { leader: None },
+            state: LeadershipState::Follower { leader: None },
             leadership: 0,
             proposed: None,
             pending: VecDeque::new(),
@@ -129,32 +134,34 @@ impl<A> Pipeline<A> {
         }
     }
 
-    /// Whether this node is the controller, be it that it still settles what was lost from sight.
+    /// Whether this node is the active controller, even if it is still resolving an unknown
+    /// outcome.
     pub fn leads(&self) -> bool {
-        !matches!(self.state, LeadershipState::Follows { .. })
+        !matches!(self.state, LeadershipState::Follower { .. })
     }
 
-    /// What the metadata will be once every plan is committed.
+    /// Returns the image after all uncommitted plans.
     pub fn planned(&self) -> &Image {
         self.controller.planned()
     }
 
-    /// Plans what was asked, if this node may.
-    pub fn handle(&mut self, request: Request, asker: A, random: Random<'_>) -> Vec<Step<A>> {
-        if let Some(why) = self.unavailable() {
-            return vec![Step::Refuse(vec![asker], why)];
+    /// Plans a request, or fails it if this node cannot plan now.
+    pub fn handle(&mut self, request: Request, caller: A, random: Random<'_>) -> Vec<Step<A>> {
+        if let Some(reason) = self.unavailable() {
+            return vec![Step::Refuse(vec![caller], reason)];
         }
-        // A controller that was cut off does not know that it is none, and would say "no such ACL" or "it is so
-        // already" of metadata that has changed since. An entry without records finds that out.
+        // A partitioned controller does not know that it was replaced, and could reply "no such
+        // ACL" or "no change" from stale metadata. Committing an empty entry confirms its
+        // leadership.
         let needs_majority = request.is_of_client() && self.controller.can_be_replaced();
         let plan = self.controller.handle(request, random);
         let mut steps = Vec::new();
-        self.hold(asker, plan, needs_majority, &mut steps);
+        self.hold(caller, plan, needs_majority, &mut steps);
         self.propose(&mut steps);
         steps
     }
 
-    /// A proposal has ended: with the index of its entry, which is committed, or an error.
+    /// Handles the outcome of a proposal: the index of its committed entry, or an error.
     pub fn handle_proposed(
         &mut self,
         leadership: Leadership,
@@ -164,7 +171,7 @@ impl<A> Pipeline<A> {
         if leadership.0 != self.leadership {
             return steps;
         }
-        if self.state == (LeadershipState::Settles { until: None }) {
+        if self.state == (LeadershipState::Resolving { until: None }) {
             self.handle_settling(outcome, &mut steps);
             return steps;
         }
@@ -181,31 +188,31 @@ impl<A> Pipeline<A> {
                     ControllerUnavailable::NotController { leader },
                     &mut steps,
                 );
-                self.step_down(LeadershipState::Follows { leader }, &mut steps);
+                self.step_down(LeadershipState::Follower { leader }, &mut steps);
             }
             Err(ProposeError::Undecided) => {
                 refuse(held, ControllerUnavailable::Undecided, &mut steps);
-                self.step_down(LeadershipState::Settles { until: None }, &mut steps);
+                self.step_down(LeadershipState::Resolving { until: None }, &mut steps);
                 steps.extend(self.settle(Leadership(self.leadership)));
             }
         }
         steps
     }
 
-    /// Finds out what became of a lost proposal: an empty entry comes after it in the log.
+    /// Proposes an empty entry to resolve a proposal whose outcome is unknown.
     pub fn settle(&mut self, leadership: Leadership) -> Option<Step<A>> {
-        let settles = self.state == (LeadershipState::Settles { until: None });
+        let settles = self.state == (LeadershipState::Resolving { until: None });
         (settles && leadership.0 == self.leadership).then(|| Step::Propose(leadership, Vec::new()))
     }
 
     fn handle_settling(&mut self, outcome: Result<u64, ProposeError>, steps: &mut Vec<Step<A>>) {
         match outcome {
             Ok(index) => {
-                self.state = LeadershipState::Settles { until: Some(index) };
+                self.state = LeadershipState::Resolving { until: Some(index) };
                 self.lead_if_settled();
             }
             Err(ProposeError::NotLeader { leader }) => {
-                self.step_down(LeadershipState::Follows { leader }, steps);
+                self.step_down(LeadershipState::Follower { leader }, steps);
             }
             Err(ProposeError::Undecided) => {
                 steps.push(Step::SettleLater(Leadership(self.leadership)));
@@ -213,8 +220,7 @@ impl<A> Pipeline<A> {
         }
     }
 
-    /// An entry of the metadata log is committed. Entries come in the order of the log; one that is
-    /// known already changes nothing.
+    /// Replays a committed entry. Entries arrive in log order; duplicates are ignored.
     pub fn handle_committed(&mut self, index: u64, records: &[MetadataRecord]) -> Vec<Step<A>> {
         if index <= self.replayed {
             return Vec::new();
@@ -231,18 +237,19 @@ impl<A> Pipeline<A> {
         steps
     }
 
-    /// The state up to an index was read from a snapshot.
+    /// Replaces the state with a snapshot that covers the log up to `index`.
     pub fn handle_loaded(&mut self, index: u64, image: Image) -> Vec<Step<A>> {
         self.controller.handle_loaded(image);
         self.replayed_to(index)
     }
 
-    /// This node began or ceased to lead the quorum. Also when it leads again: what it proposed
-    /// under an earlier term is not its own any more.
+    /// Handles gaining or losing the leadership of the quorum. Proposals of an earlier term are
+    /// abandoned, even if this node leads again.
     pub fn handle_leadership(&mut self, leads: bool, leader: Option<BrokerId>) -> Vec<Step<A>> {
-        let state = match leads {
-            true => LeadershipState::Leads,
-            false => LeadershipState::Follows { leader },
+        let state = if leads {
+            LeadershipState::Leader
+        } else {
+            LeadershipState::Follower { leader }
         };
         let mut steps = Vec::new();
         if self.state != state {
@@ -255,20 +262,22 @@ impl<A> Pipeline<A> {
         let pending = self.pending.iter().map(|batch| batch.held.len());
         let proposed = self.proposed.as_ref().map_or(0, Vec::len);
         match self.state {
-            LeadershipState::Follows { leader } => {
+            LeadershipState::Follower { leader } => {
                 Some(ControllerUnavailable::NotController { leader })
             }
-            LeadershipState::Settles { .. } => Some(ControllerUnavailable::Busy),
-            LeadershipState::Leads if pending.sum::<usize>() + proposed >= ASKERS_MAX => {
+            LeadershipState::Resolving { .. } => Some(ControllerUnavailable::Busy),
+            LeadershipState::Leader
+                if pending.sum::<usize>() + proposed >= WAITING_REQUESTS_MAX =>
+            {
                 Some(ControllerUnavailable::Busy)
             }
-            LeadershipState::Leads => None,
+            LeadershipState::Leader => None,
         }
     }
 
-    /// Lets the answer to a plan wait for its records, and for all planned before.
-    fn hold(&mut self, asker: A, plan: Plan, needs_majority: bool, steps: &mut Vec<Step<A>>) {
-        let held = (asker, plan.reply);
+    /// Holds a plan's reply until its records, and those of all earlier plans, are committed.
+    fn hold(&mut self, caller: A, plan: Plan, needs_majority: bool, steps: &mut Vec<Step<A>>) {
+        let held = (caller, plan.reply);
         if plan.records.is_empty() && !needs_majority {
             let pending = self.pending.back_mut().map(|batch| &mut batch.held);
             let last = pending.or(self.proposed.as_mut());
@@ -293,7 +302,7 @@ impl<A> Pipeline<A> {
         }
     }
 
-    /// Proposes what is pending, unless a proposal is under way.
+    /// Proposes the next batch, unless a proposal is in flight.
     fn propose(&mut self, steps: &mut Vec<Step<A>>) {
         if self.proposed.is_none()
             && let Some(batch) = self.pending.pop_front()
@@ -312,36 +321,41 @@ impl<A> Pipeline<A> {
         steps
     }
 
-    /// Answers what is committed and replayed.
+    /// Releases the replies of the entries that are both committed and replayed.
     fn release(&mut self, steps: &mut Vec<Step<A>>) {
-        let replayed = |(index, _): &(u64, _)| *index <= self.replayed;
-        let count = self.committed.iter().take_while(|entry| replayed(entry));
-        let count = count.count();
+        let count = self
+            .committed
+            .iter()
+            .take_while(|(index, _)| *index <= self.replayed)
+            .count();
         let released = self.committed.drain(..count);
         steps.extend(released.map(|(index, held)| Step::Answer(Some(index), held)));
     }
 
     fn lead_if_settled(&mut self) {
-        if let LeadershipState::Settles { until: Some(index) } = self.state
+        if let LeadershipState::Resolving { until: Some(index) } = self.state
             && index <= self.replayed
         {
-            self.state = LeadershipState::Leads;
+            self.state = LeadershipState::Leader;
         }
     }
 
-    /// Forgets every plan that is not committed, and tells those who wait.
+    /// Discards all uncommitted plans and fails their requests.
     fn step_down(&mut self, state: LeadershipState, steps: &mut Vec<Step<A>>) {
         self.leadership += 1;
         self.state = state;
         self.controller.handle_lost_leadership();
         let leader = match state {
-            LeadershipState::Follows { leader } => leader,
-            LeadershipState::Leads | LeadershipState::Settles { .. } => None,
+            LeadershipState::Follower { leader } => leader,
+            LeadershipState::Leader | LeadershipState::Resolving { .. } => None,
         };
         let proposed = self.proposed.take().unwrap_or_default();
         refuse(proposed, ControllerUnavailable::Undecided, steps);
-        let pending = self.pending.drain(..).flat_map(|batch| batch.held);
-        let pending = pending.collect();
+        let pending = self
+            .pending
+            .drain(..)
+            .flat_map(|batch| batch.held)
+            .collect();
         refuse(
             pending,
             ControllerUnavailable::NotController { leader },
@@ -350,10 +364,10 @@ impl<A> Pipeline<A> {
     }
 }
 
-fn refuse<A>(held: Vec<Held<A>>, why: ControllerUnavailable, steps: &mut Vec<Step<A>>) {
+fn refuse<A>(held: Vec<Held<A>>, reason: ControllerUnavailable, steps: &mut Vec<Step<A>>) {
     if !held.is_empty() {
-        let askers = held.into_iter().map(|(asker, _)| asker);
-        steps.push(Step::Refuse(askers.collect(), why));
+        let callers = held.into_iter().map(|(caller, _)| caller);
+        steps.push(Step::Refuse(callers.collect(), reason));
     }
 }
 

@@ -1,9 +1,10 @@
-//! The pipeline in steps, with a log that does what a quorum may do.
+//! Drives the pipeline step by step against a fake log that produces every outcome a quorum can.
 
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::controller::tests::{Cluster, topic};
+use milena_wire::random::SplitMix64;
 
 fn create(name: &str) -> Request {
     Request::CreateTopics {
@@ -12,21 +13,21 @@ fn create(name: &str) -> Request {
     }
 }
 
-/// A pipeline, what it wants proposed, and what it told each asker.
+/// A pipeline, its outstanding proposals, and the replies that it has sent.
 struct Node {
     pipeline: Pipeline<usize>,
     proposals: Vec<(Leadership, Vec<MetadataRecord>)>,
-    told: Vec<String>,
+    replies: Vec<String>,
     ids: u8,
 }
 
 impl Node {
-    /// One that leads and has a broker.
+    /// Starts a leader with one registered broker.
     fn start() -> Node {
         let mut node = Node {
             pipeline: Pipeline::new(Cluster::of(1).controller),
             proposals: Vec::new(),
-            told: Vec::new(),
+            replies: Vec::new(),
             ids: 0,
         };
         node.lead(true);
@@ -38,17 +39,17 @@ impl Node {
         self.note(steps);
     }
 
-    fn ask(&mut self, asker: usize, request: Request) {
+    fn submit(&mut self, caller: usize, request: Request) {
         let ids = &mut self.ids;
         let mut random = || {
             *ids = ids.wrapping_add(1);
             [*ids; 16]
         };
-        let steps = self.pipeline.handle(request, asker, &mut random);
+        let steps = self.pipeline.handle(request, caller, &mut random);
         self.note(steps);
     }
 
-    /// The proposal in front becomes this entry, and its proposer hears of it.
+    /// Commits the oldest proposal at `index` and reports the outcome to the pipeline.
     fn commit(&mut self, index: u64) {
         let (leadership, records) = self.proposals.remove(0);
         self.replay(index, &records);
@@ -74,105 +75,99 @@ impl Node {
                     self.note(step.into_iter().collect());
                 }
                 Step::Answer(version, replies) => {
-                    let askers: Vec<usize> = replies.iter().map(|(asker, _)| *asker).collect();
-                    self.told
-                        .push(format!("{askers:?} answered at {version:?}"));
+                    let callers: Vec<usize> = replies.iter().map(|(caller, _)| *caller).collect();
+                    self.replies
+                        .push(format!("{callers:?} answered at {version:?}"));
                 }
-                Step::Report(election) => self.told.push(election.to_string()),
-                Step::Refuse(askers, why) => self.told.push(format!("{askers:?} {why:?}")),
+                Step::Report(election) => self.replies.push(election.to_string()),
+                Step::Refuse(callers, why) => self.replies.push(format!("{callers:?} {why:?}")),
             }
         }
     }
 
-    fn told(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.told)
+    fn replies(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.replies)
     }
 }
 
 #[test]
-fn what_is_asked_while_a_proposal_is_under_way_shares_the_next() {
+fn requests_during_a_proposal_share_the_next_one() {
     let mut node = Node::start();
-    for asker in 0..10 {
-        node.ask(asker, create(&format!("t{asker}")));
+    for caller in 0..10 {
+        node.submit(caller, create(&format!("t{caller}")));
     }
     assert_eq!(node.proposals.len(), 1);
     node.commit(2);
-    assert_eq!(node.told(), ["[0] answered at Some(2)"]);
+    assert_eq!(node.replies(), ["[0] answered at Some(2)"]);
     assert_eq!(node.proposals.len(), 1);
     node.commit(3);
     assert_eq!(
-        node.told(),
+        node.replies(),
         ["[1, 2, 3, 4, 5, 6, 7, 8, 9] answered at Some(3)"]
     );
 }
 
 #[test]
-fn an_answer_waits_until_its_entry_is_replayed_whichever_is_told_first() {
+fn a_reply_waits_until_its_entry_is_committed_and_replayed() {
     let mut node = Node::start();
-    node.ask(1, create("t"));
-    // It writes nothing, but its answer tells of the first.
-    node.ask(2, create("t"));
+    node.submit(1, create("t"));
+    // This request writes nothing, but its reply depends on the first.
+    node.submit(2, create("t"));
     let (leadership, records) = node.proposals.remove(0);
     node.end(leadership, Ok(2));
-    assert_eq!(node.told(), [""; 0]);
+    assert_eq!(node.replies(), [""; 0]);
     node.replay(2, &records);
-    assert_eq!(node.told(), ["[1, 2] answered at Some(2)"]);
-    node.ask(3, create("t"));
-    assert_eq!(node.told(), ["[3] answered at None"]);
+    assert_eq!(node.replies(), ["[1, 2] answered at Some(2)"]);
+    node.submit(3, create("t"));
+    assert_eq!(node.replies(), ["[3] answered at None"]);
 }
 
 #[test]
-fn after_a_lost_proposal_nothing_is_planned_until_its_fate_is_known() {
+fn planning_pauses_until_an_unknown_outcome_is_resolved() {
     let mut node = Node::start();
-    node.ask(1, create("a"));
-    node.ask(2, create("b"));
+    node.submit(1, create("a"));
+    node.submit(2, create("b"));
     let (leadership, lost) = node.proposals.remove(0);
     node.end(leadership, Err(ProposeError::Undecided));
     assert_eq!(
-        node.told(),
+        node.replies(),
         ["[1] Undecided", "[2] NotController { leader: None }"]
     );
-    node.ask(3, create("c"));
-    assert_eq!(node.told(), ["[3] Busy"]);
-    // It got into the log after all, and the empty entry comes behind it.
+    node.submit(3, create("c"));
+    assert_eq!(node.replies(), ["[3] Busy"]);
+    // The entry was committed after all, and the empty entry follows it.
     node.replay(2, &lost);
     let (leadership, empty) = node.proposals.remove(0);
     assert!(empty.is_empty());
     node.end(leadership, Ok(3));
-    node.ask(4, create("c"));
-    assert_eq!(node.told(), ["[4] Busy"]);
+    node.submit(4, create("c"));
+    assert_eq!(node.replies(), ["[4] Busy"]);
     node.replay(3, &empty);
-    node.ask(5, create("a"));
-    assert_eq!(node.told(), ["[5] answered at None"]);
+    node.submit(5, create("a"));
+    assert_eq!(node.replies(), ["[5] answered at None"]);
 }
 
-/// Whatever happens in whatever order, everybody is told once, and what was answered as done is in
-/// the log.
 #[test]
-fn everybody_is_told_once_whatever_becomes_of_proposals_and_leadership() {
+fn every_request_gets_exactly_one_reply_under_random_outcomes() {
     for seed in 0..200u64 {
-        let mut state = seed;
-        let mut dice = move |sides: u64| {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            (state >> 33) % sides
-        };
-        let (mut node, mut index, mut asked) = (Node::start(), 1, 0);
+        let mut random = SplitMix64::new(seed);
+        let mut node = Node::start();
+        let mut index = 1;
+        let mut submitted = 0;
         for _ in 0..100 {
-            match dice(8) {
+            match random.below(8) {
                 0 => {
-                    let leads = dice(3) > 0;
+                    let leads = random.below(3) > 0;
                     node.lead(leads);
                 }
                 1..4 => {
-                    asked += 1;
-                    node.ask(asked, create(&format!("t{}", dice(20))));
+                    submitted += 1;
+                    node.submit(submitted, create(&format!("t{}", random.below(20))));
                 }
                 _ if node.proposals.is_empty() => {}
-                fate => {
+                choice => {
                     let (leadership, records) = node.proposals.remove(0);
-                    let outcome = match (fate, dice(2)) {
+                    let outcome = match (choice, random.below(2)) {
                         (4, _) => Err(ProposeError::NotLeader { leader: None }),
                         (5, 0) => Err(ProposeError::Undecided),
                         (lost, _) => {
@@ -189,14 +184,16 @@ fn everybody_is_told_once_whatever_becomes_of_proposals_and_leadership() {
             }
         }
         node.lead(false);
-        let mut told: BTreeMap<usize, usize> = BTreeMap::new();
-        for line in node.told() {
-            let (askers, _) = line.split_once(']').expect("a list");
-            for asker in askers[1..].split(", ") {
-                *told.entry(asker.parse().expect("a number")).or_default() += 1;
+        let mut replies: BTreeMap<usize, usize> = BTreeMap::new();
+        for line in node.replies() {
+            let (callers, _) = line.split_once(']').expect("a list");
+            for caller in callers[1..].split(", ") {
+                *replies
+                    .entry(caller.parse().expect("a number"))
+                    .or_default() += 1;
             }
         }
-        let once: BTreeMap<usize, usize> = (1..=asked).map(|asker| (asker, 1)).collect();
-        assert_eq!(told, once, "seed {seed}");
+        let once: BTreeMap<usize, usize> = (1..=submitted).map(|caller| (caller, 1)).collect();
+        assert_eq!(replies, once, "seed {seed}");
     }
 }

@@ -1,17 +1,19 @@
-//! Where the replicas of new partitions go: racks first, then brokers, leaders on both evenly.
+//! Assigns the replicas of new partitions to brokers, spreading replicas and leaders evenly over
+//! racks and then brokers.
 //!
-//! Same goals as Kafka's `StripedReplicaPlacer`: replicas of a partition on as many racks as there
-//! are, no broker twice, the first replica (the preferred leader) on a broker that is alive.
-//! Invariant: every placement has exactly as many different brokers as were asked for.
+//! The goals are those of Kafka's `StripedReplicaPlacer`: a partition's replicas span as many racks
+//! as possible, and its first replica (the preferred leader) is on a live broker. Invariant: every
+//! assignment has exactly the requested number of distinct brokers.
 
 use std::sync::Arc;
 
 use super::Random;
 use crate::image::{BrokerImage, Image};
 use milena_wire::model::BrokerId;
+use milena_wire::random::SplitMix64;
 
 /// Places `partitions` partitions of `replicas` replicas each on the brokers of the image.
-/// The error is the sentence to refuse with.
+/// The error is the message for the client.
 pub(super) fn place(
     image: &Image,
     partitions: usize,
@@ -32,20 +34,23 @@ pub(super) fn place(
         return Err("All brokers are currently fenced.".to_owned());
     }
     if replicas > registered {
-        let or_cordoned = match cordoned {
-            true => " or some brokers have all their log directories cordoned",
-            false => "",
+        let or_cordoned = if cordoned {
+            " or some brokers have all their log directories cordoned"
+        } else {
+            ""
         };
         return Err(format!(
             "The target replication factor of {replicas} cannot be reached because only {registered} \
              broker(s) are registered{or_cordoned}."
         ));
     }
-    let mut striping = Striping::new(image, Dice::new(random()));
+    // Placement needs many random numbers, none of them secret.
+    let seed = u128::from_le_bytes(random()) as u64;
+    let mut striping = Striping::new(image, SplitMix64::new(seed));
     let mut placements = Vec::with_capacity(partitions);
     for index in 0..partitions {
-        // Once every broker has led a partition the order is drawn anew, so that the same brokers
-        // do not share every partition.
+        // Reshuffle once every broker has led a partition, so that the same brokers do not always
+        // share partitions.
         let turn = index % alive;
         if turn == 0 {
             striping.shuffle();
@@ -55,14 +60,14 @@ pub(super) fn place(
     Ok(placements)
 }
 
-/// The brokers of one rack; those without a rack share one.
+/// The brokers of one rack. All brokers without a rack form one rack.
 struct Rack {
     alive: Vec<BrokerId>,
     fenced: Vec<BrokerId>,
 }
 
 impl Rack {
-    /// Its brokers in the order in which a partition of this turn takes them.
+    /// Returns the brokers in the order in which this turn uses them, with fenced brokers last.
     fn brokers(&self, turn: usize) -> impl Iterator<Item = BrokerId> {
         let start = turn.checked_rem(self.alive.len()).unwrap_or(0);
         let (head, tail) = self.alive.split_at(start);
@@ -74,11 +79,11 @@ struct Striping {
     /// Racks with a live broker first: only those can hold a leader.
     racks: Vec<Rack>,
     leading_racks: usize,
-    dice: Dice,
+    rng: SplitMix64,
 }
 
 impl Striping {
-    fn new(image: &Image, dice: Dice) -> Striping {
+    fn new(image: &Image, rng: SplitMix64) -> Striping {
         let mut by_name = std::collections::BTreeMap::<Option<&str>, Rack>::new();
         let usable = |broker: &&Arc<BrokerImage>| !broker.is_cordoned();
         for broker in image.brokers.values().filter(usable) {
@@ -101,21 +106,21 @@ impl Striping {
         Striping {
             racks,
             leading_racks,
-            dice,
+            rng,
         }
     }
 
     fn shuffle(&mut self) {
         let (leading, _) = self.racks.split_at_mut(self.leading_racks);
-        self.dice.shuffle(leading);
+        self.rng.shuffle(leading);
         for rack in &mut self.racks {
-            self.dice.shuffle(&mut rack.alive);
-            self.dice.shuffle(&mut rack.fenced);
+            self.rng.shuffle(&mut rack.alive);
+            self.rng.shuffle(&mut rack.fenced);
         }
     }
 
-    /// The replicas of the partition whose turn it is: one from each rack, beginning with the rack
-    /// that leads this turn, then a second one from each, until there are enough.
+    /// Returns the replicas for one turn: one broker from each rack, starting with this turn's
+    /// leader rack, then a second one from each, until there are enough.
     fn place(&self, turn: usize, replicas: usize) -> Vec<BrokerId> {
         let first = turn.checked_rem(self.leading_racks).unwrap_or(0);
         let round = turn.checked_div(self.leading_racks).unwrap_or(0);
@@ -136,31 +141,5 @@ impl Striping {
             }
         }
         placed
-    }
-}
-
-/// A small generator of numbers (SplitMix64), fed with the randomness handed in: a placement
-/// needs many draws and none of them is a secret.
-struct Dice(u64);
-
-impl Dice {
-    fn new(seed: [u8; 16]) -> Dice {
-        let [a, b, c, d, e, f, g, h, ..] = seed;
-        Dice(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn shuffle<T>(&mut self, items: &mut [T]) {
-        for index in (1..items.len()).rev() {
-            let below = index as u64 + 1;
-            let other = usize::try_from(self.next() % below).unwrap_or(0);
-            items.swap(index, other);
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! Blocks of producer ids: each is handed out once, ever (Kafka's `ProducerIdControlManager`).
+//! Allocates blocks of producer ids (Kafka's `ProducerIdControlManager`). No id is allocated twice.
 
 use super::Planner;
 use super::requests::ProducerIdBlock;
@@ -14,12 +14,12 @@ impl Planner<'_, '_> {
     ) -> Result<ProducerIdBlock, Refusal> {
         self.registered(broker)?;
         if length <= 0 {
-            let sentence = format!("A block of {length} producer ids cannot be handed out.");
-            return Err(Refusal::InvalidRequest(sentence));
+            let message = format!("Cannot allocate a block of {length} producer ids.");
+            return Err(Refusal::InvalidRequest(message));
         }
         let first = self.image().next_producer_id;
         let next = first.checked_add(i64::from(length)).ok_or_else(|| {
-            Refusal::Exhausted("No producer id is left to be handed out.".to_owned())
+            Refusal::Exhausted("All producer ids have been allocated.".to_owned())
         })?;
         self.write(MetadataRecord::ProducerIds { next });
         Ok(ProducerIdBlock { first, length })

@@ -1,8 +1,8 @@
 //! Reassignments of partitions (KIP-455; Kafka's `alterPartitionReassignments`).
 //!
-//! A partition has its old and its new replicas until the new ones are in sync; then it has the new ones
-//! alone, in one write ([`Draft::records`]). Invariant: without the replicas it adds, a partition has those
-//! that it had before the first reassignment that was not completed.
+//! A partition has both its old and its new replicas until the new ones are in the ISR. One write
+//! then removes the old ones ([`Draft::records`]). Invariant: the replicas minus the adding
+//! replicas are those from before the first incomplete reassignment.
 
 use super::Planner;
 use super::partition_changes::Draft;
@@ -12,8 +12,8 @@ use crate::refusal::Refusal;
 use milena_wire::model::BrokerId;
 
 impl Planner<'_, '_> {
-    /// Plans each reassignment by itself. `allow_factor_change` is whether a partition may get more or
-    /// fewer replicas than it has (KIP-860).
+    /// Plans each reassignment independently. `allow_factor_change` is whether a partition's
+    /// replication factor may change (KIP-860).
     pub(super) fn reassign_partitions(
         &mut self,
         topics: &[(String, Vec<Reassignment>)],
@@ -21,8 +21,8 @@ impl Planner<'_, '_> {
     ) -> Vec<Result<(), Refusal>> {
         let mut results = Vec::new();
         for (topic, partitions) in topics {
-            for asked in partitions {
-                results.push(self.reassign(topic, asked, allow_factor_change));
+            for request in partitions {
+                results.push(self.reassign(topic, request, allow_factor_change));
             }
         }
         results
@@ -31,14 +31,15 @@ impl Planner<'_, '_> {
     fn reassign(
         &mut self,
         name: &str,
-        asked: &Reassignment,
+        request: &Reassignment,
         allow_factor_change: bool,
     ) -> Result<(), Refusal> {
         let topic = self.image().topic(name).ok_or_else(|| unknown("topic"))?;
-        let partition = topic.partition(asked.partition);
-        let partition = partition.ok_or_else(|| unknown("partition"))?;
+        let partition = topic
+            .partition(request.partition)
+            .ok_or_else(|| unknown("partition"))?;
         let mut draft = Draft::new(self.image(), partition, self.election_rules(topic));
-        match &asked.replicas {
+        match &request.replicas {
             Some(target) => {
                 self.judge_replicas(target, None)?;
                 let factor = partition.replication_factor();
@@ -58,19 +59,19 @@ impl Planner<'_, '_> {
                     return Err(Refusal::InvalidReplicaAssignment(format!(
                         "Unable to revert partition assignment for {name}:{} because it would \
                          require an unclean leader election.",
-                        asked.partition
+                        request.partition
                     )));
                 }
             }
         }
-        let records = draft.records((topic.id, asked.partition));
+        let records = draft.records((topic.id, request.partition));
         records.into_iter().for_each(|record| self.write(record));
         Ok(())
     }
 }
 
 impl Draft<'_> {
-    /// Gives the partition these replicas, once they are in sync.
+    /// Starts a reassignment to `target`, replacing any that is in progress.
     fn reassign(&mut self, target: &[BrokerId]) {
         let adding = &self.special.adding;
         let original: Vec<BrokerId> = without(&self.replicas, adding);
@@ -79,8 +80,8 @@ impl Draft<'_> {
         self.special.adding = without(&self.replicas, &original);
     }
 
-    /// Goes back to the replicas there were. Tells whether one of them has every committed record, and is
-    /// there if only those that go are in sync now: they delete what they have.
+    /// Reverts to the original replicas. Returns whether that is safe: one of them must be in the
+    /// ISR, or be eligible and alive, because the adding replicas delete their logs.
     fn cancel_reassignment(&mut self) -> bool {
         let adding = std::mem::take(&mut self.special.adding);
         self.special.removing.clear();
@@ -91,8 +92,11 @@ impl Draft<'_> {
     }
 }
 
-/// The replicas that are not among others, in their order.
+/// Returns the replicas that are not in `others`, in their original order.
 fn without(replicas: &[BrokerId], others: &[BrokerId]) -> Vec<BrokerId> {
-    let rest = replicas.iter().filter(|id| !others.contains(id));
-    rest.copied().collect()
+    replicas
+        .iter()
+        .filter(|id| !others.contains(id))
+        .copied()
+        .collect()
 }

@@ -1,8 +1,8 @@
-//! Elections that somebody asks for (KIP-183, KIP-460; Kafka's `electLeaders`), or that are due: the
-//! preferred leader where another one leads, or any live replica where none does.
+//! Preferred and unclean leader elections, triggered by ElectLeaders (KIP-183, KIP-460; Kafka's
+//! `electLeaders`) or by automatic leader rebalancing.
 //!
-//! Whoever becomes leader without having been in sync is then alone in sync: the others may have
-//! records that it lacks.
+//! A leader elected from outside the ISR becomes the only ISR member, because the previous members
+//! may have records that it lacks.
 
 use super::Planner;
 use super::elections::can_lead;
@@ -13,7 +13,8 @@ use crate::image::{Image, PartitionImage};
 use crate::refusal::Refusal;
 use milena_wire::model::BrokerId;
 
-/// How many leaders change in one round when nobody asked for it (Kafka's `MAX_ELECTIONS_PER_IMBALANCE`).
+/// The maximum number of elections in one automatic rebalance (Kafka's
+/// `MAX_ELECTIONS_PER_IMBALANCE`).
 pub(super) const ELECTIONS_PER_ROUND_MAX: usize = 1000;
 
 impl Planner<'_, '_> {
@@ -22,39 +23,40 @@ impl Planner<'_, '_> {
         election: Election,
         topics: Option<Vec<(String, Vec<i32>)>>,
     ) -> Elections {
-        let every = topics.is_none();
+        let is_all_partitions = topics.is_none();
         let topics = topics.unwrap_or_else(|| self.all_partitions());
-        let elected = topics.into_iter().map(|(topic, partitions)| {
-            let results = partitions.into_iter().map(|partition| {
-                let result = self.elect_leader(election, &topic, partition);
-                (partition, result)
-            });
-            let telling = |result: &(i32, Result<(), Refusal>)| {
-                !every || result.1 != Err(Refusal::ElectionNotNeeded)
-            };
-            let results = results.filter(telling).collect();
-            (topic, results)
-        });
-        elected.collect()
+        topics
+            .into_iter()
+            .map(|(topic, partitions)| {
+                let results = partitions
+                    .into_iter()
+                    .map(|index| (index, self.elect_leader(election, &topic, index)))
+                    .filter(|(_, result)| {
+                        !is_all_partitions || *result != Err(Refusal::ElectionNotNeeded)
+                    })
+                    .collect();
+                (topic, results)
+            })
+            .collect()
     }
 
     fn all_partitions(&self) -> Vec<(String, Vec<i32>)> {
         let image = self.image();
-        let topics = image.topic_ids.values();
-        let topics = topics.filter_map(|id| image.topic_by_id(id));
-        let topics = topics.map(|topic| {
-            let partitions = topic.partitions.iter().zip(0..);
-            let partitions = partitions.map(|(_, index)| index);
-            (topic.name.to_string(), partitions.collect())
-        });
-        topics.collect()
+        image
+            .topic_ids
+            .values()
+            .filter_map(|id| image.topic_by_id(id))
+            .map(|topic| {
+                let indexes = (0..).take(topic.partitions.len()).collect();
+                (topic.name.to_string(), indexes)
+            })
+            .collect()
     }
 
     fn elect_leader(&mut self, election: Election, topic: &str, index: i32) -> Result<(), Refusal> {
         let topic = self.image().topic(topic).ok_or_else(|| unknown("topic"))?;
-        let partition = topic.partition(index);
-        let partition = partition.ok_or_else(|| unknown("partition"))?;
-        judge_election(self.image(), election, partition)?;
+        let partition = topic.partition(index).ok_or_else(|| unknown("partition"))?;
+        validate_election(self.image(), election, partition)?;
         let mut draft = Draft::new(self.image(), partition, self.election_rules(topic));
         draft.prefers_first = election == Election::Preferred;
         draft.rules.unclean |= election == Election::Unclean;
@@ -63,16 +65,16 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// Has the first replica lead again where it can, in a bounded number of partitions: each change of
-    /// leader makes clients look for the new one. Tells whether others are left (Kafka's
-    /// `maybeBalancePartitionLeaders`).
+    /// Restores preferred leaders in a bounded number of partitions, because each leader change
+    /// makes clients refresh their metadata (Kafka's `maybeBalancePartitionLeaders`). Returns
+    /// whether more partitions are left.
     pub(super) fn balance_leaders(&mut self) -> bool {
         let image = self.image().clone();
         let topics = image.topic_ids.values();
         let mut elected = 0;
         for topic in topics.filter_map(|id| image.topic_by_id(id)) {
             for (partition, index) in topic.partitions.iter().zip(0..) {
-                if judge_election(&image, Election::Preferred, partition).is_err() {
+                if validate_election(&image, Election::Preferred, partition).is_err() {
                     continue;
                 }
                 if elected == ELECTIONS_PER_ROUND_MAX {
@@ -86,14 +88,15 @@ impl Planner<'_, '_> {
     }
 }
 
-/// Whether there is somebody to elect, and a reason to.
-fn judge_election(
+/// Checks that the election is needed and has a candidate.
+fn validate_election(
     image: &Image,
     election: Election,
     partition: &PartitionImage,
 ) -> Result<(), Refusal> {
     let can_lead = |id: &BrokerId| can_lead(image, partition, *id);
-    let (first, leader) = (partition.replicas.first(), partition.leader);
+    let first = partition.replicas.first();
+    let leader = partition.leader;
     let (is_needed, is_possible, impossible) = match election {
         Election::Preferred => (
             first != Some(&leader),

@@ -1,9 +1,9 @@
-//! What the controller is asked and what it answers.
+//! The controller's requests and replies.
 //!
-//! Replies keep the order and the number of the items asked. Duplicates inside one request are a
-//! matter of request validation (`api`), which answers them before it asks. Brokers send each other the
-//! types in here as they are (`broker/quorum/controller_messages.rs`): a change of one is a new version of
-//! the messages that have it.
+//! A reply has one item per request item, in the same order. `api` rejects duplicates within a
+//! request before it calls the controller. Nodes serialize these types as they are
+//! (`broker/quorum/controller_messages.rs`), so changing one requires a new version of every
+//! message that contains it.
 
 use std::borrow::Cow;
 
@@ -18,156 +18,109 @@ use milena_security::{
 };
 use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, Uuid};
 
-/// One question to the controller.
+/// A request to the controller. With `validate_only`, it is validated but changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Creates topics, each by itself.
+    /// Creates topics; each succeeds or fails independently.
     CreateTopics {
-        /// The topics.
         topics: Vec<NewTopic>,
-        /// Only tell what would happen.
         validate_only: bool,
     },
-    /// Deletes topics, each by itself.
-    DeleteTopics {
-        /// The topics.
-        topics: Vec<TopicRef>,
-    },
-    /// Adds partitions to topics, each by itself.
+    /// Deletes topics; each succeeds or fails independently.
+    DeleteTopics { topics: Vec<TopicRef> },
+    /// Adds partitions to topics; each topic succeeds or fails independently.
     CreatePartitions {
-        /// The topics and their new counts.
         topics: Vec<NewPartitions>,
-        /// Only tell what would happen.
         validate_only: bool,
     },
-    /// Changes the values set on resources, each resource wholly or not at all.
+    /// Alters configurations, atomically for each resource.
     AlterConfigs {
-        /// Each resource with what to do.
         resources: Vec<(ConfigResource, Vec<ConfigOperation>)>,
-        /// The legacy AlterConfigs: what is not named returns to its default. All operations are
-        /// then [`Operation::Set`].
+        /// Whether this is the legacy AlterConfigs, which resets every key that it omits. All
+        /// operations are then [`Operation::Set`].
         replace: bool,
-        /// Only tell what would happen.
         validate_only: bool,
     },
-    /// A broker starts.
+    /// Registers a broker that is starting.
     RegisterBroker(BrokerRegistration),
-    /// A broker leads nothing from now on, or may lead again.
-    FenceBroker {
-        /// The broker.
-        broker: BrokerId,
-        /// Whether it is fenced from now on.
-        fenced: bool,
-    },
-    /// A broker lives, or wants to stop.
+    /// Fences a broker whose session has expired, or unfences it.
+    FenceBroker { broker: BrokerId, fenced: bool },
+    /// A heartbeat that unfences its broker or requests a controlled shutdown.
     Heartbeat(Heartbeat),
-    /// A broker leaves for good.
-    UnregisterBroker {
-        /// The broker.
-        broker: BrokerId,
-    },
-    /// A block of producer ids is needed.
+    /// Removes a broker permanently.
+    UnregisterBroker { broker: BrokerId },
+    /// Allocates a block of producer ids.
     AllocateProducerIds {
-        /// Who asks.
         broker: BrokerId,
-        /// How many; Kafka's blocks have 1000.
+        /// The size of the block; Kafka uses 1000.
         length: i32,
     },
-    /// Finalizes feature levels, all or none.
+    /// Finalizes feature levels atomically.
     UpdateFeatures {
-        /// The features.
         updates: Vec<FeatureUpdate>,
-        /// Only tell what would happen.
         validate_only: bool,
     },
-    /// A leader tells who is in sync (KIP-497).
+    /// Changes the ISR of partitions (KIP-497).
     AlterPartition {
-        /// The leader that asks.
+        /// The sender: the leader, or a replica that removes itself.
         broker: BrokerId,
-        /// Its registration.
         broker_epoch: i64,
-        /// The partitions, each by itself.
         partitions: Vec<IsrChange>,
     },
-    /// A running broker tells of its log directories, as a heartbeat does (KIP-858, KIP-1066).
+    /// Reports the state of a running broker's log directories (KIP-858, KIP-1066).
     ChangeDirectories {
-        /// The broker.
         broker: BrokerId,
-        /// Its registration.
         broker_epoch: i64,
-        /// Directories it cannot use any more.
+        /// Directories that have failed.
         offline: Vec<DirectoryId>,
-        /// All that take no new replicas.
+        /// All directories that accept no new replicas.
         cordoned: Vec<DirectoryId>,
     },
-    /// A broker tells in which log directories replicas are (AssignReplicasToDirs, KIP-858).
+    /// Reports which log directory holds each replica (AssignReplicasToDirs, KIP-858).
     AssignDirectories {
-        /// The broker.
         broker: BrokerId,
-        /// Its registration.
         broker_epoch: i64,
-        /// Partitions by directory.
         assignments: Assignments,
     },
     /// Elects leaders on request (ElectLeaders, KIP-460).
     ElectLeaders {
-        /// Who may lead.
         election: Election,
         /// Partitions by topic; `None` is all of them.
         topics: Option<Vec<(String, Vec<i32>)>>,
     },
-    /// The process of a broker has ended: it is fenced. The answer is that to `FenceBroker`.
-    EndBroker {
-        /// The broker.
-        broker: BrokerId,
-    },
-    /// Gives partitions other replicas, or ends what was begun, each by itself (KIP-455).
+    /// Fences a broker whose process has exited. The reply is [`Reply::FenceBroker`].
+    EndBroker { broker: BrokerId },
+    /// Starts or cancels reassignments; each succeeds or fails independently (KIP-455).
     ReassignPartitions {
-        /// Partitions by topic.
         topics: Vec<(String, Vec<Reassignment>)>,
-        /// Whether a partition may get more or fewer replicas than it has (KIP-860).
+        /// Whether a partition's replication factor may change (KIP-860).
         allow_factor_change: bool,
     },
-    /// It is time to have preferred leaders lead again (`auto.leader.rebalance.enable`).
+    /// Restores preferred leaders (`auto.leader.rebalance.enable`).
     BalanceLeaders,
-    /// Creates ACLs, each by itself.
-    CreateAcls {
-        /// The ACLs.
-        acls: Vec<Acl>,
-    },
-    /// Deletes whatever ACLs match.
-    DeleteAcls {
-        /// Which.
-        filters: Vec<AclFilter>,
-    },
-    /// Sets and deletes credentials, each by itself.
-    AlterScramCredentials {
-        /// The changes.
-        changes: Vec<ScramChange>,
-    },
-    /// Sets and deletes quotas, those of each entity by themselves.
+    /// Creates ACLs; each succeeds or fails independently.
+    CreateAcls { acls: Vec<Acl> },
+    /// Deletes all ACLs that match a filter.
+    DeleteAcls { filters: Vec<AclFilter> },
+    /// Sets and deletes SCRAM credentials; each change succeeds or fails independently.
+    AlterScramCredentials { changes: Vec<ScramChange> },
+    /// Sets and deletes quotas; each entity succeeds or fails independently.
     AlterClientQuotas {
-        /// The entities with what to do.
         changes: Vec<QuotaChange>,
-        /// Only tell what would happen.
         validate_only: bool,
     },
-    /// A delegation token is made, or renewed.
+    /// Creates or renews a delegation token.
     PutDelegationToken {
-        /// The token as it shall be.
         token: DelegationToken,
-        /// It must be there already.
+        /// Whether this is a renewal, which requires the token to exist.
         renews: bool,
     },
-    /// Delegation tokens have ended.
-    RemoveDelegationTokens {
-        /// Their ids.
-        ids: Vec<String>,
-    },
+    /// Removes expired delegation tokens.
+    RemoveDelegationTokens { ids: Vec<String> },
 }
 
 impl Request {
-    /// Whether a client acts on the reply. Brokers go by the metadata, whatever they are told.
+    /// Whether a client acts on the reply. Brokers act on the metadata, not on replies.
     pub(super) fn is_of_client(&self) -> bool {
         !matches!(
             self,
@@ -184,81 +137,71 @@ impl Request {
     }
 }
 
-/// A credential that is set, or deleted when `None`.
+/// A change of one SCRAM credential.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramChange {
-    /// The user's name.
     pub user: String,
-    /// The mechanism.
     pub mechanism: ScramMechanism,
-    /// What was made of the new password.
+    /// The new credential, or `None` to delete it.
     pub credential: Option<ScramCredential>,
 }
 
-/// The quotas of one entity that are set, or deleted when `None`.
+/// Changes to the quotas of one entity. A value of `None` deletes the quota.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaChange {
-    /// Whose they are.
     pub entity: QuotaEntity,
-    /// By key.
     pub values: Vec<(String, Option<QuotaValue>)>,
 }
 
-/// Who may become leader in an election on request (`ElectionType`).
+/// The kind of a requested election (`ElectionType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Election {
-    /// The first replica alone, when it is in sync.
+    /// Elects the first replica, if it is in the ISR.
     Preferred,
-    /// Where nobody leads: any live replica, also one that lacks records.
+    /// Elects any live replica of a leaderless partition, even one that lacks records.
     Unclean,
 }
 
-/// The replicas a partition shall have.
+/// The target replicas of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reassignment {
-    /// The partition's index.
     pub partition: i32,
-    /// The replicas; `None` ends the reassignment that is under way.
+    /// The target replicas; `None` cancels the reassignment in progress.
     pub replicas: Option<Vec<BrokerId>>,
 }
 
 /// A topic to be created.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NewTopic {
-    /// Its name.
     pub name: String,
-    /// How many partitions; -1 for the default, or when assigned by hand.
+    /// The partition count; -1 for the default, or with a manual assignment.
     pub partitions: i32,
-    /// How many replicas; -1 for the default, or when assigned by hand.
+    /// The replication factor; -1 for the default, or with a manual assignment.
     pub replication_factor: i16,
-    /// Partitions with their replicas by hand; empty when the controller places them.
+    /// The manual assignment; empty if the controller places the replicas.
     pub assignments: Vec<(i32, Vec<BrokerId>)>,
-    /// Values to set on it; a later one of the same key wins.
+    /// The topic's configuration. If a key is repeated, the last value wins.
     pub configs: Vec<(String, Option<String>)>,
 }
 
-/// A topic by one of its two identities.
+/// A topic, identified by name or by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicRef {
-    /// By name.
     Name(String),
-    /// By id.
     Id(TopicId),
 }
 
-/// More partitions for a topic.
+/// A request to add partitions to one topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NewPartitions {
-    /// The topic's name.
     pub topic: String,
-    /// How many there shall be in all.
+    /// The new total number of partitions.
     pub count: i32,
-    /// The replicas of each new partition by hand. An empty list is not the same as `None`: it
-    /// assigns nothing to the new partitions, and is refused.
+    /// The manual assignment of the new partitions. Unlike `None`, an empty list is rejected.
     pub assignments: Option<Vec<Vec<BrokerId>>>,
 }
 
-/// What to do with one key (KIP-339).
+/// An operation of IncrementalAlterConfigs (KIP-339).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Sets the value.
@@ -267,216 +210,177 @@ pub enum Operation {
     Delete,
     /// Adds entries to a list.
     Append,
-    /// Takes entries from a list.
+    /// Removes entries from a list.
     Subtract,
 }
 
-/// One key and what to do with it.
+/// An operation on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigOperation {
-    /// The key.
     pub key: String,
-    /// What to do.
     pub operation: Operation,
-    /// The value; `None` is the wire's null, which only a Delete may carry.
+    /// The operand. `None` is the protocol's null, which is valid only for a delete.
     pub value: Option<String>,
 }
 
-/// A broker as it presents itself.
+/// The fields of a broker's registration request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRegistration {
-    /// Its id.
     pub broker: BrokerId,
-    /// Identifies this run of its process.
+    /// Identifies this start of the broker's process.
     pub incarnation: Uuid,
-    /// How clients reach it, by listener.
+    /// The advertised listeners.
     pub endpoints: Vec<EndpointRecord>,
-    /// Its rack.
     pub rack: Option<String>,
-    /// Its log directories.
     pub directories: Vec<DirectoryId>,
-    /// Its last run did not end cleanly: what it leads starts a new leader epoch, so that offsets
-    /// which were lost and given away twice can be told apart.
+    /// Whether the last shutdown was unclean. The broker's partitions then get a new leader epoch,
+    /// which distinguishes offsets that were lost and assigned again.
     pub unclean: bool,
-    /// The epoch that its last run left on its disks, where it is known. If it is not that run's, they were put back
-    /// from a copy, and lack what was written since (KIP-966).
+    /// The broker epoch found on the broker's disks, if any. If it differs from the last
+    /// registration, the disks were restored from a copy and lack later writes (KIP-966).
     pub last_epoch: Option<i64>,
-    /// It is fenced until its heartbeats say that it has caught up: there are other brokers.
+    /// Whether the broker stays fenced until its heartbeats show that it has caught up. Set when
+    /// the cluster can have other brokers.
     pub fenced: bool,
 }
 
-/// What a broker says of itself again and again (BrokerHeartbeat, KIP-631).
+/// A broker's periodic heartbeat (BrokerHeartbeat, KIP-631).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The broker.
     pub broker: BrokerId,
-    /// Its registration.
     pub broker_epoch: i64,
-    /// The version of the metadata that its readers see.
+    /// The metadata version that the broker has published.
     pub published: u64,
-    /// Others are to lead what it leads, because it is about to stop.
+    /// Requests a controlled shutdown, which moves the broker's leaderships to other brokers.
     pub wants_to_stop: bool,
 }
 
-/// How a feature's level may move (KIP-778).
+/// The direction in which a feature's level may change (KIP-778).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpgradeType {
-    /// Up only.
     Upgrade,
-    /// Also down, when nothing is lost.
+    /// A downgrade that loses no metadata.
     SafeDowngrade,
-    /// Also down, whatever is lost.
+    /// A downgrade that may lose metadata.
     UnsafeDowngrade,
-    /// A number nobody knows.
+    /// An unknown value in the request.
     Unknown,
 }
 
-/// A feature and the level it shall have.
+/// The requested level of one feature.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdate {
-    /// Its name.
     pub feature: String,
-    /// The level; 0 removes it.
+    /// The level; 0 removes the feature.
     pub level: i16,
-    /// How it may move.
     pub upgrade_type: UpgradeType,
 }
 
-/// A leader's view of one partition's replicas in sync.
+/// A requested ISR change for one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IsrChange {
-    /// The topic.
     pub topic_id: TopicId,
-    /// The partition's index.
     pub partition: i32,
-    /// The leader epoch the leader knows.
+    /// The sender's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch the leader knows.
+    /// The sender's current partition epoch.
     pub partition_epoch: i32,
-    /// The new replicas in sync, with their broker epochs; -1 where the leader knows none.
+    /// The new ISR with each member's broker epoch, or -1 if the sender does not know it.
     pub isr: Vec<(BrokerId, i64)>,
 }
 
-/// What is to be written, and what to answer once it is committed.
+/// The records for one request, and the reply to send once they are committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The records, all in one entry of the log: they take effect together.
+    /// The records, which are written in one log entry and take effect atomically.
     pub records: Vec<MetadataRecord>,
-    /// The answer.
     pub reply: Reply,
 }
 
-/// The answers, one kind per [`Request`].
+/// The reply to the [`Request`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// To `CreateTopics`.
     CreateTopics(Vec<Result<CreatedTopic, Refusal>>),
-    /// To `DeleteTopics`.
     DeleteTopics(Vec<Result<DeletedTopic, Refusal>>),
-    /// To `CreatePartitions`.
     CreatePartitions(Vec<Result<(), Refusal>>),
-    /// To `AlterConfigs`.
     AlterConfigs(Vec<Result<(), Refusal>>),
-    /// To `RegisterBroker`: the broker epoch.
+    /// The broker epoch.
     RegisterBroker(Result<i64, Refusal>),
-    /// To `FenceBroker`.
     FenceBroker(Result<(), Refusal>),
-    /// To `Heartbeat`: what it asked for is in force.
+    /// `Ok` means that the requested state is in effect.
     Heartbeat(Result<(), Refusal>),
-    /// To `UnregisterBroker`.
     UnregisterBroker(Result<(), Refusal>),
-    /// To `AllocateProducerIds`.
     AllocateProducerIds(Result<ProducerIdBlock, Refusal>),
-    /// To `UpdateFeatures`.
     UpdateFeatures(Result<(), Refusal>),
-    /// To `AlterPartition`: the whole is refused, or each partition is answered.
+    /// An error for the whole request, or one result per partition.
     AlterPartition(Result<Vec<Result<PartitionState, Refusal>>, Refusal>),
-    /// To `ChangeDirectories`.
     ChangeDirectories(Result<(), Refusal>),
-    /// To `AssignDirectories`.
     AssignDirectories(Result<(), Refusal>),
-    /// To `ElectLeaders`.
     ElectLeaders(Elections),
-    /// To `ReassignPartitions`: one result per partition, in order.
+    /// One result per partition, in request order.
     ReassignPartitions(Vec<Result<(), Refusal>>),
-    /// To `BalanceLeaders`: whether more partitions wait for their preferred leader than change at once.
+    /// Whether more partitions are left than one round changes.
     BalanceLeaders(bool),
-    /// To `CreateAcls`.
     CreateAcls(Vec<Result<(), Refusal>>),
-    /// To `DeleteAcls`: those that matched, by filter.
+    /// The deleted ACLs, by filter.
     DeleteAcls(Vec<Result<Vec<Acl>, Refusal>>),
-    /// To `AlterScramCredentials`.
     AlterScramCredentials(Vec<Result<(), Refusal>>),
-    /// To `AlterClientQuotas`.
     AlterClientQuotas(Vec<Result<(), Refusal>>),
-    /// To `PutDelegationToken`.
     PutDelegationToken(Result<(), Refusal>),
-    /// To `RemoveDelegationTokens`.
     RemoveDelegationTokens(Result<(), Refusal>),
 }
 
 impl Reply {
-    /// Whether it refuses a broker its registration: nothing is published there before it has one.
+    /// Whether this rejects a registration. An unregistered broker publishes no metadata, so it
+    /// must not wait for an image before it handles this reply.
     pub fn is_to_stranger(&self) -> bool {
         matches!(self, Reply::RegisterBroker(Err(_)))
     }
 }
 
-/// What came of elections on request, by topic. When all partitions were asked for, those that need
-/// none are left out.
+/// The results of ElectLeaders by topic. A request for all partitions omits those that needed no
+/// election.
 pub type Elections = Vec<(String, Vec<(i32, Result<(), Refusal>)>)>;
 
-/// A topic that was created, or would be.
+/// A topic that was created, or would be with `validate_only`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedTopic {
-    /// Its identity; of no meaning when only validated.
+    /// The topic id; meaningless with `validate_only`.
     pub id: TopicId,
-    /// How many partitions it has.
     pub partitions: i32,
-    /// How many replicas each has.
     pub replication_factor: i16,
-    /// Every topic key in order of name, with the value that is in effect.
+    /// The effective value of every topic key, sorted by name.
     pub configs: Vec<CreatedTopicConfig>,
 }
 
 /// One effective value of a new topic (CreateTopics v5+).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedTopicConfig {
-    /// The key.
     pub name: Cow<'static, str>,
-    /// The value.
     pub value: Option<String>,
-    /// Where the value came from.
     pub source: ConfigSource,
 }
 
 /// A topic that was deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
-    /// Its name.
     pub name: String,
-    /// Its identity.
     pub id: TopicId,
 }
 
 /// Producer ids `first..first + length`, which no other broker gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIdBlock {
-    /// The first one.
     pub first: i64,
-    /// How many.
     pub length: i32,
 }
 
-/// What the controller now holds of a partition.
+/// The state of a partition after an ISR change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionState {
-    /// The leader.
     pub leader: BrokerId,
-    /// Its epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The replicas in sync.
     pub isr: Vec<BrokerId>,
-    /// Rises with every change.
+    /// Incremented by every change of the partition.
     pub partition_epoch: i32,
 }

@@ -1,4 +1,4 @@
-//! ACLs, credentials, quotas of clients and delegation tokens: what is known of users, and changed.
+//! Changes ACLs, SCRAM credentials, client quotas and delegation tokens.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -10,7 +10,7 @@ use crate::refusal::Refusal;
 use crate::security_image::SecurityImage;
 use milena_security::{Acl, AclFilter, DelegationToken};
 
-/// The level of [`RECORDS_VERSION`] at which every node reads what is written here.
+/// The level of [`RECORDS_VERSION`] that the records of this module require.
 const LEVEL: i16 = 2;
 
 /// How many ACLs one request creates or deletes at most (Kafka's `MAX_RECORDS_PER_USER_OP`).
@@ -20,8 +20,8 @@ pub const ACLS_PER_REQUEST_MAX: usize = 10_000;
 const ACL_COMPARISONS_MAX: usize = 10_000_000;
 
 impl Planner<'_, '_> {
-    /// Whether every node reads records about users.
-    fn judge_level(&self) -> Result<(), Refusal> {
+    /// Checks that every node can read security records.
+    fn require_security_records(&self) -> Result<(), Refusal> {
         if records_level(self.image()) >= LEVEL {
             return Ok(());
         }
@@ -31,15 +31,15 @@ impl Planner<'_, '_> {
         )))
     }
 
-    /// Whether there is anything that nodes below that level cannot read.
+    /// Whether the image has security records, which nodes below [`LEVEL`] cannot read.
     pub(super) fn knows_users(&self) -> bool {
         self.image().security != SecurityImage::default()
     }
 
-    /// An ACL that is there already is created, too.
+    /// Creates ACLs. Creating an existing ACL succeeds without a record.
     pub(super) fn create_acls(&mut self, acls: Vec<Acl>) -> Vec<Result<(), Refusal>> {
         let mut create = |acl| {
-            self.judge_level()?;
+            self.require_security_records()?;
             if !self.image().security.acls.contains(&acl) {
                 self.write(MetadataRecord::Acl { acl });
             }
@@ -48,9 +48,10 @@ impl Planner<'_, '_> {
         acls.into_iter().map(&mut create).collect()
     }
 
-    /// What several filters match is told for each of them.
+    /// Deletes the matching ACLs. An ACL that matches several filters is reported for each of them.
     pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Vec<Result<Vec<Acl>, Refusal>> {
-        let (mut gone, mut told) = (BTreeSet::new(), 0);
+        let mut deleted = BTreeSet::new();
+        let mut reported = 0;
         let acls = &self.image().security.acls;
         let filters_max = (ACL_COMPARISONS_MAX / acls.size().max(1)).max(1);
         let mut find = |(index, filter): (usize, &AclFilter)| {
@@ -60,19 +61,23 @@ impl Planner<'_, '_> {
                     acls.size()
                 )));
             }
-            let found = acls.iter().filter(|acl| filter.matches(acl));
-            let found: Vec<Acl> = found.take(ACLS_PER_REQUEST_MAX + 1).cloned().collect();
-            if told + found.len() > ACLS_PER_REQUEST_MAX {
+            let found: Vec<Acl> = acls
+                .iter()
+                .filter(|acl| filter.matches(acl))
+                .take(ACLS_PER_REQUEST_MAX + 1)
+                .cloned()
+                .collect();
+            if reported + found.len() > ACLS_PER_REQUEST_MAX {
                 return Err(Refusal::PolicyViolation(format!(
-                    "One request deletes at most {ACLS_PER_REQUEST_MAX} ACLs; name fewer, and ask several times."
+                    "One request deletes at most {ACLS_PER_REQUEST_MAX} ACLs; use narrower filters in several requests."
                 )));
             }
-            told += found.len();
-            gone.extend(found.iter().cloned());
+            reported += found.len();
+            deleted.extend(found.iter().cloned());
             Ok(found)
         };
         let found = filters.iter().enumerate().map(&mut find).collect();
-        for acl in gone {
+        for acl in deleted {
             self.write(MetadataRecord::RemoveAcl { acl });
         }
         found
@@ -83,7 +88,7 @@ impl Planner<'_, '_> {
         changes: Vec<ScramChange>,
     ) -> Vec<Result<(), Refusal>> {
         let mut alter = |change: ScramChange| {
-            self.judge_level()?;
+            self.require_security_records()?;
             let ScramChange {
                 user,
                 mechanism,
@@ -111,14 +116,14 @@ impl Planner<'_, '_> {
         changes.into_iter().map(&mut alter).collect()
     }
 
-    /// Deleting a quota that is not there changes nothing, as in Kafka.
+    /// Sets and deletes quotas. As in Kafka, deleting a missing quota is a no-op.
     pub(super) fn alter_client_quotas(
         &mut self,
         changes: Vec<QuotaChange>,
         validate_only: bool,
     ) -> Vec<Result<(), Refusal>> {
         let mut alter = |change: QuotaChange| {
-            self.judge_level()?;
+            self.require_security_records()?;
             for (key, value) in change.values.into_iter().filter(|_| !validate_only) {
                 let values = self.image().security.quotas.get(&change.entity);
                 let known = values.and_then(|values| values.get(&key)).copied();
@@ -137,7 +142,7 @@ impl Planner<'_, '_> {
         token: DelegationToken,
         renews: bool,
     ) -> Result<(), Refusal> {
-        self.judge_level()?;
+        self.require_security_records()?;
         if renews && !self.image().security.tokens.contains_key(&token.id) {
             return Err(Refusal::DelegationTokenNotFound);
         }
@@ -145,7 +150,7 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// One that is gone already is as it shall be.
+    /// Removes tokens, ignoring ids that do not exist.
     pub(super) fn remove_delegation_tokens(&mut self, ids: Vec<String>) -> Result<(), Refusal> {
         let ids: HashSet<String> = ids.into_iter().collect();
         let mut known: Vec<String> = ids.into_iter().collect();

@@ -1,9 +1,9 @@
-//! Which brokers live, as far as the controller has heard (Kafka's `BrokerHeartbeatManager`).
+//! Tracks broker liveness from heartbeats (Kafka's `BrokerHeartbeatManager`).
 //!
-//! A broker that may lead has a session, which every heartbeat begins anew. The controller's actor tells
-//! of heartbeats and of connections that ended, and fences who is overdue. Nothing in here is written
-//! down: a new controller gives everybody a fresh session. Invariant: whoever lives and can reach the
-//! controller is never overdue.
+//! Every unfenced broker has a session, which each heartbeat renews. The controller actor reports
+//! heartbeats and closed connections, and fences the brokers whose sessions have expired. Sessions
+//! are not persisted: a new controller gives every broker a full session. Invariant: the session of
+//! a live broker that can reach the controller never expires.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use std::time::Duration;
 use super::requests::Heartbeat;
 use milena_wire::model::{BrokerId, Moment};
 
-/// How long a broker may take to be heard again when there is reason to believe that it has died.
+/// The time that a broker has to send a heartbeat once it is suspected to have died.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long until an overdue broker is looked at again that could not be fenced.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// The delay before rechecking an expired broker that could not be fenced.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// The heartbeat sessions of all brokers on the active controller.
 #[derive(Debug)]
 pub struct Sessions {
     /// `broker.session.timeout.ms`.
@@ -26,29 +26,28 @@ pub struct Sessions {
 
 #[derive(Debug)]
 struct Session {
-    /// When it is over, unless the broker is heard before.
+    /// When the session expires, unless a heartbeat renews it.
     end: Moment,
-    /// Up to where a fenced broker must have published the metadata before it may lead.
+    /// The metadata version that a fenced broker must publish before it is unfenced.
     catch_up_to: Option<u64>,
-    /// The registration under which it asked to stop; what it said before may come later.
+    /// The broker epoch in which it requested a shutdown. Earlier heartbeats can still arrive
+    /// afterwards, and must not unfence it.
     stopping: Option<i64>,
-    /// Something says that its process has ended.
+    /// Whether there is evidence that the broker's process has exited.
     has_ended: bool,
 }
 
-/// What follows from a heartbeat.
+/// The effect of a heartbeat on its broker's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Heard {
-    /// Nothing: the broker goes on as it is.
     AsBefore,
-    /// It stays fenced until it has published the metadata up to here.
+    /// The broker stays fenced until it has published this metadata version.
     IsBehind(u64),
-    /// It is to be fenced, or no more.
+    /// The broker must be fenced or unfenced.
     Changes,
 }
 
 impl Sessions {
-    /// Nobody was heard yet.
     pub fn new(timeout: Duration) -> Sessions {
         Sessions {
             timeout,
@@ -56,18 +55,19 @@ impl Sessions {
         }
     }
 
-    /// This node leads from now on: everybody has all the time.
+    /// Gives every broker a full session. Called when this node becomes the active controller.
     pub fn begin(&mut self) {
         self.sessions.clear();
     }
 
-    /// The process of a broker has ended: it is overdue now.
+    /// Expires the session of a broker whose process has exited.
     pub fn end(&mut self, broker: BrokerId, now: Moment) {
         let session = self.session(broker, now);
-        (session.end, session.has_ended) = (now, true);
+        session.end = now;
+        session.has_ended = true;
     }
 
-    /// A registered broker speaks; the metadata is committed up to `committed`.
+    /// Renews the session of a registered broker. `committed` is the committed metadata version.
     pub fn hear(
         &mut self,
         heartbeat: &Heartbeat,
@@ -77,7 +77,8 @@ impl Sessions {
     ) -> Heard {
         let end = now + self.timeout;
         let session = self.session(heartbeat.broker, end);
-        (session.end, session.has_ended) = (end, false);
+        session.end = end;
+        session.has_ended = false;
         if heartbeat.wants_to_stop {
             session.stopping = Some(heartbeat.broker_epoch);
             return Heard::Changes;
@@ -87,14 +88,15 @@ impl Sessions {
             return Heard::AsBefore;
         }
         let catch_up_to = *session.catch_up_to.get_or_insert(committed);
-        match heartbeat.published < catch_up_to {
-            true => Heard::IsBehind(catch_up_to),
-            false => Heard::Changes,
+        if heartbeat.published < catch_up_to {
+            Heard::IsBehind(catch_up_to)
+        } else {
+            Heard::Changes
         }
     }
 
-    /// Something says that the broker has died: its connection ended, or somebody else takes its place.
-    /// If it lives it asks again at once.
+    /// Shortens the session of a broker that appears to have died, because its connection closed or
+    /// another process registered with its id. A live broker sends a new heartbeat immediately.
     pub fn suspect(&mut self, broker: BrokerId, now: Moment) {
         let end = now + SUSPECT_TIMEOUT.min(self.timeout);
         let session = self.session(broker, end);
@@ -102,28 +104,30 @@ impl Sessions {
         session.has_ended = true;
     }
 
-    /// Whether an overdue broker was not only silent: its process has ended, as far as is known.
+    /// Whether the broker's process is believed to have exited, as opposed to just missing
+    /// heartbeats.
     pub fn has_ended(&self, broker: BrokerId) -> bool {
         let session = self.sessions.get(&broker);
         session.is_some_and(|session| session.has_ended)
     }
 
-    /// Those of the brokers that may lead whose sessions are over, and when to look next.
+    /// Returns the brokers in `alive` whose sessions have expired, and the time of the next check.
     pub fn look(
         &mut self,
         alive: impl IntoIterator<Item = BrokerId>,
         now: Moment,
     ) -> (Vec<BrokerId>, Moment) {
         let fresh = now + self.timeout;
-        let (mut overdue, mut next) = (Vec::new(), fresh);
+        let mut expired = Vec::new();
+        let mut next = fresh;
         for broker in alive {
             let end = self.session(broker, fresh).end;
             if end <= now {
-                overdue.push(broker);
+                expired.push(broker);
             }
-            next = next.min(end.max(now + LOOK_AGAIN));
+            next = next.min(end.max(now + RECHECK_INTERVAL));
         }
-        (overdue, next)
+        (expired, next)
     }
 
     fn session(&mut self, broker: BrokerId, end: Moment) -> &mut Session {
@@ -157,23 +161,23 @@ mod tests {
     }
 
     #[test]
-    fn who_is_silent_is_overdue_and_who_speaks_is_not() {
+    fn a_session_expires_unless_heartbeats_renew_it() {
         let mut sessions = sessions();
         sessions.begin();
         let look = |sessions: &mut Sessions, now| sessions.look([ONE, TWO], Moment(now));
         assert_eq!(look(&mut sessions, 0), (vec![], Moment(9_000)));
         assert!(!sessions.has_ended(TWO));
-        let heard = sessions.hear(&heartbeat(5), false, 5, Moment(4_000));
-        assert_eq!(heard, Heard::AsBefore);
+        let outcome = sessions.hear(&heartbeat(5), false, 5, Moment(4_000));
+        assert_eq!(outcome, Heard::AsBefore);
         assert_eq!(look(&mut sessions, 8_999), (vec![], Moment(9_099)));
-        // It could not be fenced at once, and is looked at again.
+        // The broker has not been fenced yet, so it is checked again.
         assert_eq!(look(&mut sessions, 9_000), (vec![TWO], Moment(9_100)));
         assert_eq!(look(&mut sessions, 9_100).0, [TWO]);
         assert_eq!(sessions.look([ONE], Moment(9_101)).1, Moment(13_000));
     }
 
     #[test]
-    fn a_broker_that_is_suspected_is_overdue_soon_unless_it_speaks() {
+    fn a_suspected_broker_expires_early_unless_it_sends_a_heartbeat() {
         let mut sessions = sessions();
         sessions.begin();
         sessions.end(TWO, Moment(50));
@@ -187,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_broker_is_let_in_when_it_has_what_was_there_when_it_came() {
+    fn a_fenced_broker_is_unfenced_at_the_version_committed_at_its_first_heartbeat() {
         let mut sessions = sessions();
         let mut hear =
             |published, committed| sessions.hear(&heartbeat(published), true, committed, Moment(0));
@@ -197,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_stops_is_not_let_in_by_what_it_said_before() {
+    fn a_delayed_heartbeat_does_not_unfence_a_stopping_broker() {
         let mut sessions = sessions();
         let stop = Heartbeat {
             wants_to_stop: true,
@@ -206,11 +210,11 @@ mod tests {
         assert_eq!(sessions.hear(&stop, false, 5, Moment(0)), Heard::Changes);
         let earlier = sessions.hear(&heartbeat(5), true, 5, Moment(1));
         assert_eq!(earlier, Heard::AsBefore);
-        let next_run = Heartbeat {
+        let next_incarnation = Heartbeat {
             broker_epoch: 8,
             ..heartbeat(5)
         };
-        let let_in = sessions.hear(&next_run, true, 5, Moment(2));
-        assert_eq!(let_in, Heard::Changes);
+        let outcome = sessions.hear(&next_incarnation, true, 5, Moment(2));
+        assert_eq!(outcome, Heard::Changes);
     }
 }

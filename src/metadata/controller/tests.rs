@@ -1,4 +1,5 @@
-//! The machine alone, request by request, against the answers a Kafka 4.4 broker gave.
+//! Tests the controller state machine request by request, against the responses of a Kafka 4.4
+//! broker.
 
 mod brokers_tests;
 mod configs_tests;
@@ -18,7 +19,7 @@ use crate::refusal::Refusal;
 use crate::{ConfigResource, ResourceKind};
 use milena_wire::model::Uuid;
 
-/// A controller, the log its plans make, and a source of numbers instead of randomness.
+/// A controller, the log of its committed records, and a counter in place of randomness.
 pub(crate) struct Cluster {
     pub(crate) controller: Controller,
     pub(super) log: Vec<MetadataRecord>,
@@ -26,7 +27,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster of brokers 1 to `brokers`, each alive.
+    /// Creates a cluster with live brokers 1 to `brokers`.
     pub(crate) fn of(brokers: i32) -> Cluster {
         let mut cluster = Cluster {
             controller: controller(),
@@ -73,14 +74,14 @@ impl Cluster {
         };
         match self.ask(request) {
             Reply::CreateTopics(results) => results,
-            other => panic!("not an answer to CreateTopics: {other:?}"),
+            other => panic!("not a reply to CreateTopics: {other:?}"),
         }
     }
 
     /// Creates one topic, which must succeed.
     pub(super) fn topic(&mut self, topic: NewTopic) -> CreatedTopic {
         let mut results = self.create(vec![topic]);
-        results.pop().expect("one answer").expect("created")
+        results.pop().expect("one result").expect("created")
     }
 
     pub(super) fn image(&self) -> &Image {

@@ -1,4 +1,4 @@
-//! Topics: created and deleted (Kafka's `ReplicationControlManager`).
+//! Creates and deletes topics (Kafka's `ReplicationControlManager`).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::refusal::Refusal;
 use milena_wire::model::{BrokerId, InvalidTopicName, Uuid, validate_topic_name};
 
-/// The name of Kafka's own metadata topic, which nobody may create.
+/// The name of Kafka's metadata topic, which is reserved.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 impl Planner<'_, '_> {
@@ -22,11 +22,11 @@ impl Planner<'_, '_> {
         validate_only: bool,
     ) -> Vec<Result<CreatedTopic, Refusal>> {
         // An invalid topic counts as one partition, because checking it takes time too.
-        let asked = topics
+        let requested = topics
             .iter()
-            .map(|topic| self.partitions_asked(topic).max(1));
-        let asked = asked.fold(0usize, usize::saturating_add);
-        if asked > PARTITIONS_PER_REQUEST_MAX {
+            .map(|topic| self.requested_partitions(topic).max(1))
+            .fold(0usize, usize::saturating_add);
+        if requested > PARTITIONS_PER_REQUEST_MAX {
             return topics.iter().map(|_| Err(too_many_partitions())).collect();
         }
         topics
@@ -35,7 +35,7 @@ impl Planner<'_, '_> {
             .collect()
     }
 
-    fn partitions_asked(&self, topic: &NewTopic) -> usize {
+    fn requested_partitions(&self, topic: &NewTopic) -> usize {
         if !topic.assignments.is_empty() {
             return topic.assignments.len();
         }
@@ -51,8 +51,8 @@ impl Planner<'_, '_> {
         topic: NewTopic,
         validate_only: bool,
     ) -> Result<CreatedTopic, Refusal> {
-        self.judge_name(&topic.name)?;
-        let values = self.judge_values(&topic)?;
+        self.validate_name(&topic.name)?;
+        let values = self.validate_configs(&topic)?;
         let placed = self.place_topic(&topic)?;
         let created = CreatedTopic {
             id: Uuid::from_random((self.random)()),
@@ -87,7 +87,7 @@ impl Planner<'_, '_> {
         self.write_partitions(id, 0, placed);
     }
 
-    fn judge_name(&self, name: &str) -> Result<(), Refusal> {
+    fn validate_name(&self, name: &str) -> Result<(), Refusal> {
         if name == CLUSTER_METADATA {
             return Err(Refusal::InvalidRequest(format!(
                 "Creation of internal topic {CLUSTER_METADATA} is prohibited."
@@ -107,7 +107,7 @@ impl Planner<'_, '_> {
         }
     }
 
-    fn judge_values(&self, topic: &NewTopic) -> Result<ConfigValues, Refusal> {
+    fn validate_configs(&self, topic: &NewTopic) -> Result<ConfigValues, Refusal> {
         let nulls: Vec<&str> = topic
             .configs
             .iter()
@@ -134,7 +134,7 @@ impl Planner<'_, '_> {
 
     fn place_topic(&mut self, topic: &NewTopic) -> Result<Vec<Replicas>, Refusal> {
         if !topic.assignments.is_empty() {
-            return self.place_topic_by_hand(topic);
+            return self.validate_manual_assignment(topic);
         }
         let factor = match topic.replication_factor {
             -1 => self.config().default_replication_factor,
@@ -147,7 +147,7 @@ impl Planner<'_, '_> {
                     .to_owned(),
             ));
         }
-        match self.partitions_asked(topic) {
+        match self.requested_partitions(topic) {
             0 => Err(Refusal::InvalidPartitions(
                 "Number of partitions was set to an invalid non-positive value.".to_owned(),
             )),
@@ -155,7 +155,7 @@ impl Planner<'_, '_> {
         }
     }
 
-    fn place_topic_by_hand(&self, topic: &NewTopic) -> Result<Vec<Replicas>, Refusal> {
+    fn validate_manual_assignment(&self, topic: &NewTopic) -> Result<Vec<Replicas>, Refusal> {
         let contradiction = |what: &str| {
             Err(Refusal::InvalidRequest(format!(
                 "A manual partition assignment was specified, but {what} was not set to -1."
@@ -171,7 +171,7 @@ impl Planner<'_, '_> {
         let mut factor = None;
         for (partition, replicas) in &topic.assignments {
             let Ok(index) = usize::try_from(*partition) else {
-                return Err(gap());
+                return Err(non_consecutive_partitions());
             };
             if placed.insert(index, replicas).is_some() {
                 return Err(Refusal::InvalidReplicaAssignment(format!(
@@ -182,23 +182,24 @@ impl Planner<'_, '_> {
             factor = Some(replicas.len());
         }
         if placed.keys().copied().ne(0..placed.len()) {
-            return Err(gap());
+            return Err(non_consecutive_partitions());
         }
         Ok(placed.into_values().map(<[BrokerId]>::to_vec).collect())
     }
 
     fn effective_configs(&self, values: &ConfigValues) -> Vec<CreatedTopicConfig> {
         let layers = self.topic_layers("").with_topic_values(values);
-        let keys = layers.described_topic_keys();
-        keys.map(|key| {
-            let effective = layers.topic_value(key);
-            CreatedTopicConfig {
-                name: key.name.into(),
-                value: effective.value,
-                source: effective.source,
-            }
-        })
-        .collect()
+        layers
+            .described_topic_keys()
+            .map(|key| {
+                let effective = layers.topic_value(key);
+                CreatedTopicConfig {
+                    name: key.name.into(),
+                    value: effective.value,
+                    source: effective.source,
+                }
+            })
+            .collect()
     }
 
     pub(super) fn delete_topics(
@@ -234,7 +235,7 @@ impl Planner<'_, '_> {
     }
 }
 
-/// The refusal of a name that is none.
+/// The error for an invalid topic name, with Kafka's message.
 pub(super) fn invalid_name(name: &str, error: &InvalidTopicName) -> Refusal {
     Refusal::InvalidTopic(match error {
         InvalidTopicName::Dots => format!("Topic name is invalid: '{name}' is not allowed"),
@@ -242,7 +243,7 @@ pub(super) fn invalid_name(name: &str, error: &InvalidTopicName) -> Refusal {
     })
 }
 
-fn gap() -> Refusal {
+fn non_consecutive_partitions() -> Refusal {
     Refusal::InvalidReplicaAssignment(
         "partitions should be a consecutive 0-based integer sequence".to_owned(),
     )

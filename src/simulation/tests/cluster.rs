@@ -41,7 +41,7 @@ pub(super) fn config_with(host: &str, id: usize, more: &[(&str, &str)]) -> Serve
     ];
     let config = ServerConfig::of(&[&settings[..], more].concat()).unwrap();
     let notices = format!("{:?}", config.notices);
-    assert!(!notices.contains("does nothing"), "{notices}");
+    assert!(!notices.contains("is ignored"), "{notices}");
     config
 }
 
@@ -478,7 +478,7 @@ fn registration_is_rejected_for_a_duplicate_node_id_or_a_foreign_cluster_id() {
         };
         let mut stranger = simulation.node("stranger");
         let same_id = refusal(stranger.start(config_on("stranger", 2)).await);
-        let expected = "node.id=2 is in use by another broker; give this one its own";
+        let expected = "node.id=2 is in use by another broker; configure a unique node.id";
         assert_eq!(same_id, expected);
         // Give the node a data directory with another cluster id.
         let alone = ServerConfig::embedded(&[("node.id", "2")]).unwrap();

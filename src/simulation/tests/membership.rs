@@ -288,7 +288,7 @@ fn removing_one_of_two_voters_requires_both_to_be_up() {
         assert_eq!(add_voter(&admin, 2).await, 0);
         two.kill().await;
         simulation.pass(Duration::from_secs(2)).await;
-        let expected = "two voters decide only together, and one does not answer; start it, and remove node 2 while both run";
+        let expected = "a quorum of two needs both voters, and one is not responding; start it, then remove node 2 while both are running";
         assert_eq!(
             remove_voter(&admin, 2).await,
             (42, Some(expected.to_owned()))

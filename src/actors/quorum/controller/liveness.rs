@@ -1,9 +1,11 @@
-//! How the controller notices that a broker has died, and what it does then.
+//! Detects failed brokers on the active controller and fences them.
 //!
-//! Every broker always has a heartbeat here, which is kept until its next one comes. When the process of
-//! a broker ends, so does the connection, and whoever kept the heartbeat hears of it at once. What follows
-//! from that and from silence [`Sessions`] decides. Invariants: a heartbeat that changes nothing waits for
-//! no write of metadata; and a broker is fenced only by the node that leads.
+//! Heartbeats are long polls: the controller parks each one until the broker's next one arrives.
+//! When a broker's process exits, its connection closes and the parked heartbeat is dropped, so the
+//! controller notices immediately. [`Sessions`] decides when a session expires.
+//!
+//! Invariants: a heartbeat that changes nothing never waits for a metadata write, and only the
+//! active controller fences brokers.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,26 +22,27 @@ use milena_metadata::controller::{
 use milena_net::LocalBoxFuture;
 use milena_wire::model::BrokerId;
 
-/// Finds out whether the process of another node has ended. One that stands still has not.
+/// Probes whether another node's process has exited. A stalled process does not count as exited.
 pub type HasEnded = Rc<dyn Fn(BrokerId) -> LocalBoxFuture<'static, bool>>;
 
-/// See the module.
+/// The controller's state for detecting broker failures.
 pub(super) struct Liveness {
     sessions: Sessions,
-    /// This one, which may be a broker.
+    /// The local node, which may also be a broker.
     node: BrokerId,
     clock: Clock,
-    /// Those whose heartbeat is here; it is answered when this is dropped.
-    kept: BTreeMap<BrokerId, oneshot::Sender<()>>,
-    /// Who led the quorum last, other than this node.
+    /// The parked heartbeats. Dropping a sender completes its heartbeat.
+    parked: BTreeMap<BrokerId, oneshot::Sender<()>>,
+    /// The last other node that led the quorum.
     former_leader: Option<BrokerId>,
     has_ended: HasEnded,
-    /// The next look at the sessions.
+    /// The timer of the next session check.
     look: SpawnHandle,
 }
 
 impl ControllerActor {
-    /// Where there are other brokers: has it watch over them, from this node. `timeout` is how long each may be silent.
+    /// Enables broker failure detection, for a cluster that can have other brokers. `timeout` is
+    /// the session timeout.
     pub fn watching_brokers(
         mut self,
         node: BrokerId,
@@ -51,7 +54,7 @@ impl ControllerActor {
             sessions: Sessions::new(timeout),
             node,
             clock,
-            kept: BTreeMap::new(),
+            parked: BTreeMap::new(),
             former_leader: None,
             has_ended,
             look: SpawnHandle::default(),
@@ -66,11 +69,14 @@ impl ControllerActor {
         ctx: &mut Context<ControllerActor>,
     ) {
         let leads = self.pipeline.leads();
-        let registered = self.pipeline.planned().brokers.get(&heartbeat.broker);
-        let registered =
-            registered.filter(|known| leads && known.broker_epoch == heartbeat.broker_epoch);
+        let registered = self
+            .pipeline
+            .planned()
+            .brokers
+            .get(&heartbeat.broker)
+            .filter(|known| leads && known.broker_epoch == heartbeat.broker_epoch);
         let (Some(liveness), Some(registered)) = (&mut self.liveness, registered) else {
-            // It is told what is wrong.
+            // The pipeline replies with the appropriate error.
             return self.plan(Request::Heartbeat(heartbeat), asker, ctx);
         };
         let now = liveness.clock.now();
@@ -78,50 +84,56 @@ impl ControllerActor {
             .sessions
             .hear(&heartbeat, registered.fenced, self.heard, now);
         match heard {
-            Heard::AsBefore => self.keep(heartbeat.broker, asker, ctx),
+            Heard::AsBefore => self.park_heartbeat(heartbeat.broker, asker, ctx),
             Heard::IsBehind(version) => {
                 let reply = Reply::Heartbeat(Ok(()));
                 self.carry_out([Step::Answer(Some(version), vec![(asker, reply)])], ctx);
             }
             Heard::Changes => {
-                liveness.kept.remove(&heartbeat.broker);
+                liveness.parked.remove(&heartbeat.broker);
                 self.plan(Request::Heartbeat(heartbeat), asker, ctx);
             }
         }
     }
 
-    /// Answers when the next heartbeat of the broker comes. Who hangs up before may have died.
-    fn keep(&mut self, broker: BrokerId, mut asker: Asker, ctx: &mut Context<ControllerActor>) {
+    /// Parks a heartbeat until the broker's next one. If the connection closes first, the broker
+    /// becomes a suspect.
+    fn park_heartbeat(
+        &mut self,
+        broker: BrokerId,
+        mut asker: Asker,
+        ctx: &mut Context<ControllerActor>,
+    ) {
         let Some(liveness) = &mut self.liveness else {
             return;
         };
-        let (kept, next) = oneshot::channel();
-        liveness.kept.insert(broker, kept);
+        let (parked, next) = oneshot::channel();
+        liveness.parked.insert(broker, parked);
         let waiting = async move {
-            let has_hung_up = tokio::select! {
+            let disconnected = tokio::select! {
                 biased;
                 _ = next => false,
                 () = asker.told.closed() => true,
             };
-            // Nothing in the metadata is to be waited for.
+            // Version 0: the reply does not depend on any metadata.
             asker.tell(Ok((0, Reply::Heartbeat(Ok(())))));
-            has_hung_up
+            disconnected
         };
         ctx.spawn(
             waiting
                 .into_actor(self)
-                .map(move |has_hung_up, actor, ctx| {
-                    if has_hung_up && let Some(liveness) = &mut actor.liveness {
-                        liveness.kept.remove(&broker);
+                .map(move |disconnected, actor, ctx| {
+                    if disconnected && let Some(liveness) = &mut actor.liveness {
+                        liveness.parked.remove(&broker);
                         liveness.sessions.suspect(broker, liveness.clock.now());
-                        actor.look_after_brokers(ctx);
+                        actor.check_sessions(ctx);
                     }
                 }),
         );
     }
 
-    /// Another run of a broker wants to take its place: unless the one before it is connected, it has to
-    /// show that it lives.
+    /// Handles the registration of a new incarnation while the previous one is unfenced. Unless
+    /// that one has a parked heartbeat, it becomes a suspect and must send one quickly.
     pub(super) fn suspect_earlier_run(
         &mut self,
         registration: &BrokerRegistration,
@@ -133,15 +145,15 @@ impl ControllerActor {
             .is_some_and(|known| !known.fenced && known.incarnation != registration.incarnation);
         if let Some(liveness) = &mut self.liveness
             && is_earlier
-            && !liveness.kept.contains_key(&broker)
+            && !liveness.parked.contains_key(&broker)
         {
             liveness.sessions.suspect(broker, liveness.clock.now());
-            self.look_after_brokers(ctx);
+            self.check_sessions(ctx);
         }
     }
 
-    /// Fences whoever is overdue, and looks again when the next one may be.
-    fn look_after_brokers(&mut self, ctx: &mut Context<ControllerActor>) {
+    /// Fences the brokers whose sessions have expired, and schedules the next check.
+    fn check_sessions(&mut self, ctx: &mut Context<ControllerActor>) {
         let Some(liveness) = &mut self.liveness else {
             return;
         };
@@ -150,32 +162,36 @@ impl ControllerActor {
             return;
         }
         let planned = self.pipeline.planned();
-        // The only broker lives if it is in this process, and nobody could take over from it.
+        // A sole broker in this process is alive, and no other could take over its partitions.
         let is_alone = planned.brokers.keys().eq([&liveness.node]);
         let alive = planned.alive_brokers().filter(|_| !is_alone);
         let now = liveness.clock.now();
-        let (overdue, next) = liveness.sessions.look(alive.map(|broker| broker.id), now);
-        liveness.look = ctx.run_later(next.since(now), ControllerActor::look_after_brokers);
-        let has_ended = |broker: &BrokerId| liveness.sessions.has_ended(*broker);
-        let overdue = overdue.into_iter();
-        let overdue: Vec<_> = overdue.map(|id| (id, has_ended(&id))).collect();
-        for (broker, has_ended) in overdue {
-            let fence = match has_ended {
-                true => Request::EndBroker { broker },
-                false => Request::FenceBroker {
+        let (expired, next) = liveness.sessions.look(alive.map(|broker| broker.id), now);
+        liveness.look = ctx.run_later(next.since(now), ControllerActor::check_sessions);
+        let expired: Vec<_> = expired
+            .into_iter()
+            .map(|id| (id, liveness.sessions.has_ended(id)))
+            .collect();
+        for (broker, has_ended) in expired {
+            let fence = if has_ended {
+                Request::EndBroker { broker }
+            } else {
+                Request::FenceBroker {
                     broker,
                     fenced: true,
-                },
+                }
             };
             self.plan(fence, Asker::nobody(), ctx);
             let planned = self.pipeline.planned().brokers.get(&broker);
             if planned.is_some_and(|planned| planned.fenced) {
-                log::warn!("broker {broker} is silent: others take over what it leads");
+                log::warn!(
+                    "fencing broker {broker}: no heartbeat; its partitions move to other leaders"
+                );
             }
         }
     }
 
-    /// Another node leads the quorum, or this one does now.
+    /// Resets failure detection after the quorum's leader has changed.
     pub(super) fn look_after_brokers_since(
         &mut self,
         changed: LeadershipChanged,
@@ -184,20 +200,20 @@ impl ControllerActor {
         let Some(liveness) = &mut self.liveness else {
             return;
         };
-        liveness.kept.clear();
+        liveness.parked.clear();
         if changed.leads {
             liveness.sessions.begin();
             if let Some(former) = liveness.former_leader.take() {
-                // Nobody keeps a heartbeat of it whose end would tell.
+                // The former leader has no heartbeat parked here, so probe its process instead.
                 let ended = (liveness.has_ended)(former).into_actor(self);
                 ctx.spawn(ended.map(move |has_ended, actor, ctx| {
                     if has_ended && let Some(liveness) = &mut actor.liveness {
                         liveness.sessions.end(former, liveness.clock.now());
-                        actor.look_after_brokers(ctx);
+                        actor.check_sessions(ctx);
                     }
                 }));
             }
-            self.look_after_brokers(ctx);
+            self.check_sessions(ctx);
         } else if changed.leader.is_some() {
             liveness.former_leader = changed.leader;
         }

@@ -1,5 +1,5 @@
-//! What became of partitions lately, for whoever asks why: `metadata::PartitionHistory` with a mailbox and a
-//! clock.
+//! Connects `metadata::PartitionHistory` to the metadata actor and its clock, for
+//! `milena why partition`.
 
 use actix::prelude::*;
 
@@ -8,26 +8,24 @@ use crate::runtime::clock::Clock;
 use milena_metadata::{MetadataRecord, PartitionChanges, PartitionHistory};
 use milena_wire::model::{BrokerId, TopicId};
 
-/// Tells what this broker knows of the last changes of a partition.
+/// Returns this broker's history of one partition.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "PartitionChanges")]
 pub struct TellChanges {
-    /// The topic.
     pub topic: TopicId,
-    /// The partition's index.
     pub partition: i32,
-    /// This broker.
+    /// The local broker.
     pub broker: BrokerId,
 }
 
-/// The history, and the time that is put to it.
+/// The partition history, and the clock for its timestamps.
 pub(super) struct Remembering {
     clock: Clock,
     history: PartitionHistory,
 }
 
 impl Remembering {
-    /// An entry of the log comes; [`PartitionHistory::note`] is due for each of its records.
+    /// Starts a log entry. The caller must pass each of its records to [`PartitionHistory::note`].
     pub(super) fn begin(&mut self, records: &[MetadataRecord]) -> &mut PartitionHistory {
         self.history.begin(self.clock.wall(), records);
         &mut self.history
@@ -35,8 +33,8 @@ impl Remembering {
 }
 
 impl MetadataActor {
-    /// Has it remember what becomes of partitions, once the broker is registered: what was before is
-    /// history whose times nobody knows.
+    /// Enables the partition history. Recording starts once the broker is registered, because the
+    /// times of earlier changes are unknown.
     pub fn remembering(mut self, clock: Clock) -> MetadataActor {
         let history = PartitionHistory::default();
         self.remembering = Some(Remembering { clock, history });
@@ -47,11 +45,10 @@ impl MetadataActor {
 impl Handler<TellChanges> for MetadataActor {
     type Result = MessageResult<TellChanges>;
 
-    fn handle(&mut self, asked: TellChanges, _: &mut Context<Self>) -> Self::Result {
-        let remembering = self.remembering.as_ref();
-        let changes = remembering.map(|remembering| {
+    fn handle(&mut self, request: TellChanges, _: &mut Context<Self>) -> Self::Result {
+        let changes = self.remembering.as_ref().map(|remembering| {
             let history = &remembering.history;
-            history.changes_of(asked.topic, asked.partition, asked.broker)
+            history.changes_of(request.topic, request.partition, request.broker)
         });
         MessageResult(changes.unwrap_or_default())
     }

@@ -1,14 +1,16 @@
-//! Which image readers see, and who may be told that they do.
+//! Decides when a metadata image is published to readers, and when waiters are released.
 //!
-//! `metadata` says what was told to everybody, and when what it began is finished. The rule:
+//! The metadata actor reports when an image has been delivered to all listeners, and when the work
+//! that they started for it (such as opening logs) has finished. The rules:
 //!
-//! - No image is published before everybody who acts on it was told of it.
-//! - While the broker starts, each waits until all that it and those before it began is finished,
-//!   however long that takes: the broker is ready when its partitions are open.
-//! - Afterwards an image waits only for what it began itself, and not for long. One that is ready is
-//!   published, whatever older ones still wait for, so that a slow log holds back no change of others.
-//!   A partition that is not open by then answers NOT_LEADER_OR_FOLLOWER, which clients try again.
-//! - Who asked for a change is told of it when what it began is finished: a new topic is there.
+//! - An image is never published before it has been delivered to all listeners.
+//! - During startup, an image waits without a timeout for its own work and for that of all earlier
+//!   images, so the broker is ready only when its partitions are open.
+//! - After startup, an image waits only for its own work, and only briefly. It does not wait for
+//!   older images, so one slow log does not delay unrelated changes. A partition that is not open
+//!   yet returns NOT_LEADER_OR_FOLLOWER, which clients retry.
+//! - The caller that requested a change is released only when that change's work has finished, so a
+//!   newly created topic is usable.
 
 use std::sync::Arc;
 
@@ -17,24 +19,23 @@ use tokio::sync::oneshot;
 
 use milena_metadata::Image;
 
-/// See the module.
+/// The published image, the images that await publication, and the waiters for them.
 pub(super) struct Publications {
-    /// What readers see.
     published: Arc<ArcSwap<Image>>,
-    /// What everybody was told and is not published, or not finished. Oldest first.
-    under_way: Vec<Publication>,
-    /// Who waits for an index of the metadata log.
+    /// Delivered images that are not yet both published and finished, oldest first.
+    pending: Vec<Publication>,
+    /// The waiters, each with the log index that it waits for.
     waiting: Vec<(u64, oneshot::Sender<()>)>,
     has_started: bool,
 }
 
 struct Publication {
     image: Arc<Image>,
-    /// The version before it.
+    /// The version of the previous image.
     before: u64,
     is_finished: bool,
-    /// It has waited long enough for a broker that runs.
-    is_due: bool,
+    /// Whether the wait for its work has timed out. Ignored during startup.
+    timed_out: bool,
 }
 
 impl Publication {
@@ -44,68 +45,72 @@ impl Publication {
 }
 
 impl Publications {
-    /// Of a broker that starts; `published` holds the empty image.
+    /// Creates the state of a starting broker. `published` holds the empty image.
     pub(super) fn new(published: Arc<ArcSwap<Image>>) -> Publications {
         Publications {
             published,
-            under_way: Vec::new(),
+            pending: Vec::new(),
             waiting: Vec::new(),
             has_started: false,
         }
     }
 
-    /// The broker has started.
+    /// Switches from the startup rules to the normal ones.
     pub(super) fn start(&mut self) {
         self.has_started = true;
         self.publish();
     }
 
-    /// Everybody was told of this image, and of the one of version `before` before it.
-    pub(super) fn told(&mut self, image: Arc<Image>, before: u64) {
-        self.under_way.push(Publication {
+    /// Records that an image was delivered to all listeners. `before` is the previous image's
+    /// version.
+    pub(super) fn delivered(&mut self, image: Arc<Image>, before: u64) {
+        self.pending.push(Publication {
             image,
             before,
             is_finished: false,
-            is_due: false,
+            timed_out: false,
         });
     }
 
-    /// What the image of this version began is finished.
+    /// Records that the work for this version has finished.
     pub(super) fn finish(&mut self, version: u64) {
         self.change(version, |publication| publication.is_finished = true);
     }
 
-    /// The image of this version has waited long enough.
+    /// Records that the wait for this version's work has timed out.
     pub(super) fn fall_due(&mut self, version: u64) {
-        self.change(version, |publication| publication.is_due = true);
+        self.change(version, |publication| publication.timed_out = true);
     }
 
-    /// Answers when the log is published and finished up to this index.
-    pub(super) fn wait_for(&mut self, index: u64, told: oneshot::Sender<()>) {
-        // Who waited in vain for a slow log has given up.
+    /// Completes `waiter` once this index is published and its work has finished.
+    pub(super) fn wait_for(&mut self, index: u64, waiter: oneshot::Sender<()>) {
+        // Drop the waiters that timed out behind a slow log.
         self.waiting.retain(|(_, waiter)| !waiter.is_closed());
-        self.waiting.push((index, told));
-        self.answer();
+        self.waiting.push((index, waiter));
+        self.release_waiters();
     }
 
     fn change(&mut self, version: u64, change: impl FnOnce(&mut Publication)) {
-        let mut under_way = self.under_way.iter_mut();
-        if let Some(publication) = under_way.find(|other| other.image.version == version) {
+        if let Some(publication) = self
+            .pending
+            .iter_mut()
+            .find(|other| other.image.version == version)
+        {
             change(publication);
         }
         self.publish();
     }
 
     fn publish(&mut self) {
-        let ready = match self.has_started {
-            true => {
-                let mut newest_first = self.under_way.iter().rev();
-                newest_first.find(|other| other.is_finished || other.is_due)
-            }
-            false => {
-                let finished = self.under_way.iter().take_while(|other| other.is_finished);
-                finished.last()
-            }
+        let ready = if self.has_started {
+            self.pending
+                .iter()
+                .rfind(|other| other.is_finished || other.timed_out)
+        } else {
+            self.pending
+                .iter()
+                .take_while(|other| other.is_finished)
+                .last()
         };
         if let Some(ready) = ready
             && ready.image.version > self.published.load().version
@@ -113,19 +118,19 @@ impl Publications {
             self.published.store(Arc::clone(&ready.image));
         }
         let published = self.published.load().version;
-        let is_over = |other: &Publication| other.is_finished && other.image.version <= published;
-        self.under_way.retain(|other| !is_over(other));
-        self.answer();
+        let is_done = |other: &Publication| other.is_finished && other.image.version <= published;
+        self.pending.retain(|other| !is_done(other));
+        self.release_waiters();
     }
 
-    fn answer(&mut self) {
+    fn release_waiters(&mut self) {
         let published = self.published.load().version;
-        let under_way = &self.under_way;
-        let is_over = |index: u64| {
-            index <= published && !under_way.iter().any(|publication| publication.has(index))
+        let pending = &self.pending;
+        let is_done = |index: u64| {
+            index <= published && !pending.iter().any(|publication| publication.has(index))
         };
-        for (_, waiter) in self.waiting.extract_if(.., |(index, _)| is_over(*index)) {
-            // Who hung up does not wait any more.
+        for (_, waiter) in self.waiting.extract_if(.., |(index, _)| is_done(*index)) {
+            // The waiter may have timed out.
             let _ = waiter.send(());
         }
     }

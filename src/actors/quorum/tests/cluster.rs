@@ -1,6 +1,6 @@
-//! Several quorums in one thread and in simulated time. Each is a process of its own that can crash,
-//! with a disk that loses what was not flushed. Whatever is committed is compared: two nodes that
-//! disagree about an entry end the test.
+//! A simulated cluster of quorum actors, on one thread and in simulated time. Each node can crash,
+//! and its disk then loses unflushed data. The test fails if two nodes commit different entries at
+//! one index.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,23 +39,23 @@ pub(super) fn simulate<T>(seed: u64, run: impl AsyncFnOnce(Cluster) -> T) -> T {
     LocalSet::new().block_on(&runtime.unwrap(), async { run(Cluster::new(seed)).await })
 }
 
-/// What all nodes have told.
+/// The events reported by all nodes.
 #[derive(Debug, Default)]
-struct Told {
+struct Events {
     /// The numbers of each committed entry.
     entries: BTreeMap<u64, Vec<i64>>,
-    /// Who said it leads, and when, in order.
+    /// Each leadership announcement, with its time, in order.
     leaders: Vec<(Duration, i32)>,
-    /// Who leads, as each node that leads knows it.
+    /// The nodes that currently believe they lead.
     leading: BTreeSet<i32>,
     failed: Vec<(i32, String)>,
 }
 
-/// Hears one node.
+/// The subscriber of one node.
 struct Listener {
     node: i32,
     began: Instant,
-    told: Rc<RefCell<Told>>,
+    events: Rc<RefCell<Events>>,
 }
 
 impl Actor for Listener {
@@ -66,9 +66,11 @@ impl Handler<Committed> for Listener {
     type Result = ();
     fn handle(&mut self, committed: Committed, _: &mut Context<Self>) {
         let numbers = numbers(&committed.records);
-        let mut told = self.told.borrow_mut();
-        let known = told.entries.entry(committed.index);
-        let known = known.or_insert_with(|| numbers.clone());
+        let mut events = self.events.borrow_mut();
+        let known = events
+            .entries
+            .entry(committed.index)
+            .or_insert_with(|| numbers.clone());
         assert_eq!(
             (&numbers, committed.index),
             (&*known, committed.index),
@@ -81,9 +83,12 @@ impl Handler<Committed> for Listener {
 impl Handler<SnapshotInstalled> for Listener {
     type Result = ();
     fn handle(&mut self, installed: SnapshotInstalled, _: &mut Context<Self>) {
-        let told = self.told.borrow();
-        let newest = told.entries.range(..=installed.index);
-        let newest = newest.rev().find_map(|(_, numbers)| numbers.last());
+        let events = self.events.borrow();
+        let newest = events
+            .entries
+            .range(..=installed.index)
+            .rev()
+            .find_map(|(_, numbers)| numbers.last());
         let number = numbers(&installed.records).last().copied();
         assert_eq!(number, newest.copied(), "node {}'s snapshot", self.node);
     }
@@ -92,15 +97,12 @@ impl Handler<SnapshotInstalled> for Listener {
 impl Handler<LeadershipChanged> for Listener {
     type Result = ();
     fn handle(&mut self, change: LeadershipChanged, _: &mut Context<Self>) {
-        let mut told = self.told.borrow_mut();
-        match change.leads {
-            true => {
-                told.leaders.push((self.began.elapsed(), self.node));
-                told.leading.insert(self.node);
-            }
-            false => {
-                told.leading.remove(&self.node);
-            }
+        let mut events = self.events.borrow_mut();
+        if change.leads {
+            events.leaders.push((self.began.elapsed(), self.node));
+            events.leading.insert(self.node);
+        } else {
+            events.leading.remove(&self.node);
         }
     }
 }
@@ -108,28 +110,28 @@ impl Handler<LeadershipChanged> for Listener {
 impl Handler<QuorumFailed> for Listener {
     type Result = ();
     fn handle(&mut self, failed: QuorumFailed, _: &mut Context<Self>) {
-        let mut told = self.told.borrow_mut();
-        told.failed.push((self.node, failed.reason));
+        let mut events = self.events.borrow_mut();
+        events.failed.push((self.node, failed.reason));
     }
 }
 
-/// A process.
-struct Life {
+/// A running node.
+struct Process {
     quorum: Addr<QuorumActor>,
     tasks: JoinHandle<()>,
 }
 
-/// See the module.
+/// The nodes, disks and network of one simulation.
 pub(super) struct Cluster {
     seed: u64,
     began: Instant,
     pub(super) network: Network,
     disks: BTreeMap<i32, SeededDisk>,
-    /// How long each thing takes that is done with a disk, in microseconds.
+    /// The latency of each disk operation, in microseconds.
     disk_time: Arc<AtomicU64>,
-    lives: BTreeMap<i32, Life>,
-    lives_begun: u64,
-    told: Rc<RefCell<Told>>,
+    processes: BTreeMap<i32, Process>,
+    starts: u64,
+    events: Rc<RefCell<Events>>,
     pub(super) config: QuorumConfig,
 }
 
@@ -141,39 +143,39 @@ impl Cluster {
             network: Network::new(seed),
             disks: BTreeMap::new(),
             disk_time: Arc::new(AtomicU64::new(1_000)),
-            lives: BTreeMap::new(),
-            lives_begun: 0,
-            told: Rc::default(),
+            processes: BTreeMap::new(),
+            starts: 0,
+            events: Rc::default(),
             config: super::config(1, 1),
         }
     }
 
-    /// Starts so many voters, and waits until one leads.
+    /// Starts this many voters, and returns the first leader.
     pub(super) async fn form(&mut self, voters: i32) -> i32 {
         self.config.voters = super::config(1, voters).voters;
         (1..=voters).for_each(|id| self.start(id));
         self.leader(Duration::from_secs(10)).await
     }
 
-    /// Starts a process on the disk of a node.
+    /// Starts a node on its existing disk, or on a new one.
     pub(super) fn start(&mut self, id: i32) {
-        self.lives_begun += 1;
-        let seed = self.seed ^ (self.lives_begun << 32);
+        self.starts += 1;
+        let seed = self.seed ^ (self.starts << 32);
         let disk = self
             .disks
             .entry(id)
             .or_insert_with(|| SeededDisk::new(seed));
         let disk = Arc::new(disk.clone());
         let disk_time = Arc::clone(&self.disk_time);
-        let pace = move || Duration::from_micros(disk_time.load(Ordering::Relaxed));
-        let threads = ThreadSource::Simulated(Arc::new(pace));
+        let latency = move || Duration::from_micros(disk_time.load(Ordering::Relaxed));
+        let threads = ThreadSource::Simulated(Arc::new(latency));
         let disk_thread = threads.start(&*disk, "quorum", 1).unwrap();
         let tasks = LocalSet::new();
         let inside = tasks.enter();
         let listener = Listener {
             node: id,
             began: self.began,
-            told: Rc::clone(&self.told),
+            events: Rc::clone(&self.events),
         };
         let listener = listener.start();
         let quorum = QuorumActor::new(QuorumParts {
@@ -197,30 +199,30 @@ impl Cluster {
         drop(inside);
         self.network.join(voter_id(BrokerId(id)), quorum.clone());
         let tasks = actix::spawn(tasks);
-        self.lives.insert(id, Life { quorum, tasks });
+        self.processes.insert(id, Process { quorum, tasks });
     }
 
-    /// A process ends at once, and its disk loses power.
+    /// Kills a node and drops the unflushed data of its disk.
     pub(super) async fn crash(&mut self, id: i32) {
         self.network.leave(voter_id(BrokerId(id)));
-        if let Some(life) = self.lives.remove(&id) {
-            life.tasks.abort();
-            assert!(life.tasks.await.unwrap_err().is_cancelled());
+        if let Some(process) = self.processes.remove(&id) {
+            process.tasks.abort();
+            assert!(process.tasks.await.unwrap_err().is_cancelled());
         }
-        self.told.borrow_mut().leading.remove(&id);
+        self.events.borrow_mut().leading.remove(&id);
         self.disks[&id].lose_power();
     }
 
-    /// A process ends as it should.
+    /// Shuts a node down cleanly.
     pub(super) async fn stop(&mut self, id: i32) {
-        let quorum = self.lives[&id].quorum.clone();
+        let quorum = self.processes[&id].quorum.clone();
         quorum.send(Shutdown).await.unwrap();
         self.crash(id).await;
     }
 
-    /// A node that does not run gets a new disk.
+    /// Gives a stopped node an empty disk.
     pub(super) fn replace_disk(&mut self, id: i32) {
-        assert!(!self.lives.contains_key(&id));
+        assert!(!self.processes.contains_key(&id));
         self.disks.remove(&id);
     }
 
@@ -234,26 +236,30 @@ impl Cluster {
         self.began.elapsed()
     }
 
-    /// Who said last that it leads, and still does; waits for one.
+    /// Waits for a leader, and returns the most recently elected one that still leads.
     pub(super) async fn leader(&self, deadline: Duration) -> i32 {
         let leads = || {
-            let told = self.told.borrow();
-            let leaders = told.leaders.iter().rev().map(|(_, id)| *id);
-            leaders.into_iter().find(|id| told.leading.contains(id))
+            let events = self.events.borrow();
+            events
+                .leaders
+                .iter()
+                .rev()
+                .map(|(_, id)| *id)
+                .find(|id| events.leading.contains(id))
         };
         let until = Instant::now() + deadline;
         loop {
             if let Some(leader) = leads() {
                 return leader;
             }
-            assert!(Instant::now() < until, "nobody leads: {:?}", self.told);
+            assert!(Instant::now() < until, "no leader: {:?}", self.events);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
-    /// How often somebody began to lead.
+    /// Returns the number of successful elections.
     pub(super) fn elections(&self) -> usize {
-        self.told.borrow().leaders.len()
+        self.events.borrow().leaders.len()
     }
 
     pub(super) async fn propose_to(
@@ -261,7 +267,7 @@ impl Cluster {
         id: i32,
         record: MetadataRecord,
     ) -> Result<u64, ProposeError> {
-        let quorum = self.lives[&id].quorum.clone();
+        let quorum = self.processes[&id].quorum.clone();
         quorum.send(Propose(vec![record])).await.unwrap()
     }
 
@@ -278,32 +284,32 @@ impl Cluster {
     }
 
     pub(super) async fn change(&self, id: i32, change: ChangeMember) -> Result<(), MemberError> {
-        self.lives[&id].quorum.send(change).await.unwrap()
+        self.processes[&id].quorum.send(change).await.unwrap()
     }
 
     /// Delivers a request to a node as if another voter had sent it.
     pub(super) async fn deliver(&self, id: i32, request: &PeerRequest) {
         let request = AnswerPeer(request.write().unwrap());
         // The tests observe the node, not its response.
-        let _ = self.lives[&id].quorum.send(request).await;
+        let _ = self.processes[&id].quorum.send(request).await;
     }
 
     /// The nodes whose quorum has failed, with the reason.
     pub(super) fn failures(&self) -> Vec<(i32, String)> {
-        self.told.borrow().failed.clone()
+        self.events.borrow().failed.clone()
     }
 
     pub(super) async fn describe(&self, id: i32) -> QuorumDescription {
-        self.lives[&id].quorum.send(QuorumStatus).await.unwrap()
+        self.processes[&id].quorum.send(QuorumStatus).await.unwrap()
     }
 
-    /// Everything that was told, as text: the same seed tells the same.
+    /// Returns all events as text, which is the same for the same seed.
     pub(super) fn history(&self) -> String {
-        format!("{:?}", self.told.borrow())
+        format!("{:?}", self.events.borrow())
     }
 }
 
-/// The seeds to run: so many, or as many as `MILENA_SEEDS` says.
+/// Returns the seeds to run: `MILENA_SEEDS` of them if that is set, otherwise `usual`.
 pub(super) fn seeds(usual: u64) -> std::ops::Range<u64> {
     let wanted = std::env::var("MILENA_SEEDS").ok();
     0..wanted.and_then(|n| n.parse().ok()).unwrap_or(usual)

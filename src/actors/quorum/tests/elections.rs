@@ -1,4 +1,4 @@
-//! Who leads when somebody fails: on a seeded network, with disks that take their time.
+//! Leader elections after failures, on a seeded network with slow disks.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// Two voters that stand at the same moment can unseat each other: then it takes another round.
+/// Two simultaneous candidates can defeat each other, which costs another round.
 #[test]
 fn when_a_leader_dies_another_leads_within_a_second() {
     for voters in [3, 5] {
@@ -50,7 +50,8 @@ fn when_a_leader_dies_another_leads_within_a_second() {
         };
         let mut took: Vec<Duration> = seeds(10).map(fail_over).collect();
         took.sort();
-        let (usual, longest) = (took[took.len() / 2], took[took.len() - 1]);
+        let usual = took[took.len() / 2];
+        let longest = took[took.len() - 1];
         let late = took.iter().filter(|took| **took > ms(1_000)).count();
         println!("{voters} voters: usually {usual:?}, at most {longest:?}, {late} late");
         assert!(late * 20 <= took.len() && longest < ms(2_000), "{took:?}");
@@ -58,7 +59,7 @@ fn when_a_leader_dies_another_leads_within_a_second() {
 }
 
 #[test]
-fn a_leader_that_stops_hands_over() {
+fn a_stopping_leader_transfers_its_leadership() {
     for seed in seeds(3) {
         let took = simulate(seed, async |mut cluster| {
             let leader = cluster.form(3).await;
@@ -75,7 +76,7 @@ fn a_leader_that_stops_hands_over() {
 }
 
 #[test]
-fn a_voter_that_was_cut_off_disturbs_nobody_when_it_comes_back() {
+fn a_partitioned_voter_does_not_disrupt_the_leader_when_it_returns() {
     for seed in seeds(3) {
         simulate(seed, async |mut cluster| {
             let leader = cluster.form(3).await;

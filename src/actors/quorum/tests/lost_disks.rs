@@ -1,4 +1,4 @@
-//! Voters that come back without their log.
+//! Voters that restart without their log.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::quorum::types::{Entry, LogId, Vote};
 use milena_metadata::MetadataRecord;
 
 #[test]
-fn an_emptied_voter_learns_everything_and_votes_again() {
+fn a_voter_with_an_empty_disk_catches_up_and_is_promoted() {
     for seed in seeds(3) {
         simulate(seed, async |mut cluster| {
             let leader = cluster.form(3).await;
@@ -27,7 +27,7 @@ fn an_emptied_voter_learns_everything_and_votes_again() {
             let described = cluster.describe(leader).await;
             assert_eq!(described.voters.len(), 3, "seed {seed}: {described:?}");
             assert_eq!(cluster.elections(), 1, "seed {seed}");
-            // Now it counts: with it, the rest goes on without the leader.
+            // It is a voter again, so the quorum survives the loss of the leader.
             cluster.crash(leader).await;
             let last = cluster.commit(100).await;
             wait(1_000).await;
@@ -38,11 +38,12 @@ fn an_emptied_voter_learns_everything_and_votes_again() {
 }
 
 #[test]
-fn an_emptied_voter_elects_nobody_who_lacks_committed_entries() {
+fn a_voter_with_an_empty_disk_does_not_elect_a_stale_leader() {
     for seed in seeds(3) {
         simulate(seed, async |mut cluster| {
             let leader = cluster.form(3).await;
-            let (old, emptied) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+            let old = leader % 3 + 1;
+            let emptied = (leader + 1) % 3 + 1;
             cluster.network.cut_off(old);
             for number in 0..3 {
                 cluster.commit(number).await;
@@ -54,8 +55,8 @@ fn an_emptied_voter_elects_nobody_who_lacks_committed_entries() {
             cluster.network.heal();
             cluster.start(emptied);
             wait(30_000).await;
-            assert_eq!(cluster.elections(), 1, "seed {seed}: nobody may lead");
-            // The one who has everything comes back; what it committed is compared.
+            assert_eq!(cluster.elections(), 1, "seed {seed}: no node may lead");
+            // The node with the complete log returns; the listeners compare the committed entries.
             cluster.start(leader);
             cluster.commit(100).await;
             wait(5_000).await;
@@ -70,7 +71,8 @@ fn a_voter_that_was_empty_at_an_election_keeps_its_vote_under_the_next_leader() 
     for seed in seeds(10) {
         simulate(seed, async |mut cluster| {
             let first = cluster.form(3).await;
-            let (behind, emptied) = (first % 3 + 1, (first + 1) % 3 + 1);
+            let behind = first % 3 + 1;
+            let emptied = (first + 1) % 3 + 1;
             cluster.network.cut_off(behind);
             cluster.commit(0).await;
             cluster.crash(first).await;
@@ -79,7 +81,7 @@ fn a_voter_that_was_empty_at_an_election_keeps_its_vote_under_the_next_leader() 
             cluster.replace_disk(emptied);
             cluster.config.is_new_cluster = false;
             cluster.start(emptied);
-            // Who is behind asks it for its vote meanwhile, and cannot win.
+            // Meanwhile, the lagging voter requests its vote and cannot win.
             wait(3_000).await;
             cluster.start(first);
             wait(5_000).await;
@@ -112,7 +114,7 @@ fn a_node_stops_rather_than_follow_a_leader_that_lacks_committed_entries() {
             entries: vec![StoredEntry::of(&first).unwrap()],
             committed: None,
         });
-        // A restart must not make it forget what was committed, even if no other node reminds it.
+        // A restart must not lose the commit index, even without contact to other nodes.
         cluster.network.cut_off(follower);
         for stops in 1..=2 {
             cluster.deliver(follower, &append).await;

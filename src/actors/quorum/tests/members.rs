@@ -1,4 +1,4 @@
-//! Voters that are added and removed by hand.
+//! Manual addition and removal of voters.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ fn remove(node: i32) -> ChangeMember {
     ChangeMember::RemoveVoter { node }
 }
 
-/// Three voters that have heard of each other; the first leads.
+/// Starts three connected voters and returns them with the leader first.
 async fn three(cluster: &mut Cluster) -> [i32; 3] {
     let leader = cluster.form(3).await;
     wait(1_000).await;
@@ -19,7 +19,7 @@ async fn three(cluster: &mut Cluster) -> [i32; 3] {
 }
 
 #[test]
-fn a_voter_that_was_removed_gets_no_vote_from_the_next_leader() {
+fn the_next_leader_does_not_promote_a_removed_voter() {
     simulate(1, async |mut cluster| {
         let [leader, next, removed] = three(&mut cluster).await;
         let attend = ChangeMember::Attend {
@@ -39,7 +39,7 @@ fn a_voter_that_was_removed_gets_no_vote_from_the_next_leader() {
 }
 
 #[test]
-fn a_removal_that_its_leader_could_not_finish_is_not_called_failed() {
+fn an_interrupted_removal_has_an_unknown_outcome() {
     simulate(1, async |mut cluster| {
         let [leader, _, removed] = three(&mut cluster).await;
         cluster.network.cut_off(leader);
@@ -47,20 +47,23 @@ fn a_removal_that_its_leader_could_not_finish_is_not_called_failed() {
             wait(3_000).await;
             cluster.network.heal();
         };
-        let (told, ()) = tokio::join!(cluster.change(leader, remove(removed)), heal);
-        assert_eq!(told, Err(MemberError::Undecided));
+        let (result, ()) = tokio::join!(cluster.change(leader, remove(removed)), heal);
+        assert_eq!(result, Err(MemberError::Undecided));
     });
 }
 
 #[test]
-fn a_voter_stays_without_whom_too_few_would_answer() {
+fn a_removal_that_would_lose_the_majority_is_rejected() {
     simulate(1, async |mut cluster| {
         let [leader, dead, alive] = three(&mut cluster).await;
         cluster.crash(dead).await;
         wait(3_000).await;
-        let told = cluster.change(leader, remove(alive));
-        let told = tokio::time::timeout(Duration::from_secs(5), told).await;
-        assert!(matches!(told, Ok(Err(MemberError::NotDone(_)))), "{told:?}");
+        let result = cluster.change(leader, remove(alive));
+        let result = tokio::time::timeout(Duration::from_secs(5), result).await;
+        assert!(
+            matches!(result, Ok(Err(MemberError::NotDone(_)))),
+            "{result:?}"
+        );
         assert_eq!(cluster.change(leader, remove(dead)).await, Ok(()));
     });
 }
@@ -74,8 +77,8 @@ fn a_voter_without_an_id_or_an_address_is_refused_and_nothing_changes() {
             address: address.to_owned(),
         };
         for change in [add(-1, "node:0"), add(4, ""), remove(-1)] {
-            let told = cluster.change(leader, change).await;
-            assert!(matches!(told, Err(MemberError::NotDone(_))), "{told:?}");
+            let result = cluster.change(leader, change).await;
+            assert!(matches!(result, Err(MemberError::NotDone(_))), "{result:?}");
             assert_eq!(cluster.describe(leader).await.addresses.len(), 3);
         }
     });

@@ -1,4 +1,4 @@
-//! The network between the voters of a simulation: it delays, loses and cuts off as its seed has it.
+//! The simulated network between voters, with seeded delays, message loss and partitions.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,39 +8,39 @@ use std::time::Duration;
 use actix::Addr;
 
 use crate::quorum::{AnswerPeer, PeerAnswer, PeerUnreachable, Peers, QuorumActor, voter_id};
-use milena_storage::disk::seeded::Random;
 use milena_wire::model::BrokerId;
+use milena_wire::random::SplitMix64;
 
-/// The longest way, in milliseconds.
+/// The maximum one-way delay.
 const DELAY_MS_MAX: u64 = 3;
 
 #[derive(Debug)]
 struct State {
-    random: Random,
+    random: SplitMix64,
     nodes: BTreeMap<u64, Addr<QuorumActor>>,
     cut_off: BTreeSet<u64>,
-    /// So many messages in a hundred are lost.
+    /// The percentage of messages that are lost.
     lost: u64,
 }
 
-/// See the module; clones are the same network.
+/// A handle to the network. Clones share it.
 #[derive(Debug, Clone)]
 pub(super) struct Network(Rc<RefCell<State>>);
 
 impl Network {
     pub(super) fn new(seed: u64) -> Network {
         Network(Rc::new(RefCell::new(State {
-            random: Random::new(seed),
+            random: SplitMix64::new(seed),
             nodes: BTreeMap::new(),
             cut_off: BTreeSet::new(),
             lost: 0,
         })))
     }
 
-    /// What a node is given to ask the others.
+    /// Returns the transport of one node.
     pub(super) fn of(&self, node: u64) -> Rc<dyn Peers> {
         let network = self.clone();
-        Rc::new(Line { network, node })
+        Rc::new(Transport { network, node })
     }
 
     pub(super) fn join(&self, node: u64, quorum: Addr<QuorumActor>) {
@@ -51,13 +51,13 @@ impl Network {
         self.0.borrow_mut().nodes.remove(&node);
     }
 
-    /// From now on nothing comes from or to this node.
+    /// Drops all messages from and to this node.
     pub(super) fn cut_off(&self, node: i32) {
         let node = voter_id(BrokerId(node));
         self.0.borrow_mut().cut_off.insert(node);
     }
 
-    /// Everybody reaches everybody again.
+    /// Ends all partitions.
     pub(super) fn heal(&self) {
         self.0.borrow_mut().cut_off.clear();
     }
@@ -66,8 +66,8 @@ impl Network {
         self.0.borrow_mut().lost = percent;
     }
 
-    /// Comes back when a message has arrived, never when it is lost.
-    async fn travel(&self, from: u64, to: u64) {
+    /// Completes when a message has arrived, and never if it is lost.
+    async fn transmit(&self, from: u64, to: u64) {
         let (delay, is_lost) = {
             let State { random, lost, .. } = &mut *self.0.borrow_mut();
             (1 + random.below(DELAY_MS_MAX), random.percent(*lost))
@@ -80,26 +80,27 @@ impl Network {
     }
 }
 
-/// The network as one node sees it.
+/// The transport of one node.
 #[derive(Debug)]
-struct Line {
+struct Transport {
     network: Network,
     node: u64,
 }
 
-impl Peers for Line {
+impl Peers for Transport {
     fn ask(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerAnswer {
-        let (network, node) = (self.network.clone(), self.node);
+        let network = self.network.clone();
+        let node = self.node;
         Box::pin(async move {
-            network.travel(node, peer).await;
-            let there = network.0.borrow().nodes.get(&peer).cloned();
+            network.transmit(node, peer).await;
+            let target = network.0.borrow().nodes.get(&peer).cloned();
             let refused = || PeerUnreachable {
                 peer,
                 reason: "it is down".to_owned(),
             };
-            let answer = there.ok_or_else(refused)?.send(AnswerPeer(request)).await;
-            network.travel(peer, node).await;
-            answer.map_err(|_| refused())?
+            let response = target.ok_or_else(refused)?.send(AnswerPeer(request)).await;
+            network.transmit(peer, node).await;
+            response.map_err(|_| refused())?
         })
     }
 }

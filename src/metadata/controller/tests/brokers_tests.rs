@@ -7,7 +7,7 @@ fn partition<'a>(cluster: &'a Cluster, topic: &str) -> &'a PartitionImage {
     &topic.partitions[0]
 }
 
-fn by_hand(name: &str, replicas: &[i32], unclean: bool) -> NewTopic {
+fn assigned_topic(name: &str, replicas: &[i32], unclean: bool) -> NewTopic {
     let key = "unclean.leader.election.enable".to_owned();
     NewTopic {
         assignments: vec![(0, ids(replicas))],
@@ -23,8 +23,8 @@ fn fence(broker: i32, fenced: bool) -> Request {
     }
 }
 
-/// Leader, leader epoch and replicas in sync.
-fn shown(partition: &PartitionImage) -> String {
+/// Formats the leader, leader epoch and ISR.
+fn describe(partition: &PartitionImage) -> String {
     let isr: Vec<String> = partition.isr.iter().map(BrokerId::to_string).collect();
     format!(
         "{}@{} [{}]",
@@ -35,7 +35,7 @@ fn shown(partition: &PartitionImage) -> String {
 }
 
 #[test]
-fn each_run_of_a_broker_gets_a_higher_epoch_and_the_first_finalizes_the_features() {
+fn each_incarnation_gets_a_higher_epoch_and_the_first_finalizes_features() {
     let mut cluster = Cluster::of(0);
     assert_eq!(
         cluster.ask(register(1, 1, false)),
@@ -47,7 +47,7 @@ fn each_run_of_a_broker_gets_a_higher_epoch_and_the_first_finalizes_the_features
     assert_eq!(
         cluster.image().features.len(),
         5,
-        "what is not enforced is not finalized"
+        "unsupported features are not finalized"
     );
     assert_eq!(
         cluster.ask(register(1, 2, false)),
@@ -64,7 +64,7 @@ fn every_unclean_start_gives_each_partition_a_new_leader_epoch() {
     let mut cluster = Cluster::of(1);
     cluster.topic(topic("t", 3, 1));
     cluster.ask(register(1, 2, false));
-    assert_eq!(shown(partition(&cluster, "t")), "1@0 [1]");
+    assert_eq!(describe(partition(&cluster, "t")), "1@0 [1]");
     let before = cluster.log.len();
     cluster.ask(register(1, 3, true));
     assert_eq!(
@@ -81,34 +81,40 @@ fn every_unclean_start_gives_each_partition_a_new_leader_epoch() {
 }
 
 #[test]
-fn an_unclean_start_hands_over_what_others_have_in_sync() {
+fn an_unclean_start_moves_leadership_to_other_isr_members() {
     let mut cluster = Cluster::of(2);
-    cluster.topic(by_hand("both", &[1, 2], false));
-    cluster.topic(by_hand("sole", &[1], false));
+    cluster.topic(assigned_topic("both", &[1, 2], false));
+    cluster.topic(assigned_topic("sole", &[1], false));
     cluster.ask(register(1, 2, true));
-    assert_eq!(shown(partition(&cluster, "both")), "2@1 [2]");
-    assert_eq!(shown(partition(&cluster, "sole")), "1@1 [1]");
+    assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
+    assert_eq!(describe(partition(&cluster, "sole")), "1@1 [1]");
 }
 
 #[test]
-fn disks_that_were_put_back_from_a_copy_count_as_disks_that_lost_records() {
+fn a_stale_epoch_on_disk_counts_as_an_unclean_shutdown() {
     let mut cluster = Cluster::of(2);
-    cluster.topic(by_hand("both", &[1, 2], false));
-    let starts = |run, last_epoch| match register(1, run, false) {
+    cluster.topic(assigned_topic("both", &[1, 2], false));
+    let registration_request = |run, last_epoch| match register(1, run, false) {
         Request::RegisterBroker(registration) => Request::RegisterBroker(BrokerRegistration {
             last_epoch: Some(last_epoch),
             ..registration
         }),
         other => panic!("{other:?}"),
     };
-    assert_eq!(cluster.ask(starts(2, 1)), Reply::RegisterBroker(Ok(3)));
-    assert_eq!(shown(partition(&cluster, "both")), "1@0 [1,2]");
-    assert_eq!(cluster.ask(starts(3, 1)), Reply::RegisterBroker(Ok(4)));
-    assert_eq!(shown(partition(&cluster, "both")), "2@1 [2]");
+    assert_eq!(
+        cluster.ask(registration_request(2, 1)),
+        Reply::RegisterBroker(Ok(3))
+    );
+    assert_eq!(describe(partition(&cluster, "both")), "1@0 [1,2]");
+    assert_eq!(
+        cluster.ask(registration_request(3, 1)),
+        Reply::RegisterBroker(Ok(4))
+    );
+    assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
 }
 
 #[test]
-fn the_epoch_of_a_broker_that_was_unregistered_is_given_to_nobody_else() {
+fn the_epoch_of_an_unregistered_broker_is_not_reused() {
     let mut cluster = Cluster::of(1);
     cluster.controller.handle_replayed(7);
     let registered = |epoch| Reply::RegisterBroker(Ok(epoch));
@@ -121,37 +127,40 @@ fn the_epoch_of_a_broker_that_was_unregistered_is_given_to_nobody_else() {
 }
 
 #[test]
-fn a_fenced_broker_leads_nothing_until_it_is_back() {
+fn a_fenced_broker_leads_nothing_until_it_is_unfenced() {
     let mut cluster = Cluster::of(2);
-    cluster.topic(by_hand("both", &[1, 2], false));
-    cluster.topic(by_hand("sole", &[1], false));
+    cluster.topic(assigned_topic("both", &[1, 2], false));
+    cluster.topic(assigned_topic("sole", &[1], false));
     cluster.ask(fence(1, true));
-    assert_eq!(shown(partition(&cluster, "both")), "2@1 [2]");
-    assert_eq!(shown(partition(&cluster, "sole")), "-1@1 [1]");
+    assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
+    assert_eq!(describe(partition(&cluster, "sole")), "-1@1 [1]");
     cluster.ask(fence(1, false));
-    assert_eq!(shown(partition(&cluster, "both")), "2@1 [2]");
-    assert_eq!(shown(partition(&cluster, "sole")), "1@2 [1]");
+    assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
+    assert_eq!(describe(partition(&cluster, "sole")), "1@2 [1]");
 }
 
 #[test]
-fn a_broker_among_others_is_fenced_until_it_has_caught_up_and_when_it_stops() {
+fn a_cluster_broker_is_fenced_until_it_catches_up_and_on_shutdown() {
     let mut cluster = Cluster::of(2);
-    cluster.topic(by_hand("both", &[1, 2], false));
-    let starts = || match register(1, 2, false) {
+    cluster.topic(assigned_topic("both", &[1, 2], false));
+    let registration_request = || match register(1, 2, false) {
         Request::RegisterBroker(registration) => Request::RegisterBroker(BrokerRegistration {
             fenced: true,
             ..registration
         }),
         other => panic!("{other:?}"),
     };
-    let in_use = "node.id=1 is in use by another broker; give this one its own".to_owned();
+    let in_use = "node.id=1 is in use by another broker; configure a unique node.id".to_owned();
     assert_eq!(
-        cluster.ask(starts()),
+        cluster.ask(registration_request()),
         Reply::RegisterBroker(Err(Refusal::DuplicateBrokerRegistration(in_use)))
     );
     cluster.ask(fence(1, true));
-    assert_eq!(cluster.ask(starts()), Reply::RegisterBroker(Ok(3)));
-    let says = |broker_epoch, wants_to_stop| {
+    assert_eq!(
+        cluster.ask(registration_request()),
+        Reply::RegisterBroker(Ok(3))
+    );
+    let heartbeat = |broker_epoch, wants_to_stop| {
         Request::Heartbeat(Heartbeat {
             broker: BrokerId(1),
             broker_epoch,
@@ -161,47 +170,50 @@ fn a_broker_among_others_is_fenced_until_it_has_caught_up_and_when_it_stops() {
     };
     let is_fenced = |cluster: &Cluster| cluster.image().brokers[&BrokerId(1)].fenced;
     assert!(is_fenced(&cluster));
-    let earlier_run = cluster.ask(says(1, false));
+    let stale = cluster.ask(heartbeat(1, false));
     assert!(matches!(
-        earlier_run,
+        stale,
         Reply::Heartbeat(Err(Refusal::StaleBrokerEpoch(_)))
     ));
-    assert_eq!(cluster.ask(says(3, false)), Reply::Heartbeat(Ok(())));
+    assert_eq!(cluster.ask(heartbeat(3, false)), Reply::Heartbeat(Ok(())));
     assert!(!is_fenced(&cluster));
-    // The same run is reached elsewhere, and stays what it is.
-    assert_eq!(cluster.ask(starts()), Reply::RegisterBroker(Ok(3)));
+    // The same incarnation registers again and keeps its state.
+    assert_eq!(
+        cluster.ask(registration_request()),
+        Reply::RegisterBroker(Ok(3))
+    );
     assert!(!is_fenced(&cluster));
     cluster.ask(fence(2, true));
-    assert_eq!(shown(partition(&cluster, "both")), "-1@2 [2]");
+    assert_eq!(describe(partition(&cluster, "both")), "-1@2 [2]");
     cluster.ask(fence(2, false));
-    cluster.ask(says(3, true));
+    cluster.ask(heartbeat(3, true));
     assert!(is_fenced(&cluster));
-    assert_eq!(shown(partition(&cluster, "both")), "2@3 [2]");
+    assert_eq!(describe(partition(&cluster, "both")), "2@3 [2]");
 }
 
 #[test]
-fn only_a_topic_that_allows_it_is_led_by_a_replica_that_is_behind() {
+fn unclean_elections_need_the_topic_setting() {
     let mut cluster = Cluster::of(2);
     for (name, unclean) in [("clean", false), ("unclean", true)] {
-        cluster.topic(by_hand(name, &[1, 2], unclean));
+        cluster.topic(assigned_topic(name, &[1, 2], unclean));
     }
     cluster.ask(fence(2, true));
     cluster.ask(fence(1, true));
-    assert_eq!(shown(partition(&cluster, "clean")), "-1@1 [1]");
+    assert_eq!(describe(partition(&cluster, "clean")), "-1@1 [1]");
     cluster.ask(fence(2, false));
-    assert_eq!(shown(partition(&cluster, "clean")), "-1@1 [1]");
-    assert_eq!(shown(partition(&cluster, "unclean")), "2@2 [2]");
+    assert_eq!(describe(partition(&cluster, "clean")), "-1@1 [1]");
+    assert_eq!(describe(partition(&cluster, "unclean")), "2@2 [2]");
 }
 
 #[test]
-fn a_broker_that_leaves_is_gone_and_leads_nothing() {
+fn an_unregistered_broker_loses_its_leaderships() {
     let mut cluster = Cluster::of(2);
-    cluster.topic(by_hand("both", &[1, 2], false));
+    cluster.topic(assigned_topic("both", &[1, 2], false));
     let leave = || Request::UnregisterBroker {
         broker: BrokerId(1),
     };
     assert_eq!(cluster.ask(leave()), Reply::UnregisterBroker(Ok(())));
-    assert_eq!(shown(partition(&cluster, "both")), "2@1 [2]");
+    assert_eq!(describe(partition(&cluster, "both")), "2@1 [2]");
     let gone = "Broker ID 1 is not currently registered".to_owned();
     assert_eq!(
         cluster.ask(leave()),
@@ -210,7 +222,7 @@ fn a_broker_that_leaves_is_gone_and_leads_nothing() {
 }
 
 #[test]
-fn no_producer_id_is_handed_out_twice() {
+fn no_producer_id_is_allocated_twice() {
     let mut cluster = Cluster::of(1);
     let ask = |length| Request::AllocateProducerIds {
         broker: BrokerId(1),
@@ -227,7 +239,7 @@ fn no_producer_id_is_handed_out_twice() {
 }
 
 #[test]
-fn features_move_as_kafkas_do() {
+fn feature_updates_are_validated_as_in_kafka() {
     let mut cluster = Cluster::of(1);
     let mut update = |feature: &str, level, upgrade_type| {
         let update = FeatureUpdate {
@@ -240,7 +252,7 @@ fn features_move_as_kafkas_do() {
             validate_only: false,
         }) {
             Reply::UpdateFeatures(result) => result.map_err(|refusal| refusal.to_string()),
-            other => panic!("not an answer to UpdateFeatures: {other:?}"),
+            other => panic!("not a reply to UpdateFeatures: {other:?}"),
         }
     };
     use UpgradeType::{SafeDowngrade, Unknown, Upgrade};
@@ -288,7 +300,7 @@ fn features_move_as_kafkas_do() {
 }
 
 #[test]
-fn a_cluster_of_an_earlier_release_keeps_its_level_until_somebody_raises_it() {
+fn an_upgraded_cluster_keeps_its_feature_level_until_it_is_raised() {
     let mut cluster = Cluster::of(1);
     let earlier = MetadataRecord::FeatureLevel {
         name: METADATA_VERSION.to_owned(),
@@ -300,7 +312,7 @@ fn a_cluster_of_an_earlier_release_keeps_its_level_until_somebody_raises_it() {
     };
     cluster.commit(&[earlier, no_records]);
     cluster.ask(register(1, 2, false));
-    assert_eq!(records_level(cluster.image()), 2, "nobody else reads them");
+    assert_eq!(records_level(cluster.image()), 2, "a single node upgrades");
     let level = |cluster: &Cluster| cluster.image().features[METADATA_VERSION];
     assert_eq!(level(&cluster), 30);
     cluster.ask(Request::UpdateFeatures {
@@ -333,16 +345,16 @@ fn alter_isr(cluster: &mut Cluster, broker: i32, change: IsrChange) -> Result<St
         partitions: vec![change],
     });
     let Reply::AlterPartition(Ok(mut results)) = reply else {
-        panic!("not an answer to AlterPartition: {reply:?}");
+        panic!("not a reply to AlterPartition: {reply:?}");
     };
-    let state = results.pop().expect("one answer")?;
+    let state = results.pop().expect("one result")?;
     Ok(format!("{:?} epoch {}", state.isr, state.partition_epoch))
 }
 
 #[test]
-fn the_leader_says_who_is_in_sync_and_nobody_else() {
+fn only_the_current_leader_can_change_the_isr() {
     let mut cluster = Cluster::of(3);
-    cluster.topic(by_hand("t", &[1, 2, 3], false));
+    cluster.topic(assigned_topic("t", &[1, 2, 3], false));
     let change = isr_change(&cluster, &[1, 2]);
     assert_eq!(
         alter_isr(&mut cluster, 1, change.clone()),
@@ -401,11 +413,11 @@ fn the_leader_says_who_is_in_sync_and_nobody_else() {
 }
 
 #[test]
-fn a_replica_without_space_leaves_those_in_sync_while_the_others_are_enough() {
+fn a_replica_can_leave_the_isr_only_while_min_isr_is_met() {
     let mut cluster = Cluster::of(3);
     cluster.topic(NewTopic {
         configs: vec![("min.insync.replicas".to_owned(), Some("2".to_owned()))],
-        ..by_hand("t", &[1, 2, 3], false)
+        ..assigned_topic("t", &[1, 2, 3], false)
     });
     let leader = |cluster: &Cluster| cluster.image().topic("t").unwrap().partitions[0].leader;
     let without_leader = isr_change(&cluster, &[2, 3]);
@@ -417,7 +429,7 @@ fn a_replica_without_space_leaves_those_in_sync_while_the_others_are_enough() {
     let alone = isr_change(&cluster, &[2]);
     let refusal = alter_isr(&mut cluster, 3, alone.clone()).expect_err("too few");
     assert!(matches!(refusal, Refusal::IneligibleReplica(_)));
-    // Its leader may think so.
+    // The leader may still shrink the ISR below the minimum.
     assert!(alter_isr(&mut cluster, 2, alone).is_ok());
     assert_eq!(leader(&cluster), BrokerId(2));
 }

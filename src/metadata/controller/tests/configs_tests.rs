@@ -1,27 +1,29 @@
 use super::*;
 
-type Asked<'a> = (&'a str, Operation, Option<&'a str>);
-type Case<'a> = (&'a str, &'a [Asked<'a>], fn(String) -> Refusal, &'a str);
+type Change<'a> = (&'a str, Operation, Option<&'a str>);
+type Case<'a> = (&'a str, &'a [Change<'a>], fn(String) -> Refusal, &'a str);
 
 fn alter(
     cluster: &mut Cluster,
     on: &ConfigResource,
     replace: bool,
-    asked: &[Asked<'_>],
+    changes: &[Change<'_>],
 ) -> Result<(), Refusal> {
-    let operations = asked.iter().map(|(key, operation, value)| ConfigOperation {
-        key: (*key).to_owned(),
-        operation: *operation,
-        value: value.map(str::to_owned),
-    });
+    let operations = changes
+        .iter()
+        .map(|(key, operation, value)| ConfigOperation {
+            key: (*key).to_owned(),
+            operation: *operation,
+            value: value.map(str::to_owned),
+        });
     let reply = cluster.ask(Request::AlterConfigs {
         resources: vec![(on.clone(), operations.collect())],
         replace,
         validate_only: false,
     });
     match reply {
-        Reply::AlterConfigs(mut results) => results.pop().expect("one answer"),
-        other => panic!("not an answer to AlterConfigs: {other:?}"),
+        Reply::AlterConfigs(mut results) => results.pop().expect("one result"),
+        other => panic!("not a reply to AlterConfigs: {other:?}"),
     }
 }
 
@@ -35,12 +37,12 @@ fn values(cluster: &Cluster, on: &ConfigResource) -> String {
 use Operation::{Append, Delete, Set, Subtract};
 
 #[test]
-fn values_of_a_topic_are_set_grown_shrunk_and_removed() {
+fn topic_values_support_set_append_subtract_and_delete() {
     let mut cluster = Cluster::of(1);
     cluster.topic(topic("conf", 1, 1));
     let conf = resource(ResourceKind::Topic, "conf");
-    let mut step = |asked: &[Asked<'_>]| {
-        assert_eq!(alter(&mut cluster, &conf, false, asked), Ok(()));
+    let mut step = |changes: &[Change<'_>]| {
+        assert_eq!(alter(&mut cluster, &conf, false, changes), Ok(()));
         values(&cluster, &conf)
     };
     assert_eq!(
@@ -67,7 +69,7 @@ fn values_of_a_topic_are_set_grown_shrunk_and_removed() {
 }
 
 #[test]
-fn a_change_of_a_topic_that_cannot_be_is_refused_in_kafkas_words() {
+fn invalid_topic_changes_get_kafkas_error_messages() {
     let mut cluster = Cluster::of(1);
     cluster.topic(topic("conf", 1, 1));
     use Refusal::*;
@@ -130,10 +132,10 @@ fn a_change_of_a_topic_that_cannot_be_is_refused_in_kafkas_words() {
             "Default topic resources are not allowed.",
         ),
     ];
-    for (name, asked, variant, sentence) in cases {
+    for (name, changes, variant, message) in cases {
         let on = resource(ResourceKind::Topic, name);
-        let refusal = alter(&mut cluster, &on, false, asked);
-        assert_eq!(refusal, Err(variant(sentence.to_owned())));
+        let refusal = alter(&mut cluster, &on, false, changes);
+        assert_eq!(refusal, Err(variant(message.to_owned())));
     }
     assert_eq!(values(&cluster, &resource(ResourceKind::Topic, "conf")), "");
 }
@@ -164,14 +166,14 @@ fn the_legacy_request_replaces_every_value() {
         true,
         &[("segment.ms", Set, Some("-5"))],
     );
-    let sentence = "Invalid value -5 for configuration segment.ms: Value must be at least 1";
-    assert_eq!(refusal, Err(Refusal::InvalidConfig(sentence.to_owned())));
+    let message = "Invalid value -5 for configuration segment.ms: Value must be at least 1";
+    assert_eq!(refusal, Err(Refusal::InvalidConfig(message.to_owned())));
     assert_eq!(alter(&mut cluster, &conf, true, &[]), Ok(()));
     assert_eq!(values(&cluster, &conf), "");
 }
 
 #[test]
-fn brokers_change_what_is_dynamic_alone_or_together() {
+fn dynamic_broker_keys_can_be_set_per_broker_or_cluster_wide() {
     let mut cluster = Cluster::of(1);
     let one = resource(ResourceKind::Broker, "1");
     let all = resource(ResourceKind::Broker, "");
@@ -187,7 +189,7 @@ fn brokers_change_what_is_dynamic_alone_or_together() {
     assert_eq!(values(&cluster, &one), "log.retention.ms=100000");
     assert_eq!(values(&cluster, &all), "log.retention.ms=200000");
     let set = |key, value| [(key, Set, Some(value))];
-    for (on, asked, sentence) in [
+    for (on, changes, message) in [
         (
             &one,
             set("log.dirs", "/tmp/x"),
@@ -214,24 +216,24 @@ fn brokers_change_what_is_dynamic_alone_or_together() {
             "No broker with id 7 is registered.",
         ),
     ] {
-        let refusal = alter(&mut cluster, on, false, &asked);
-        assert_eq!(refusal, Err(Refusal::InvalidRequest(sentence.to_owned())));
+        let refusal = alter(&mut cluster, on, false, &changes);
+        assert_eq!(refusal, Err(Refusal::InvalidRequest(message.to_owned())));
     }
 }
 
 #[test]
-fn groups_and_subscriptions_keep_to_their_tables() {
+fn group_and_subscription_values_are_validated() {
     let mut cluster = Cluster::of(1);
     let group = resource(ResourceKind::Group, "g");
     let refusal = alter(&mut cluster, &group, false, &[("no.such", Set, Some("1"))]);
-    let sentence = "Unknown group config name: no.such".to_owned();
-    assert_eq!(refusal, Err(Refusal::InvalidConfig(sentence)));
+    let message = "Unknown group config name: no.such".to_owned();
+    assert_eq!(refusal, Err(Refusal::InvalidConfig(message)));
     let subscription = resource(ResourceKind::ClientMetrics, "m");
     let interval = |value| [("interval.ms", Set, Some(value))];
     let refusal = alter(&mut cluster, &subscription, false, &interval("1"));
-    let sentence = "Invalid value 1 for interval.ms, interval must be between 100 and 3600000 \
+    let message = "Invalid value 1 for interval.ms, interval must be between 100 and 3600000 \
                     (1 hour)";
-    assert_eq!(refusal, Err(Refusal::InvalidRequest(sentence.to_owned())));
+    assert_eq!(refusal, Err(Refusal::InvalidRequest(message.to_owned())));
     assert_eq!(
         alter(&mut cluster, &subscription, false, &interval("10000")),
         Ok(())
@@ -240,19 +242,19 @@ fn groups_and_subscriptions_keep_to_their_tables() {
 }
 
 #[test]
-fn what_is_set_already_writes_no_record() {
+fn an_unchanged_value_writes_no_record() {
     let mut cluster = Cluster::of(1);
     cluster.topic(topic("conf", 1, 1));
     let conf = resource(ResourceKind::Topic, "conf");
-    let asked = [("retention.ms", Set, Some("5"))];
-    assert_eq!(alter(&mut cluster, &conf, false, &asked), Ok(()));
+    let changes = [("retention.ms", Set, Some("5"))];
+    assert_eq!(alter(&mut cluster, &conf, false, &changes), Ok(()));
     let length = cluster.log.len();
-    assert_eq!(alter(&mut cluster, &conf, false, &asked), Ok(()));
+    assert_eq!(alter(&mut cluster, &conf, false, &changes), Ok(()));
     assert_eq!(cluster.log.len(), length);
 }
 
 #[test]
-fn what_a_broker_cannot_be_is_refused_when_it_is_altered() {
+fn invalid_dynamic_broker_values_are_rejected() {
     let mut cluster = Cluster::of(1);
     let all = resource(ResourceKind::Broker, "");
     for (key, value, word) in [
@@ -271,10 +273,10 @@ fn what_a_broker_cannot_be_is_refused_when_it_is_altered() {
         ("num.recovery.threads.per.data.dir", "3", "Cannot update"),
     ] {
         let refusal = alter(&mut cluster, &all, false, &[(key, Set, Some(value))]);
-        let Err(Refusal::InvalidRequest(sentence)) = refusal else {
+        let Err(Refusal::InvalidRequest(message)) = refusal else {
             panic!("{key}={value}: {refusal:?}");
         };
-        assert!(sentence.contains(word), "{key}={value}: {sentence}");
+        assert!(message.contains(word), "{key}={value}: {message}");
     }
     for (key, value) in [
         ("log.cleaner.threads", "2"),
@@ -293,12 +295,12 @@ fn an_oversized_list_operation_is_refused_before_it_is_applied() {
     let conf = resource(ResourceKind::Topic, "conf");
     let list = "0:1,".repeat(10_000);
     for operation in [Append, Subtract] {
-        let asked = (
+        let changes = (
             "leader.replication.throttled.replicas",
             operation,
             Some(&*list),
         );
-        let refused = alter(&mut cluster, &conf, false, &[asked]);
+        let refused = alter(&mut cluster, &conf, false, &[changes]);
         assert!(
             matches!(refused, Err(Refusal::InvalidConfig(_))),
             "{refused:?}"

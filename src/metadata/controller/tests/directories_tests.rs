@@ -6,11 +6,11 @@ use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicId};
 const A: DirectoryId = Uuid([0xa; 16]);
 const B: DirectoryId = Uuid([0xb; 16]);
 
-/// A run of broker 1, or another, with these directories.
-fn with_directories(broker: i32, run: u8, directories: &[DirectoryId]) -> Request {
+/// Returns the registration of a broker with these directories.
+fn with_directories(broker: i32, incarnation: u8, directories: &[DirectoryId]) -> Request {
     Request::RegisterBroker(BrokerRegistration {
         broker: BrokerId(broker),
-        incarnation: Uuid([run; 16]),
+        incarnation: Uuid([incarnation; 16]),
         endpoints: Vec::new(),
         rack: None,
         directories: directories.to_vec(),
@@ -37,8 +37,8 @@ fn change(epoch: i64, offline: &[DirectoryId], cordoned: &[DirectoryId]) -> Requ
     }
 }
 
-/// Leader, leader epoch and directories of each partition.
-fn shown(cluster: &Cluster, topic: &str) -> Vec<String> {
+/// Formats the leader, leader epoch and directories of each partition.
+fn describe(cluster: &Cluster, topic: &str) -> Vec<String> {
     let name = |directory: &DirectoryId| match *directory {
         A => "a",
         B => "b",
@@ -67,18 +67,18 @@ fn two_directories() -> (Cluster, TopicId) {
 }
 
 #[test]
-fn a_broker_with_several_directories_says_itself_where_it_put_what() {
+fn a_broker_with_several_directories_reports_its_assignments() {
     let (mut cluster, id) = two_directories();
-    assert_eq!(shown(&cluster, "t"), ["1@0 in ?", "1@0 in ?"]);
+    assert_eq!(describe(&cluster, "t"), ["1@0 in ?", "1@0 in ?"]);
     cluster.ask(assign(1, A, id, &[0]));
     cluster.ask(assign(1, B, id, &[1, 7]));
-    assert_eq!(shown(&cluster, "t"), ["1@0 in a", "1@0 in b"]);
+    assert_eq!(describe(&cluster, "t"), ["1@0 in a", "1@0 in b"]);
     let before = cluster.log.len();
     cluster.ask(assign(1, A, id, &[0]));
     assert_eq!(
         cluster.log.len(),
         before,
-        "what is known is not written again"
+        "an unchanged assignment writes no record"
     );
     let stale = cluster.ask(assign(0, B, id, &[0]));
     assert!(matches!(
@@ -90,21 +90,25 @@ fn a_broker_with_several_directories_says_itself_where_it_put_what() {
 }
 
 #[test]
-fn what_lies_in_a_failed_directory_has_no_leader_until_the_directory_is_back() {
+fn partitions_in_a_failed_directory_are_leaderless_until_it_returns() {
     let (mut cluster, id) = two_directories();
     cluster.ask(assign(1, A, id, &[0]));
     cluster.ask(assign(1, B, id, &[1]));
     cluster.ask(change(1, &[B], &[]));
-    assert_eq!(shown(&cluster, "t"), ["1@0 in a", "-1@1 in b"]);
+    assert_eq!(describe(&cluster, "t"), ["1@0 in a", "-1@1 in b"]);
     cluster.ask(change(1, &[B], &[]));
-    assert_eq!(shown(&cluster, "t")[1], "-1@1 in b", "told once");
+    assert_eq!(
+        describe(&cluster, "t")[1],
+        "-1@1 in b",
+        "a repeat is a no-op"
+    );
     cluster.ask(with_directories(1, 2, &[A]));
-    assert_eq!(shown(&cluster, "t"), ["1@0 in a", "-1@1 in b"]);
+    assert_eq!(describe(&cluster, "t"), ["1@0 in a", "-1@1 in b"]);
     cluster.ask(with_directories(1, 3, &[A, B]));
-    assert_eq!(shown(&cluster, "t"), ["1@0 in a", "1@2 in b"]);
+    assert_eq!(describe(&cluster, "t"), ["1@0 in a", "1@2 in b"]);
     cluster.ask(with_directories(1, 4, &[B]));
     assert_eq!(
-        shown(&cluster, "t"),
+        describe(&cluster, "t"),
         ["-1@1 in a", "1@2 in b"],
         "missing at a start"
     );
@@ -129,26 +133,26 @@ fn an_unassigned_replica_counts_as_lost_when_its_broker_loses_any_directory() {
 }
 
 #[test]
-fn a_replica_found_elsewhere_is_led_again_and_a_lost_one_is_not() {
+fn a_replica_found_in_another_directory_leads_again_but_a_lost_one_does_not() {
     let (mut cluster, id) = two_directories();
     cluster.ask(assign(1, B, id, &[0, 1]));
     cluster.ask(with_directories(1, 2, &[A]));
-    assert_eq!(shown(&cluster, "t"), ["-1@1 in b", "-1@1 in b"]);
+    assert_eq!(describe(&cluster, "t"), ["-1@1 in b", "-1@1 in b"]);
     cluster.ask(assign(2, A, id, &[0]));
     cluster.ask(assign(2, LOST_DIRECTORY, id, &[1]));
-    assert_eq!(shown(&cluster, "t"), ["1@2 in a", "-1@1 in lost"]);
+    assert_eq!(describe(&cluster, "t"), ["1@2 in a", "-1@1 in lost"]);
     cluster.ask(with_directories(1, 3, &[A, B]));
     assert_eq!(
-        shown(&cluster, "t")[1],
+        describe(&cluster, "t")[1],
         "-1@1 in lost",
-        "nobody said where it is"
+        "the broker has not reported the replica's directory"
     );
     cluster.ask(assign(3, B, id, &[1]));
-    assert_eq!(shown(&cluster, "t")[1], "1@2 in b");
+    assert_eq!(describe(&cluster, "t")[1], "1@2 in b");
 }
 
 #[test]
-fn another_replica_leads_what_lay_in_a_failed_directory() {
+fn a_directory_failure_moves_leadership_to_another_replica() {
     let mut cluster = Cluster::of(0);
     cluster.ask(with_directories(1, 1, &[A, B]));
     cluster.ask(register(2, 1, false));
@@ -158,7 +162,7 @@ fn another_replica_leads_what_lay_in_a_failed_directory() {
     });
     cluster.ask(assign(1, B, created.id, &[0]));
     cluster.ask(change(1, &[B], &[]));
-    assert_eq!(shown(&cluster, "t"), ["2@1 in b,other"]);
+    assert_eq!(describe(&cluster, "t"), ["2@1 in b,other"]);
     let change = IsrChange {
         topic_id: created.id,
         partition: 0,
@@ -199,7 +203,7 @@ fn a_broker_whose_directories_are_all_cordoned_takes_no_new_replicas() {
 }
 
 #[test]
-fn who_has_lost_its_directory_is_no_eligible_leader_when_it_has_another() {
+fn a_replica_whose_directory_was_replaced_is_not_an_eligible_leader() {
     let mut cluster = Cluster::of(3);
     let created = cluster.topic(NewTopic {
         assignments: vec![(0, ids(&[1, 2, 3]))],
@@ -226,7 +230,7 @@ fn who_has_lost_its_directory_is_no_eligible_leader_when_it_has_another() {
         elections_tests::fence(&mut cluster, broker, true);
     }
     assert!(
-        shown(&cluster, "t")[0].starts_with("-1@"),
+        describe(&cluster, "t")[0].starts_with("-1@"),
         "2 may lack records"
     );
 }

@@ -1,4 +1,4 @@
-//! Elections and reassignments on request, as a live Kafka 4.4.0 answers them.
+//! Requested elections and reassignments, compared with the responses of Kafka 4.4.0.
 
 use super::*;
 
@@ -8,14 +8,14 @@ fn elect(cluster: &mut Cluster, election: Election, partitions: &[i32]) -> Vec<S
         topics: Some(vec![("t".to_owned(), partitions.to_vec())]),
     };
     let Reply::ElectLeaders(mut elections) = cluster.ask(request) else {
-        panic!("not an answer to ElectLeaders");
+        panic!("not a reply to ElectLeaders");
     };
     let (_, results) = elections.pop().expect("one topic");
-    let told = |(_, result): (i32, Result<(), Refusal>)| match result {
+    let describe = |(_, result): (i32, Result<(), Refusal>)| match result {
         Ok(()) => "elected".to_owned(),
         Err(refusal) => format!("{refusal:?}"),
     };
-    results.into_iter().map(told).collect()
+    results.into_iter().map(describe).collect()
 }
 
 pub(super) fn fence(cluster: &mut Cluster, broker: i32, fenced: bool) {
@@ -25,7 +25,7 @@ pub(super) fn fence(cluster: &mut Cluster, broker: i32, fenced: bool) {
     });
 }
 
-/// Leader and replicas in sync of partition 0 of `t`.
+/// Returns the leader and ISR of partition `t-0`.
 fn state(cluster: &Cluster) -> (i32, Vec<i32>) {
     let topic = cluster.image().topic("t").expect("it exists");
     let partition = &topic.partitions[0];
@@ -43,7 +43,7 @@ fn replicated(brokers: &[i32]) -> Cluster {
 }
 
 #[test]
-fn the_first_replica_leads_again_when_it_is_in_sync() {
+fn a_preferred_election_needs_the_first_replica_in_the_isr() {
     use Election::Preferred;
     let mut cluster = replicated(&[2, 3]);
     assert_eq!(elect(&mut cluster, Preferred, &[0]), ["ElectionNotNeeded"]);
@@ -81,7 +81,7 @@ fn an_unclean_election_gives_a_partition_without_a_leader_any_live_replica() {
 }
 
 #[test]
-fn all_partitions_are_told_only_where_something_happens() {
+fn electing_all_partitions_omits_those_that_need_no_election() {
     let mut cluster = replicated(&[2, 3]);
     let mut all = || {
         let request = Request::ElectLeaders {
@@ -99,7 +99,7 @@ fn all_partitions_are_told_only_where_something_happens() {
 }
 
 #[test]
-fn all_partitions_are_told_in_the_order_of_their_topics() {
+fn electing_all_partitions_sorts_results_by_topic() {
     let mut cluster = replicated(&[2, 3]);
     for name in ["z", "c", "x", "a", "y", "b"] {
         cluster.topic(topic(name, 1, 1));
@@ -109,14 +109,14 @@ fn all_partitions_are_told_in_the_order_of_their_topics() {
         topics: None,
     };
     let Reply::ElectLeaders(elections) = cluster.ask(request) else {
-        panic!("not an answer to ElectLeaders");
+        panic!("not a reply to ElectLeaders");
     };
     let names: Vec<_> = elections.into_iter().map(|(topic, _)| topic).collect();
     assert_eq!(names, ["a", "b", "c", "t", "x", "y", "z"]);
 }
 
 #[test]
-fn a_reassignment_to_what_is_no_assignment_changes_nothing() {
+fn an_invalid_reassignment_changes_nothing() {
     let mut cluster = replicated(&[2]);
     let mut reassign = |topic: &str, partition: i32, replicas: Option<&[i32]>| {
         let partition = Reassignment {
@@ -129,9 +129,9 @@ fn a_reassignment_to_what_is_no_assignment_changes_nothing() {
         });
         assert!(plan.records.is_empty());
         let Reply::ReassignPartitions(mut results) = plan.reply else {
-            panic!("not an answer to ReassignPartitions");
+            panic!("not a reply to ReassignPartitions");
         };
-        results.pop().expect("one answer")
+        results.pop().expect("one result")
     };
     assert_eq!(reassign("t", 0, Some(&[2])), Ok(()));
     assert_eq!(

@@ -1,4 +1,4 @@
-//! What a broker remembers of partitions when the controller decides, as people read it.
+//! The text that `milena why partition` prints for each kind of controller decision.
 
 use expect_test::{Expect, expect};
 
@@ -7,23 +7,23 @@ use crate::partition_history::PartitionHistory;
 use crate::partition_present::present;
 use milena_wire::model::Timestamp;
 
-/// A cluster, and a broker that reads its log.
-struct Watched {
+/// A cluster, and a broker that replays its metadata log.
+struct Fixture {
     cluster: Cluster,
     seen: Image,
     history: PartitionHistory,
     seconds: i64,
 }
 
-/// A topic `t` of one partition on these brokers, of four.
-fn on(replicas: &[i32]) -> Watched {
+/// Creates four brokers and a single-partition topic `t` with these replicas.
+fn on(replicas: &[i32]) -> Fixture {
     let mut cluster = Cluster::of(4);
     cluster.topic(NewTopic {
         assignments: vec![(0, ids(replicas))],
         configs: vec![("min.insync.replicas".to_owned(), Some("2".to_owned()))],
         ..topic("t", -1, -1)
     });
-    Watched {
+    Fixture {
         seen: cluster.image().clone(),
         cluster,
         history: PartitionHistory::default(),
@@ -31,8 +31,8 @@ fn on(replicas: &[i32]) -> Watched {
     }
 }
 
-impl Watched {
-    /// The controller does something, a second later.
+impl Fixture {
+    /// Advances the clock by a second, commits a request and replays its records.
     fn ask(&mut self, request: Request) {
         let plan = self.cluster.plan(request);
         self.cluster.commit(&plan.records);
@@ -50,8 +50,8 @@ impl Watched {
         self.ask(Request::FenceBroker { broker, fenced });
     }
 
-    /// The leader tells who is in sync.
-    fn in_sync(&mut self, isr: &[i32]) {
+    /// Sends an AlterPartition request from the leader.
+    fn alter_isr(&mut self, isr: &[i32]) {
         let topic = self.seen.topic("t").expect("it exists").clone();
         let partition = &topic.partitions[0];
         let broker_epoch = self.seen.brokers[&partition.leader].broker_epoch;
@@ -83,8 +83,10 @@ impl Watched {
     fn check(&self, expected: &Expect) {
         let topic = self.seen.topic("t").expect("it exists");
         let known = self.history.changes_of(topic.id, 0, BrokerId(1));
-        let changes = known.changes.iter();
-        let changes = changes.map(|(at, text)| format!("{} {text}\n", at.0 / 1_000));
+        let changes = known
+            .changes
+            .iter()
+            .map(|(at, text)| format!("{} {text}\n", at.0 / 1_000));
         let (now, advice) = present(&self.seen, topic, 0, 2).expect("it exists");
         let advice = advice.map(|advice| format!("helps: {advice}\n"));
         let now = [format!("now: {now}\n")];
@@ -94,133 +96,133 @@ impl Watched {
 }
 
 #[test]
-fn why_a_broker_was_fenced_stands_with_what_followed() {
-    let mut watched = on(&[1, 2, 3]);
-    watched.ask(Request::EndBroker {
+fn a_change_names_the_fenced_broker_and_the_reason() {
+    let mut fixture = on(&[1, 2, 3]);
+    fixture.ask(Request::EndBroker {
         broker: BrokerId(1),
     });
-    watched.fence(2, true);
-    watched.check(&expect![[r#"
-        1 broker 1 was fenced, because its process ended: 2 leads, in sync are 2, 3
-        2 broker 2 was fenced, because it sent no heartbeat for broker.session.timeout.ms: 3 leads, in sync is 3
-        now: led by 3, in sync is 3; 1 is fenced; 2 is fenced; that is fewer than min.insync.replicas=2, and writes with acks=all are refused
-        helps: start brokers 1, 2, or see why the controller hears nothing from there
+    fixture.fence(2, true);
+    fixture.check(&expect![[r#"
+        1 broker 1 was fenced because its process exited: new leader 2, ISR [2, 3]
+        2 broker 2 was fenced because it sent no heartbeat for broker.session.timeout.ms: new leader 3, ISR [3]
+        now: leader 3, ISR [3]; broker 1 is fenced; broker 2 is fenced; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
+        helps: start brokers 1, 2, or check why no heartbeats reach the controller
     "#]]);
     let stops = Heartbeat {
         broker: BrokerId(3),
-        broker_epoch: watched.seen.brokers[&BrokerId(3)].broker_epoch,
+        broker_epoch: fixture.seen.brokers[&BrokerId(3)].broker_epoch,
         published: 0,
         wants_to_stop: true,
     };
-    watched.ask(Request::Heartbeat(stops));
-    watched.check(&expect![[r#"
-        1 broker 1 was fenced, because its process ended: 2 leads, in sync are 2, 3
-        2 broker 2 was fenced, because it sent no heartbeat for broker.session.timeout.ms: 3 leads, in sync is 3
-        3 broker 3 was fenced, because it was stopped: nobody leads, as only 3 was in sync
-        now: offline: nobody leads, as only 3 was in sync; 3 is fenced; 1 is fenced; 2 is fenced
-        helps: start brokers 3, 1, 2, or see why the controller hears nothing from there
+    fixture.ask(Request::Heartbeat(stops));
+    fixture.check(&expect![[r#"
+        1 broker 1 was fenced because its process exited: new leader 2, ISR [2, 3]
+        2 broker 2 was fenced because it sent no heartbeat for broker.session.timeout.ms: new leader 3, ISR [3]
+        3 broker 3 was fenced because it was stopped: no leader, last ISR [3]
+        now: offline: no leader, last ISR [3]; broker 3 is fenced; broker 1 is fenced; broker 2 is fenced
+        helps: start brokers 3, 1, 2, or check why no heartbeats reach the controller
     "#]]);
-    watched.fence(1, false);
-    watched.fence(3, false);
-    watched.check(&expect![[r#"
-        1 broker 1 was fenced, because its process ended: 2 leads, in sync are 2, 3
-        2 broker 2 was fenced, because it sent no heartbeat for broker.session.timeout.ms: 3 leads, in sync is 3
-        3 broker 3 was fenced, because it was stopped: nobody leads, as only 3 was in sync
-        5 broker 3 is back: 3 leads, in sync is 3
-        now: led by 3, in sync is 3; 1 is behind; 2 is fenced; that is fewer than min.insync.replicas=2, and writes with acks=all are refused
-        helps: start broker 2, or see why the controller hears nothing from there
-    "#]]);
-}
-
-#[test]
-fn replicas_that_fall_behind_and_catch_up_are_told() {
-    let mut watched = on(&[1, 2, 3]);
-    watched.in_sync(&[1]);
-    watched.check(&expect![[r#"
-        1 2, 3 fell behind for replica.lag.time.max.ms, or ran out of space: in sync is 1
-        now: led by 1, in sync is 1; 2 is behind; 3 is behind; that is fewer than min.insync.replicas=2, and writes with acks=all are refused
-    "#]]);
-    watched.in_sync(&[1, 2, 3]);
-    watched.check(&expect![[r#"
-        1 2, 3 fell behind for replica.lag.time.max.ms, or ran out of space: in sync is 1
-        2 2, 3 caught up: in sync are 1, 2, 3
-        now: led by 1, all replicas are in sync: 1, 2, 3
+    fixture.fence(1, false);
+    fixture.fence(3, false);
+    fixture.check(&expect![[r#"
+        1 broker 1 was fenced because its process exited: new leader 2, ISR [2, 3]
+        2 broker 2 was fenced because it sent no heartbeat for broker.session.timeout.ms: new leader 3, ISR [3]
+        3 broker 3 was fenced because it was stopped: no leader, last ISR [3]
+        5 broker 3 rejoined: new leader 3, ISR [3]
+        now: leader 3, ISR [3]; broker 1 is lagging; broker 2 is fenced; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
+        helps: start broker 2, or check why no heartbeats reach the controller
     "#]]);
 }
 
 #[test]
-fn a_log_directory_that_fails_is_told() {
-    let mut watched = on(&[1, 2]);
+fn isr_shrinks_and_expansions_are_reported() {
+    let mut fixture = on(&[1, 2, 3]);
+    fixture.alter_isr(&[1]);
+    fixture.check(&expect![[r#"
+        1 brokers 2, 3 lagged for more than replica.lag.time.max.ms or ran out of disk space: ISR [1]
+        now: leader 1, ISR [1]; broker 2 is lagging; broker 3 is lagging; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
+    "#]]);
+    fixture.alter_isr(&[1, 2, 3]);
+    fixture.check(&expect![[r#"
+        1 brokers 2, 3 lagged for more than replica.lag.time.max.ms or ran out of disk space: ISR [1]
+        2 brokers 2, 3 caught up: ISR [1, 2, 3]
+        now: leader 1, ISR [1, 2, 3]; all replicas are in sync
+    "#]]);
+}
+
+#[test]
+fn a_log_directory_failure_is_reported() {
+    let mut fixture = on(&[1, 2]);
     let Request::RegisterBroker(mut again) = register(1, 2, false) else {
         panic!("a registration");
     };
     let first = again.directories[0];
     again.directories.push(Uuid([99; 16]));
-    watched.ask(Request::RegisterBroker(again));
-    watched.ask(Request::ChangeDirectories {
+    fixture.ask(Request::RegisterBroker(again));
+    fixture.ask(Request::ChangeDirectories {
         broker: BrokerId(1),
-        broker_epoch: watched.seen.brokers[&BrokerId(1)].broker_epoch,
+        broker_epoch: fixture.seen.brokers[&BrokerId(1)].broker_epoch,
         offline: vec![first],
         cordoned: Vec::new(),
     });
-    watched.check(&expect![[r#"
-        2 a log directory of broker 1 failed: 2 leads, in sync is 2
-        now: led by 2, in sync is 2; 1 has the replica in a log directory that is offline; that is fewer than min.insync.replicas=2, and writes with acks=all are refused
-        helps: mend the log directory of broker 1 that is offline: its log names it
+    fixture.check(&expect![[r#"
+        2 a log directory of broker 1 failed: new leader 2, ISR [2]
+        now: leader 2, ISR [2]; broker 1 has its replica in an offline log directory; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
+        helps: repair the offline log directory of broker 1; the broker's log names it
     "#]]);
 }
 
 #[test]
-fn a_reassignment_is_told_from_its_begin_to_its_end() {
-    let mut watched = on(&[1, 2]);
-    watched.reassign(&[3, 2]);
-    watched.check(&expect![[r#"
-        1 a reassignment began: it adds 3 and removes 1
-        now: led by 1, in sync are 1, 2; 3 is behind; under reassignment, adding 3, removing 1
+fn each_stage_of_a_reassignment_is_reported() {
+    let mut fixture = on(&[1, 2]);
+    fixture.reassign(&[3, 2]);
+    fixture.check(&expect![[r#"
+        1 a reassignment started: adding [3], removing [1]
+        now: leader 1, ISR [1, 2]; broker 3 is lagging; reassignment in progress: adding [3], removing [1]
     "#]]);
-    watched.in_sync(&[1, 2, 3]);
-    watched.check(&expect![[r#"
-        1 a reassignment began: it adds 3 and removes 1
-        2 the reassignment goes on: 3 leads, in sync are 2, 3
-        2 the reassignment ended: replicas are 3, 2
-        now: led by 3, all replicas are in sync: 2, 3
+    fixture.alter_isr(&[1, 2, 3]);
+    fixture.check(&expect![[r#"
+        1 a reassignment started: adding [3], removing [1]
+        2 the reassignment progressed: new leader 3, ISR [2, 3]
+        2 the reassignment ended: replicas [3, 2]
+        now: leader 3, ISR [2, 3]; all replicas are in sync
     "#]]);
 }
 
 #[test]
-fn an_unclean_election_says_that_records_are_lost() {
-    let mut watched = on(&[1, 2]);
-    watched.in_sync(&[1]);
-    // It is eligible all the same, until it stops uncleanly.
-    watched.ask(register(2, 2, true));
-    watched.fence(1, true);
-    watched.check(&expect![[r#"
-        1 2 fell behind for replica.lag.time.max.ms, or ran out of space: in sync is 1
-        3 broker 1 was fenced, because it sent no heartbeat for broker.session.timeout.ms: nobody leads, as only 1 was in sync
-        now: offline: nobody leads, as only 1 was in sync; 1 is fenced; 2 is behind
-        helps: start broker 1, or see why the controller hears nothing from there; if that cannot be, milena elect-leaders --election-type unclean --topic t --partition 0 has another replica lead, and what that lacks is lost
+fn an_unclean_election_reports_data_loss() {
+    let mut fixture = on(&[1, 2]);
+    fixture.alter_isr(&[1]);
+    // Broker 2 remains an eligible leader until it shuts down uncleanly.
+    fixture.ask(register(2, 2, true));
+    fixture.fence(1, true);
+    fixture.check(&expect![[r#"
+        1 broker 2 lagged for more than replica.lag.time.max.ms or ran out of disk space: ISR [1]
+        3 broker 1 was fenced because it sent no heartbeat for broker.session.timeout.ms: no leader, last ISR [1]
+        now: offline: no leader, last ISR [1]; broker 1 is fenced; broker 2 is lagging
+        helps: start broker 1, or check why no heartbeats reach the controller; as a last resort, `milena elect-leaders --election-type unclean --topic t --partition 0` elects another replica and loses the records that it lacks
     "#]]);
-    watched.ask(Request::ElectLeaders {
+    fixture.ask(Request::ElectLeaders {
         election: Election::Unclean,
         topics: None,
     });
-    watched.check(&expect![[r#"
-        1 2 fell behind for replica.lag.time.max.ms, or ran out of space: in sync is 1
-        3 broker 1 was fenced, because it sent no heartbeat for broker.session.timeout.ms: nobody leads, as only 1 was in sync
-        4 a leader was elected: 2 leads, in sync is 2; records that 2 lacked are lost
-        now: led by 2, in sync is 2; 1 is fenced; that is fewer than min.insync.replicas=2, and writes with acks=all are refused
-        helps: start broker 1, or see why the controller hears nothing from there
+    fixture.check(&expect![[r#"
+        1 broker 2 lagged for more than replica.lag.time.max.ms or ran out of disk space: ISR [1]
+        3 broker 1 was fenced because it sent no heartbeat for broker.session.timeout.ms: no leader, last ISR [1]
+        4 a leader was elected: new leader 2, ISR [2]; the election was unclean, so records that broker 2 lacked are lost
+        now: leader 2, ISR [2]; broker 1 is fenced; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
+        helps: start broker 1, or check why no heartbeats reach the controller
     "#]]);
 }
 
 #[test]
-fn a_broker_that_is_unregistered_is_told() {
-    let mut watched = on(&[1, 2]);
-    watched.ask(Request::UnregisterBroker {
+fn an_unregistered_broker_is_reported() {
+    let mut fixture = on(&[1, 2]);
+    fixture.ask(Request::UnregisterBroker {
         broker: BrokerId(1),
     });
-    watched.check(&expect![[r#"
-        1 broker 1 was unregistered: 2 leads, in sync is 2
-        now: led by 2, in sync is 2; 1 is not registered; that is fewer than min.insync.replicas=2, and writes with acks=all are refused
+    fixture.check(&expect![[r#"
+        1 broker 1 was unregistered: new leader 2, ISR [2]
+        now: leader 2, ISR [2]; broker 1 is not registered; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
     "#]]);
 }

@@ -23,8 +23,11 @@ fn a_reassignment_does_not_parse_the_throttle_lists_for_each_partition() {
     let mut cluster = cluster();
     // Reading a key that is not in the table panics.
     let table = milena_wire::keys::topic_table();
-    let keys = table.iter().filter(|key| !key.name.contains("throttled"));
-    let keys: Vec<ConfigKey> = keys.copied().collect();
+    let keys: Vec<ConfigKey> = table
+        .iter()
+        .filter(|key| !key.name.contains("throttled"))
+        .copied()
+        .collect();
     cluster.controller.config.tables.topic = ConfigTable::new(&[keys.leak()]).into();
     let reply = cluster.ask(reassignment(2));
     assert_eq!(reply, Reply::ReassignPartitions(vec![Ok(()), Ok(())]));

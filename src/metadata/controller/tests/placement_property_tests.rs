@@ -1,5 +1,5 @@
-//! Brokers die and come back, replicas move, and fall behind, in any order: the leader always has all
-//! that was acknowledged.
+//! Property test: under any sequence of broker failures, reassignments and ISR changes, the leader
+//! has every acknowledged record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,9 @@ const BROKERS: i32 = 5;
 enum Event {
     Fence(i32),
     Unfence(i32),
-    /// A broker starts again, after an unclean stop or not.
+    /// Restarts a broker; the flag is whether its shutdown was unclean.
     Restart(i32, bool),
-    /// The leader tells that those of its replicas are in sync whose bits are set, and that live.
+    /// The leader sets the ISR to itself plus the live replicas whose bits are set.
     InSync(u8),
     Reassign(Vec<i32>),
     Cancel,
@@ -37,32 +37,32 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-struct World {
+struct Model {
     cluster: Cluster,
     min_isr: usize,
-    run: u8,
-    /// Who has every acknowledged record.
+    incarnation: u8,
+    /// The replicas that have every acknowledged record.
     holders: BTreeSet<BrokerId>,
     leaders: BTreeMap<i32, BrokerId>,
-    /// The replicas before the reassignment under way, and those it is to end with.
-    moves: Option<(BTreeSet<BrokerId>, Vec<BrokerId>)>,
+    /// The original and the target replicas of the reassignment in progress.
+    reassignment: Option<(BTreeSet<BrokerId>, Vec<BrokerId>)>,
 }
 
-impl World {
-    fn new(min_isr: usize) -> World {
+impl Model {
+    fn new(min_isr: usize) -> Model {
         let mut cluster = Cluster::of(BROKERS);
         cluster.topic(NewTopic {
             assignments: vec![(0, ids(&[1, 2, 3]))],
             configs: vec![("min.insync.replicas".to_owned(), Some(min_isr.to_string()))],
             ..topic("t", -1, -1)
         });
-        World {
+        Model {
             cluster,
             min_isr,
-            run: 1,
+            incarnation: 1,
             holders: ids(&[1, 2, 3]).into_iter().collect(),
             leaders: BTreeMap::new(),
-            moves: None,
+            reassignment: None,
         }
     }
 
@@ -71,19 +71,20 @@ impl World {
         topic.partitions[0].clone()
     }
 
-    fn happen(&mut self, event: Event) {
+    fn apply(&mut self, event: Event) {
         match event {
             Event::Fence(broker) => self.fence(broker, true),
             Event::Unfence(broker) => self.fence(broker, false),
             Event::Restart(broker, uncleanly) => {
-                self.run += 1;
-                // The only one that has a record may have lost it; nobody can help that.
+                self.incarnation += 1;
+                // If the only holder loses records, no election can prevent the loss.
                 if uncleanly && self.holders.len() > 1 {
                     self.holders.remove(&BrokerId(broker));
                 }
-                self.cluster.ask(register(broker, self.run, uncleanly));
+                self.cluster
+                    .ask(register(broker, self.incarnation, uncleanly));
             }
-            Event::InSync(bits) => self.tell_in_sync(bits),
+            Event::InSync(bits) => self.alter_isr(bits),
             Event::Reassign(replicas) => self.reassign(Some(ids(&replicas))),
             Event::Cancel => self.reassign(None),
             Event::Balance => {
@@ -94,7 +95,7 @@ impl World {
         let partition = self.partition();
         let enough = self.min_isr.min(partition.replicas.len());
         if partition.leader != BrokerId::NONE && partition.isr.len() >= enough {
-            // A record is acknowledged: those in sync have it, and nobody else.
+            // A record is acknowledged, and only the ISR members have it.
             self.holders = partition.isr.iter().copied().collect();
         }
     }
@@ -104,17 +105,22 @@ impl World {
         self.cluster.ask(Request::FenceBroker { broker, fenced });
     }
 
-    fn tell_in_sync(&mut self, bits: u8) {
+    fn alter_isr(&mut self, bits: u8) {
         let partition = self.partition();
         let image = self.cluster.image();
         let Some(leader) = image.brokers.get(&partition.leader).cloned() else {
             return;
         };
-        let told = |id: &&BrokerId| {
-            let is_told = bits & (1 << id.0) != 0 && !image.brokers[*id].fenced;
-            **id == leader.id || is_told
+        let is_member = |id: &&BrokerId| {
+            let is_selected = bits & (1 << id.0) != 0 && !image.brokers[*id].fenced;
+            **id == leader.id || is_selected
         };
-        let isr: Vec<BrokerId> = partition.replicas.iter().filter(told).copied().collect();
+        let isr: Vec<BrokerId> = partition
+            .replicas
+            .iter()
+            .filter(is_member)
+            .copied()
+            .collect();
         let change = IsrChange {
             topic_id: image.topic("t").expect("it exists").id,
             partition: 0,
@@ -144,20 +150,20 @@ impl World {
             allow_factor_change: true,
         });
         let Reply::ReassignPartitions(results) = reply else {
-            panic!("not an answer to ReassignPartitions");
+            panic!("not a reply to ReassignPartitions");
         };
         let original = self
-            .moves
+            .reassignment
             .as_ref()
             .map_or(before, |(original, _)| original.clone());
         match (results[0].is_ok(), replicas) {
-            (true, Some(target)) => self.moves = Some((original, target)),
+            (true, Some(target)) => self.reassignment = Some((original, target)),
             (true, None) => {
                 let now: BTreeSet<_> = self.partition().replicas.iter().copied().collect();
                 assert_eq!(now, original, "cancelled");
-                // What only an added replica had is given up on request.
+                // Cancelling removes the adding replicas, even if they hold records.
                 self.holders.retain(|id| now.contains(id));
-                self.moves = None;
+                self.reassignment = None;
             }
             (false, _) => {}
         }
@@ -197,7 +203,7 @@ impl World {
             self.holders
         );
         if !special.is_reassigning()
-            && let Some((_, target)) = self.moves.take()
+            && let Some((_, target)) = self.reassignment.take()
         {
             assert_eq!(*partition.replicas, *target, "finished");
         }
@@ -208,15 +214,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn whoever_leads_has_all_that_was_acknowledged(
+    fn the_leader_has_every_acknowledged_record(
         min_isr in 1usize..4,
         events in prop::collection::vec(event(), 1..80)
     ) {
-        let mut world = World::new(min_isr);
+        let mut model = Model::new(min_isr);
         for event in events {
-            world.happen(event);
+            model.apply(event);
         }
-        let image = world.cluster.image();
+        let image = model.cluster.image();
         prop_assert_eq!(&Image::of_records(&image.to_records()), image);
     }
 }

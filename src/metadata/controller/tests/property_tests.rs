@@ -1,4 +1,5 @@
-//! Whatever is asked in whatever order, committed when it likes: the images stay right.
+//! Property test: the planned and committed images stay consistent under any interleaving of
+//! requests, commits and leadership losses.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,7 +11,7 @@ use milena_wire::model::collision_key;
 
 #[derive(Debug, Clone)]
 enum Step {
-    Ask(Request),
+    Plan(Request),
     /// The oldest plan is committed.
     Commit,
     LoseLeadership,
@@ -29,8 +30,8 @@ fn new_topic() -> impl Strategy<Value = NewTopic> {
         0.3,
         prop::collection::vec(prop::collection::vec(brokers(), 0..3), 1..3),
     );
-    (names(), -1..4i32, -1..4i16, assignments).prop_map(|(name, partitions, factor, by_hand)| {
-        match by_hand {
+    (names(), -1..4i32, -1..4i16, assignments).prop_map(|(name, partitions, factor, manual)| {
+        match manual {
             Some(all) => NewTopic {
                 assignments: (0..).zip(all).collect(),
                 ..topic(&name, -1, -1)
@@ -84,18 +85,21 @@ fn request() -> impl Strategy<Value = Request> {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => request().prop_map(Step::Ask),
+        6 => request().prop_map(Step::Plan),
         5 => Just(Step::Commit),
         1 => Just(Step::LoseLeadership),
     ]
 }
 
 fn check_image(image: &Image) {
-    let mut looks = BTreeSet::new();
+    let mut collision_keys = BTreeSet::new();
     for (name, id) in &image.topic_ids {
         let topic = image.topic_by_id(id).expect("every name has a topic");
         assert_eq!(topic.name, *name);
-        assert!(looks.insert(collision_key(name)), "{name} collides");
+        assert!(
+            collision_keys.insert(collision_key(name)),
+            "{name} collides"
+        );
         assert!(!topic.partitions.is_empty());
         for partition in &topic.partitions {
             assert!(!partition.isr.is_empty());
@@ -136,7 +140,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn the_images_are_the_sum_of_the_records_whatever_is_asked(
+    fn images_equal_the_replay_of_their_records(
         steps in prop::collection::vec(step(), 1..60)
     ) {
         let mut cluster = Cluster::of(2);
@@ -145,7 +149,7 @@ proptest! {
         for step in steps {
             let before = log_image.clone();
             match step {
-                Step::Ask(request) => in_flight.push_back(cluster.plan(request).records),
+                Step::Plan(request) => in_flight.push_back(cluster.plan(request).records),
                 Step::LoseLeadership => {
                     cluster.controller.handle_lost_leadership();
                     in_flight.clear();

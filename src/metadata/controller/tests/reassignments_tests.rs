@@ -1,9 +1,10 @@
-//! Reassignments of partitions from the first write to the last, and eligible leader replicas.
+//! Partition reassignments and eligible leader replicas.
 
 use super::elections_tests::fence;
 use super::*;
 
-/// A topic `t` of one partition on these brokers, of five, with a value of `min.insync.replicas`.
+/// Creates five brokers and a single-partition topic `t` with these replicas and
+/// `min.insync.replicas`.
 fn on(replicas: &[i32], min_isr: i32) -> Cluster {
     let mut cluster = Cluster::of(5);
     cluster.topic(NewTopic {
@@ -24,13 +25,13 @@ fn reassign(cluster: &mut Cluster, replicas: Option<&[i32]>) -> Result<(), Refus
         allow_factor_change: true,
     });
     let Reply::ReassignPartitions(mut results) = reply else {
-        panic!("not an answer to ReassignPartitions");
+        panic!("not a reply to ReassignPartitions");
     };
-    results.pop().expect("one answer")
+    results.pop().expect("one result")
 }
 
-/// The leader tells who is in sync.
-fn in_sync(cluster: &mut Cluster, isr: &[i32]) {
+/// Sends an AlterPartition request from the leader.
+fn alter_isr(cluster: &mut Cluster, isr: &[i32]) {
     let topic = cluster.image().topic("t").expect("it exists").clone();
     let leader = topic.partitions[0].leader;
     let change = IsrChange {
@@ -48,8 +49,8 @@ fn in_sync(cluster: &mut Cluster, isr: &[i32]) {
     assert!(matches!(reply, Reply::AlterPartition(Ok(results)) if results[0].is_ok()));
 }
 
-/// Leader, leader epoch, replicas, replicas in sync, and what is special.
-fn shown(cluster: &Cluster) -> String {
+/// Formats the leader, leader epoch, replicas, ISR, reassignment and eligible replicas.
+fn describe(cluster: &Cluster) -> String {
     let partition = &cluster.image().topic("t").expect("it exists").partitions[0];
     let list = |ids: &[BrokerId]| {
         let ids: Vec<String> = ids.iter().map(BrokerId::to_string).collect();
@@ -80,10 +81,10 @@ fn shown(cluster: &Cluster) -> String {
 fn a_partition_has_its_new_replicas_once_they_are_in_sync() {
     let mut cluster = on(&[1, 2], 1);
     assert_eq!(reassign(&mut cluster, Some(&[2, 3])), Ok(()));
-    assert_eq!(shown(&cluster), "1@0 2,3,1 [1,2] adding 3 removing 1");
+    assert_eq!(describe(&cluster), "1@0 2,3,1 [1,2] adding 3 removing 1");
     let before = cluster.log.len();
-    in_sync(&mut cluster, &[1, 2, 3]);
-    assert_eq!(shown(&cluster), "2@1 2,3 [2,3]");
+    alter_isr(&mut cluster, &[1, 2, 3]);
+    assert_eq!(describe(&cluster), "2@1 2,3 [2,3]");
     assert_eq!(cluster.log.len() - before, 2, "in one write");
     assert_eq!(
         reassign(&mut cluster, None),
@@ -92,107 +93,107 @@ fn a_partition_has_its_new_replicas_once_they_are_in_sync() {
 }
 
 #[test]
-fn replicas_change_their_number_and_their_order() {
+fn a_reassignment_can_change_replica_count_and_order() {
     let mut cluster = on(&[1], 1);
     assert_eq!(reassign(&mut cluster, Some(&[2, 1, 3])), Ok(()));
-    in_sync(&mut cluster, &[1, 2]);
-    assert_eq!(shown(&cluster), "1@0 2,1,3 [1,2] adding 2,3");
-    in_sync(&mut cluster, &[1, 2, 3]);
-    assert_eq!(shown(&cluster), "1@0 2,1,3 [1,2,3]");
+    alter_isr(&mut cluster, &[1, 2]);
+    assert_eq!(describe(&cluster), "1@0 2,1,3 [1,2] adding 2,3");
+    alter_isr(&mut cluster, &[1, 2, 3]);
+    assert_eq!(describe(&cluster), "1@0 2,1,3 [1,2,3]");
     assert_eq!(reassign(&mut cluster, Some(&[1, 2, 3])), Ok(()));
-    assert_eq!(shown(&cluster), "1@0 1,2,3 [1,2,3]");
-    in_sync(&mut cluster, &[1, 2]);
+    assert_eq!(describe(&cluster), "1@0 1,2,3 [1,2,3]");
+    alter_isr(&mut cluster, &[1, 2]);
     assert_eq!(reassign(&mut cluster, Some(&[2, 3])), Ok(()));
     let waiting = "1@0 2,3,1 [1,2] removing 1";
-    assert_eq!(shown(&cluster), waiting, "not fewer in sync than before");
-    in_sync(&mut cluster, &[1, 2, 3]);
-    assert_eq!(shown(&cluster), "2@1 2,3 [2,3]");
+    assert_eq!(describe(&cluster), waiting, "the ISR must not shrink");
+    alter_isr(&mut cluster, &[1, 2, 3]);
+    assert_eq!(describe(&cluster), "2@1 2,3 [2,3]");
 }
 
 #[test]
-fn a_reassignment_is_cancelled_or_becomes_another_one_half_way() {
+fn a_reassignment_in_progress_can_be_cancelled_or_replaced() {
     let mut cluster = on(&[1, 2], 1);
     assert_eq!(reassign(&mut cluster, Some(&[3, 4])), Ok(()));
-    in_sync(&mut cluster, &[1, 2, 3]);
+    alter_isr(&mut cluster, &[1, 2, 3]);
     assert_eq!(
-        shown(&cluster),
+        describe(&cluster),
         "1@0 3,4,1,2 [1,2,3] adding 3,4 removing 1,2"
     );
     assert_eq!(reassign(&mut cluster, Some(&[5, 2])), Ok(()));
     assert_eq!(
-        shown(&cluster),
+        describe(&cluster),
         "1@0 5,2,3,4,1 [1,2,3] adding 5,3,4 removing 3,4,1"
     );
     let mut other = on(&[1, 2], 1);
     other.commit(&cluster.log[other.log.len()..]);
     assert_eq!(reassign(&mut other, None), Ok(()));
-    assert_eq!(shown(&other), "1@1 2,1 [1,2]");
-    in_sync(&mut cluster, &[1, 2, 3, 5]);
-    assert_eq!(shown(&cluster), "5@1 5,2 [2,5]");
+    assert_eq!(describe(&other), "1@1 2,1 [1,2]");
+    alter_isr(&mut cluster, &[1, 2, 3, 5]);
+    assert_eq!(describe(&cluster), "5@1 5,2 [2,5]");
 }
 
 #[test]
-fn what_only_new_replicas_have_is_not_given_up() {
+fn cancelling_fails_if_only_adding_replicas_are_in_sync() {
     let mut cluster = on(&[1], 1);
     assert_eq!(reassign(&mut cluster, Some(&[2, 3])), Ok(()));
-    in_sync(&mut cluster, &[1, 2]);
+    alter_isr(&mut cluster, &[1, 2]);
     fence(&mut cluster, 1, true);
-    assert_eq!(shown(&cluster), "2@1 2,3,1 [2] adding 2,3 removing 1");
+    assert_eq!(describe(&cluster), "2@1 2,3,1 [2] adding 2,3 removing 1");
     let refused = reassign(&mut cluster, None);
     assert!(matches!(refused, Err(Refusal::InvalidReplicaAssignment(_))));
-    in_sync(&mut cluster, &[2, 3]);
-    assert_eq!(shown(&cluster), "2@2 2,3 [2,3]");
+    alter_isr(&mut cluster, &[2, 3]);
+    assert_eq!(describe(&cluster), "2@2 2,3 [2,3]");
 }
 
 #[test]
-fn replicas_that_go_are_not_the_last_ones_that_live() {
+fn cancelling_needs_a_live_original_replica() {
     let mut cluster = on(&[1], 2);
     assert_eq!(reassign(&mut cluster, Some(&[1, 2, 3])), Ok(()));
-    in_sync(&mut cluster, &[1, 2]);
+    alter_isr(&mut cluster, &[1, 2]);
     fence(&mut cluster, 1, true);
-    assert_eq!(shown(&cluster), "2@1 1,2,3 [2] adding 2,3 eligible 1");
+    assert_eq!(describe(&cluster), "2@1 1,2,3 [2] adding 2,3 eligible 1");
     let refused = reassign(&mut cluster, None);
     assert!(matches!(refused, Err(Refusal::InvalidReplicaAssignment(_))));
     fence(&mut cluster, 1, false);
     assert_eq!(reassign(&mut cluster, None), Ok(()));
-    assert_eq!(shown(&cluster), "1@2 1 [1]");
+    assert_eq!(describe(&cluster), "1@2 1 [1]");
 }
 
 #[test]
-fn who_drops_out_while_too_few_are_in_sync_may_lead() {
+fn a_replica_that_leaves_the_isr_below_min_isr_stays_eligible() {
     let mut cluster = on(&[1, 2, 3], 2);
     fence(&mut cluster, 3, true);
-    assert_eq!(shown(&cluster), "1@0 1,2,3 [1,2]");
+    assert_eq!(describe(&cluster), "1@0 1,2,3 [1,2]");
     fence(&mut cluster, 2, true);
-    assert_eq!(shown(&cluster), "1@0 1,2,3 [1] eligible 2");
+    assert_eq!(describe(&cluster), "1@0 1,2,3 [1] eligible 2");
     fence(&mut cluster, 1, true);
-    assert_eq!(shown(&cluster), "-1@1 1,2,3 [1] eligible 2");
+    assert_eq!(describe(&cluster), "-1@1 1,2,3 [1] eligible 2");
     fence(&mut cluster, 3, false);
     assert_eq!(
-        shown(&cluster),
+        describe(&cluster),
         "-1@1 1,2,3 [1] eligible 2",
         "3 may lack records"
     );
     fence(&mut cluster, 2, false);
-    assert_eq!(shown(&cluster), "2@2 1,2,3 [2] eligible 1");
+    assert_eq!(describe(&cluster), "2@2 1,2,3 [2] eligible 1");
     cluster.ask(register(1, 2, true));
-    assert_eq!(shown(&cluster), "2@2 1,2,3 [2] last known 1");
-    in_sync(&mut cluster, &[2, 3]);
-    assert_eq!(shown(&cluster), "2@2 1,2,3 [2,3]");
+    assert_eq!(describe(&cluster), "2@2 1,2,3 [2] last known 1");
+    alter_isr(&mut cluster, &[2, 3]);
+    assert_eq!(describe(&cluster), "2@2 1,2,3 [2,3]");
 }
 
 #[test]
-fn the_last_one_in_sync_gives_way_to_an_eligible_one_after_an_unclean_stop() {
+fn an_eligible_replica_replaces_the_last_isr_member_after_an_unclean_stop() {
     let mut cluster = on(&[1, 2], 2);
     fence(&mut cluster, 2, true);
     fence(&mut cluster, 1, true);
     cluster.ask(register(1, 2, true));
-    assert_eq!(shown(&cluster), "-1@1 1,2 [2] last known 1");
+    assert_eq!(describe(&cluster), "-1@1 1,2 [2] last known 1");
     cluster.ask(register(2, 2, true));
     assert_eq!(
-        shown(&cluster),
+        describe(&cluster),
         "2@2 1,2 [2] last known 1",
-        "nobody has more"
+        "no other replica has more records"
     );
 }
 
@@ -213,22 +214,22 @@ fn set(cluster: &mut Cluster, key: &str, value: &str) {
 fn elections_follow_the_settings_of_a_topic() {
     let mut cluster = on(&[1, 2], 2);
     fence(&mut cluster, 2, true);
-    assert_eq!(shown(&cluster), "1@0 1,2 [1] eligible 2");
+    assert_eq!(describe(&cluster), "1@0 1,2 [1] eligible 2");
     set(&mut cluster, "min.insync.replicas", "1");
     assert_eq!(
-        shown(&cluster),
+        describe(&cluster),
         "1@0 1,2 [1]",
         "the leader commits without 2"
     );
     fence(&mut cluster, 1, true);
     fence(&mut cluster, 2, false);
-    assert_eq!(shown(&cluster), "-1@1 1,2 [1]");
+    assert_eq!(describe(&cluster), "-1@1 1,2 [1]");
     set(&mut cluster, "unclean.leader.election.enable", "true");
-    assert_eq!(shown(&cluster), "2@2 1,2 [2]");
+    assert_eq!(describe(&cluster), "2@2 1,2 [2]");
 }
 
 #[test]
-fn preferred_leaders_come_back_a_thousand_at_a_time() {
+fn leader_rebalancing_elects_at_most_a_thousand_per_round() {
     let mut cluster = Cluster::of(2);
     cluster.topic(NewTopic {
         assignments: (0..1500).map(|index| (index, ids(&[1, 2]))).collect(),
@@ -238,7 +239,7 @@ fn preferred_leaders_come_back_a_thousand_at_a_time() {
     assert_eq!(
         cluster.ask(Request::BalanceLeaders),
         Reply::BalanceLeaders(false),
-        "nobody is there to lead"
+        "the preferred replica is fenced"
     );
     fence(&mut cluster, 1, false);
     let topic = cluster.image().topic("t").expect("it exists").id;
@@ -261,16 +262,16 @@ fn preferred_leaders_come_back_a_thousand_at_a_time() {
 }
 
 #[test]
-fn a_reassignment_is_over_when_an_election_leaves_nothing_to_wait_for() {
+fn an_election_can_complete_a_reassignment() {
     let mut cluster = on(&[1], 2);
     fence(&mut cluster, 1, true);
     assert_eq!(reassign(&mut cluster, Some(&[4])), Ok(()));
     set(&mut cluster, "unclean.leader.election.enable", "true");
-    assert_eq!(shown(&cluster), "4@2 4 [4]");
+    assert_eq!(describe(&cluster), "4@2 4 [4]");
 }
 
 #[test]
-fn partitions_that_are_added_during_a_reassignment_have_as_many_replicas_as_it_leaves() {
+fn partitions_added_during_a_reassignment_use_the_target_replication_factor() {
     let mut cluster = on(&[1, 2], 1);
     assert_eq!(reassign(&mut cluster, Some(&[3, 4])), Ok(()));
     for (count, assignments) in [(2, None), (3, Some(vec![ids(&[4, 5])]))] {

@@ -16,7 +16,7 @@ fn acl(topic: AclPattern) -> Acl {
     }
 }
 
-fn concerning(topic: &str) -> AclFilter {
+fn matching(topic: &str) -> AclFilter {
     AclFilter {
         resource: None,
         name: NameFilter::Concerns(topic.to_owned()),
@@ -27,7 +27,7 @@ fn concerning(topic: &str) -> AclFilter {
     }
 }
 
-/// As if an earlier release had begun the cluster.
+/// Returns a cluster at this feature level, as if an earlier release had created it.
 fn at_level(level: i16, brokers: i32) -> Cluster {
     let mut cluster = Cluster::of(brokers);
     cluster.commit(&[MetadataRecord::FeatureLevel {
@@ -38,7 +38,7 @@ fn at_level(level: i16, brokers: i32) -> Cluster {
 }
 
 #[test]
-fn acls_are_created_once_and_deleted_by_what_they_concern() {
+fn acls_are_deduplicated_and_deleted_by_match_filters() {
     let mut cluster = Cluster::of(1);
     let letters = acl(AclPattern::Literal("letters".to_owned()));
     let all_l = acl(AclPattern::Prefixed("l".to_owned()));
@@ -47,7 +47,7 @@ fn acls_are_created_once_and_deleted_by_what_they_concern() {
     let done = cluster.ask(Request::CreateAcls { acls });
     assert_eq!(done, Reply::CreateAcls(vec![Ok(()); 4]));
     assert_eq!(cluster.image().security.acls.size(), 3);
-    let filters = vec![concerning("letters"), concerning("letters")];
+    let filters = vec![matching("letters"), matching("letters")];
     let deleted = cluster.ask(Request::DeleteAcls { filters });
     assert_eq!(
         deleted,
@@ -60,7 +60,7 @@ fn acls_are_created_once_and_deleted_by_what_they_concern() {
 }
 
 #[test]
-fn nothing_about_users_is_written_that_a_node_might_not_read() {
+fn security_records_require_feature_level_two() {
     let mut cluster = at_level(1, 2);
     let acls = vec![acl(AclPattern::Literal("letters".to_owned()))];
     let create = Request::CreateAcls { acls };
@@ -131,7 +131,7 @@ fn credentials_and_quotas_are_set_and_deleted() {
 }
 
 #[test]
-fn a_snapshot_holds_what_is_known_of_users() {
+fn a_snapshot_includes_security_records() {
     let mut cluster = Cluster::of(1);
     let acls = vec![acl(AclPattern::Prefixed("l".to_owned()))];
     cluster.ask(Request::CreateAcls { acls });

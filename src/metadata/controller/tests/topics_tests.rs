@@ -6,10 +6,10 @@ type Growth<'a> = (i32, Option<&'a [&'a [i32]]>, Variant, &'static str);
 
 fn refusal(cluster: &mut Cluster, topic: NewTopic) -> Refusal {
     let mut results = cluster.create(vec![topic]);
-    results.pop().expect("one answer").expect_err("refused")
+    results.pop().expect("one result").expect_err("refused")
 }
 
-fn by_hand(assignments: &[(i32, &[i32])]) -> NewTopic {
+fn manual(assignments: &[(i32, &[i32])]) -> NewTopic {
     NewTopic {
         assignments: assignments
             .iter()
@@ -27,7 +27,7 @@ fn with_config(key: &str, value: Option<&str>) -> NewTopic {
 }
 
 #[test]
-fn a_topic_is_created_with_its_partitions_its_values_and_an_answer_that_tells_all() {
+fn creating_a_topic_returns_its_partitions_and_effective_configs() {
     let mut cluster = Cluster::of(1);
     let created = cluster.topic(NewTopic {
         partitions: 2,
@@ -35,16 +35,19 @@ fn a_topic_is_created_with_its_partitions_its_values_and_an_answer_that_tells_al
     });
     assert_eq!((created.partitions, created.replication_factor), (2, 1));
     assert_eq!(created.configs.len(), 37);
-    let told = |name: &str| {
+    let value_and_source = |name: &str| {
         let config = created.configs.iter().find(|config| config.name == name);
-        let config = config.expect("every key is told");
+        let config = config.expect("the response has every key");
         (
             config.value.clone().unwrap_or_default(),
             config.source.wire(),
         )
     };
-    assert_eq!(told("retention.ms"), ("1000".to_owned(), 1));
-    assert_eq!(told("segment.bytes"), ("1073741824".to_owned(), 5));
+    assert_eq!(value_and_source("retention.ms"), ("1000".to_owned(), 1));
+    assert_eq!(
+        value_and_source("segment.bytes"),
+        ("1073741824".to_owned(), 5)
+    );
 
     let image = cluster.image().topic("configured").expect("it exists");
     assert_eq!((image.id, image.partitions.len()), (created.id, 2));
@@ -68,23 +71,23 @@ fn check_refusals(cases: Vec<Case>) {
     let mut cluster = Cluster::of(1);
     cluster.topic(topic("plain", 1, 1));
     cluster.topic(topic("col.lide", 1, 1));
-    for (asked, variant, sentence) in cases {
-        let name = asked.name.clone();
+    for (request, variant, message) in cases {
+        let name = request.name.clone();
         assert_eq!(
-            refusal(&mut cluster, asked),
-            variant(sentence.to_owned()),
+            refusal(&mut cluster, request),
+            variant(message.to_owned()),
             "{name}"
         );
     }
     assert_eq!(
         cluster.image().topic_ids.size(),
         2,
-        "nothing refused was made"
+        "no rejected topic was created"
     );
 }
 
 #[test]
-fn names_and_counts_that_cannot_be_are_refused_in_kafkas_words() {
+fn invalid_names_and_counts_get_kafkas_error_messages() {
     use Refusal::*;
     check_refusals(vec![
         (
@@ -156,12 +159,12 @@ fn names_and_counts_that_cannot_be_are_refused_in_kafkas_words() {
 }
 
 #[test]
-fn assignments_and_values_that_cannot_be_are_refused_in_kafkas_words() {
+fn invalid_assignments_and_configs_get_kafkas_error_messages() {
     use Refusal::*;
     let only_assigned = |partitions, factor| NewTopic {
         partitions,
         replication_factor: factor,
-        ..by_hand(&[(0, &[1])])
+        ..manual(&[(0, &[1])])
     };
     check_refusals(vec![
         (
@@ -175,32 +178,32 @@ fn assignments_and_values_that_cannot_be_are_refused_in_kafkas_words() {
             "A manual partition assignment was specified, but numPartitions was not set to -1.",
         ),
         (
-            by_hand(&[(1, &[1])]),
+            manual(&[(1, &[1])]),
             InvalidReplicaAssignment,
             "partitions should be a consecutive 0-based integer sequence",
         ),
         (
-            by_hand(&[(-1, &[1])]),
+            manual(&[(-1, &[1])]),
             InvalidReplicaAssignment,
             "partitions should be a consecutive 0-based integer sequence",
         ),
         (
-            by_hand(&[(0, &[7])]),
+            manual(&[(0, &[7])]),
             InvalidReplicaAssignment,
             "The manual partition assignment includes broker 7, but no such broker is registered.",
         ),
         (
-            by_hand(&[(0, &[1, 1])]),
+            manual(&[(0, &[1, 1])]),
             InvalidReplicaAssignment,
             "The manual partition assignment includes the broker 1 more than once.",
         ),
         (
-            by_hand(&[(0, &[])]),
+            manual(&[(0, &[])]),
             InvalidReplicaAssignment,
             "The manual partition assignment includes an empty replica list.",
         ),
         (
-            by_hand(&[(0, &[1]), (0, &[1])]),
+            manual(&[(0, &[1]), (0, &[1])]),
             InvalidReplicaAssignment,
             "Found multiple manual partition assignments for partition 0",
         ),
@@ -247,7 +250,7 @@ fn names_collide_within_one_request_too() {
 }
 
 #[test]
-fn two_plans_never_make_the_same_topic_twice() {
+fn concurrent_plans_do_not_create_a_topic_twice() {
     let mut cluster = Cluster::of(1);
     let create = || Request::CreateTopics {
         topics: vec![topic("once", 1, 1)],
@@ -262,14 +265,14 @@ fn two_plans_never_make_the_same_topic_twice() {
         cluster.image().topic("once").is_none(),
         "nothing is committed yet"
     );
-    // Losing leadership forgets what was planned: another may make it.
+    // Losing leadership discards the plan, so the topic can be created again.
     cluster.controller.handle_lost_leadership();
     let again = cluster.plan(create());
     assert!(matches!(&again.reply, Reply::CreateTopics(r) if r[0].is_ok()));
 }
 
 #[test]
-fn validating_plans_nothing_and_answers_the_same() {
+fn validate_only_writes_no_records() {
     let mut cluster = Cluster::of(1);
     let plan = cluster.plan(Request::CreateTopics {
         topics: vec![topic("only", 3, 1)],
@@ -310,21 +313,21 @@ fn a_topic_deleted_and_created_again_has_another_id() {
     let second = cluster.topic(topic("configured", 1, 1));
     assert_ne!(first.id, second.id);
     let values = cluster.image().config(ResourceKind::Topic, "configured");
-    assert_eq!(values, None, "the values went with the first");
+    assert_eq!(values, None, "the configuration was deleted with the topic");
 }
 
-fn grow(cluster: &mut Cluster, count: i32, by_hand: Option<&[&[i32]]>) -> Result<(), Refusal> {
+fn grow(cluster: &mut Cluster, count: i32, manual: Option<&[&[i32]]>) -> Result<(), Refusal> {
     let reply = cluster.ask(Request::CreatePartitions {
         topics: vec![NewPartitions {
             topic: "grow".to_owned(),
             count,
-            assignments: by_hand.map(|all| all.iter().map(|to| ids(to)).collect()),
+            assignments: manual.map(|all| all.iter().map(|to| ids(to)).collect()),
         }],
         validate_only: false,
     });
     match reply {
-        Reply::CreatePartitions(mut results) => results.pop().expect("one answer"),
-        other => panic!("not an answer to CreatePartitions: {other:?}"),
+        Reply::CreatePartitions(mut results) => results.pop().expect("one result"),
+        other => panic!("not a reply to CreatePartitions: {other:?}"),
     }
 }
 
@@ -385,9 +388,9 @@ fn partitions_are_added_and_never_removed() {
             "Excessively large number of partitions per request.",
         ),
     ];
-    for (count, assignments, variant, sentence) in cases {
+    for (count, assignments, variant, message) in cases {
         let refusal = grow(&mut cluster, count, assignments);
-        assert_eq!(refusal, Err(variant(sentence.to_owned())));
+        assert_eq!(refusal, Err(variant(message.to_owned())));
     }
     assert_eq!(grow(&mut cluster, 3, Some(&[&[1]])), Ok(()));
     assert_eq!(grow(&mut cluster, 5, None), Ok(()));
@@ -401,12 +404,12 @@ fn a_request_may_add_ten_thousand_partitions_however_they_are_placed() {
     cluster.topic(topic("a", 1, 1));
     cluster.topic(topic("b", 1, 1));
     let mut grow = |topics: &[(&str, i32, bool)]| -> Vec<Result<(), Refusal>> {
-        let topics = topics.iter().map(|(name, more, by_hand)| {
-            let by_hand = by_hand.then(|| vec![ids(&[1]); usize::try_from(*more).unwrap()]);
+        let topics = topics.iter().map(|(name, more, manual)| {
+            let manual = manual.then(|| vec![ids(&[1]); usize::try_from(*more).unwrap()]);
             NewPartitions {
                 topic: (*name).to_owned(),
                 count: 1 + more,
-                assignments: by_hand,
+                assignments: manual,
             }
         });
         let plan = cluster.plan(Request::CreatePartitions {
@@ -415,16 +418,16 @@ fn a_request_may_add_ten_thousand_partitions_however_they_are_placed() {
         });
         match plan.reply {
             Reply::CreatePartitions(results) => results,
-            other => panic!("not an answer to CreatePartitions: {other:?}"),
+            other => panic!("not a reply to CreatePartitions: {other:?}"),
         }
     };
     let refused = Err(Refusal::PolicyViolation(
         "Excessively large number of partitions per request.".to_owned(),
     ));
-    for by_hand in [false, true] {
-        assert_eq!(grow(&[("a", 10_000, by_hand)]), [Ok(())]);
-        assert_eq!(grow(&[("a", 10_001, by_hand)])[0], refused);
-        let together = grow(&[("a", 5_000, by_hand), ("b", 5_001, by_hand)]);
+    for manual in [false, true] {
+        assert_eq!(grow(&[("a", 10_000, manual)]), [Ok(())]);
+        assert_eq!(grow(&[("a", 10_001, manual)])[0], refused);
+        let together = grow(&[("a", 5_000, manual), ("b", 5_001, manual)]);
         assert!(together.iter().all(|result| *result == refused));
     }
 }
