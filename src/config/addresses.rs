@@ -1,7 +1,8 @@
-//! Addresses as keys hold them: `NAME://host:port` and `address:count`, comma-separated.
+//! Parses the addresses in configuration values: `NAME://host:port`, `id@host:port` and
+//! `address:count`.
 //!
-//! Called by `listeners` and `server_config`. Invariant: what is not such an address is refused with the
-//! entry and an example.
+//! Called by `listeners`, `cluster` and `server_config`. An invalid entry is rejected with an error
+//! that quotes it.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -14,9 +15,10 @@ use milena_wire::model::BrokerId;
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Address {
-    /// A name or an address, without brackets. Empty, for a socket to open: every address.
+    /// A host name or IP address, without brackets. In a bind address, empty means all interfaces.
     pub host: String,
-    /// The port. 0, for a socket to open: the system chooses; in an advertised address: as bound.
+    /// The port. In a bind address, 0 lets the operating system choose; in an advertised address, 0
+    /// means the bound port.
     pub port: u16,
 }
 
@@ -31,26 +33,26 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    /// Reads `host:port`, with brackets around an address of IPv6.
+    /// Parses `host:port`, with brackets around an IPv6 address.
     pub(crate) fn read(text: &str) -> Option<Address> {
         let (_, address) = named_address(&format!("NODE://{}", text.trim()))?;
         Some(address)
     }
 
-    /// Whether a socket at this address takes connections at every address of the machine.
-    pub(super) fn is_everywhere(&self) -> bool {
+    /// Whether this address binds all interfaces.
+    pub(super) fn is_wildcard(&self) -> bool {
         let unspecified = |address: IpAddr| address.is_unspecified();
         self.host.is_empty() || self.host.parse().is_ok_and(unspecified)
     }
 
-    /// Whether only clients on this machine reach it.
-    pub(super) fn is_this_machine(&self) -> bool {
+    /// Whether this is a loopback address.
+    pub(super) fn is_loopback(&self) -> bool {
         let loopback = |address: IpAddr| address.is_loopback();
         self.host == "localhost" || self.host.parse().is_ok_and(loopback)
     }
 }
 
-/// Reads a list of `NAME://host:port`.
+/// Parses the value of `key` as a list of `NAME://host:port`.
 pub(super) fn named_addresses(
     values: &StaticValues,
     key: &str,
@@ -59,12 +61,12 @@ pub(super) fn named_addresses(
     for entry in values.list(key) {
         let (name, address) = named_address(&entry).ok_or_else(|| {
             ConfigError::combination(format!(
-                "{key} holds {entry}, which is not NAME://host:port with a port up to 65535, for example PLAINTEXT://127.0.0.1:9092; correct it"
+                "{key} contains {entry}, which is not NAME://host:port with a port up to 65535, for example PLAINTEXT://127.0.0.1:9092; correct it"
             ))
         })?;
         if found.iter().any(|(other, _)| *other == name) {
             return Err(ConfigError::combination(format!(
-                "{key} holds {name} twice; give each listener a name of its own"
+                "{key} contains {name} twice; give each listener a unique name"
             )));
         }
         found.push((name, address));
@@ -72,7 +74,7 @@ pub(super) fn named_addresses(
     Ok(found)
 }
 
-/// Reads `id@host:port`, a voter of the metadata quorum.
+/// Parses `id@host:port`, a voter of the metadata quorum.
 pub(super) fn voter_address(text: &str) -> Option<(BrokerId, Address)> {
     let (id, address) = text.split_once('@')?;
     Some((BrokerId(id.trim().parse().ok()?), Address::read(address)?))
@@ -99,7 +101,7 @@ fn named_address(text: &str) -> Option<(String, Address)> {
     ))
 }
 
-/// Reads `max.connections.per.ip.overrides`.
+/// Parses `max.connections.per.ip.overrides`.
 pub(super) fn overrides_per_ip(text: &str) -> Result<Vec<(IpAddr, u32)>, ConfigError> {
     parse_overrides(text).map_err(|error| ConfigError::combination(error.0))
 }

@@ -1,6 +1,7 @@
-//! Who decides what clients may do: `authorizer.class.name` and what its authorizer reads.
+//! Reads `authorizer.class.name` and the settings of the standard authorizer.
 //!
-//! Called by `server_config`. Invariant: an authorizer that is asked for is there, or the broker does not start.
+//! Called by `server_config`. Invariant: if the configured authorizer is not available, the broker
+//! does not start.
 
 use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol};
@@ -13,7 +14,7 @@ const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 const SUPER_USERS: &str = "super.users";
 const WITHOUT_ACL: &str = "allow.everyone.if.no.acl.found";
 
-/// The authorizer, if there is to be one.
+/// Returns the configured authorizer, if any.
 pub(super) fn authorizer(
     values: &StaticValues,
     listeners: &Listeners,
@@ -22,18 +23,19 @@ pub(super) fn authorizer(
     match values.text(CLASS).unwrap_or_default().as_str() {
         STANDARD => {}
         "" => {
-            let useless = [SUPER_USERS, WITHOUT_ACL].into_iter();
-            let useless = useless.filter(|key| values.get_set(key).is_some());
+            let useless = [SUPER_USERS, WITHOUT_ACL]
+                .into_iter()
+                .filter(|key| values.get_set(key).is_some());
             notices.extend(useless.map(|key| {
                 Notice::Warned(format!(
-                    "{key} does nothing without an authorizer: everybody may do everything; set {CLASS}={STANDARD}"
+                    "{key} has no effect without an authorizer, so all clients have full access; set {CLASS}={STANDARD}"
                 ))
             }));
             return Ok(None);
         }
         other => {
             return Err(ConfigError::combination(format!(
-                "{CLASS}={other} is no authorizer there is here; set it to {STANDARD}, or leave it out and let everybody do everything"
+                "{CLASS}={other} is not a supported authorizer; set it to {STANDARD}, or remove it to disable authorization"
             )));
         }
     }
@@ -47,11 +49,13 @@ pub(super) fn authorizer(
         user.parse::<Principal>().map_err(error)
     };
     let super_users = users.map(parse).collect::<Result<Vec<_>, _>>()?;
-    let mut open = listeners.open.iter();
-    let open = open.find(|listener| listener.protocol == SecurityProtocol::Plaintext);
+    let open = listeners
+        .open
+        .iter()
+        .find(|listener| listener.protocol == SecurityProtocol::Plaintext);
     if let Some(listener) = open.filter(|_| super_users.contains(&Principal::anonymous())) {
         notices.push(Notice::Warned(format!(
-            "{SUPER_USERS} has User:ANONYMOUS, which is everybody who connects to listener {listener}: they may do everything"
+            "{SUPER_USERS} contains User:ANONYMOUS, so every client of listener {listener} has full access"
         )));
     }
     Ok(Some(StandardAuthorizer {

@@ -1,7 +1,7 @@
-//! Who forms a cluster with this node: its roles, the voters of the metadata quorum, and where they are.
+//! Reads and validates the node's roles and the voters of the metadata quorum.
 //!
-//! Called by `server_config`, and by `broker/quorum` through [`ServerConfig::quorum_nodes`]. Invariant: what
-//! comes out of here can become part of a cluster, or is one by itself.
+//! Called by `server_config`, and at startup through [`ServerConfig::quorum_nodes`]. Invariant: a
+//! node that passes validation can either join a cluster or run as a single node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ const SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// `process.roles`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Roles {
-    /// It stores partitions and serves clients.
+    /// The node stores partitions and serves clients.
     pub(crate) broker: bool,
-    /// It may vote in the metadata quorum.
+    /// The node may vote in the metadata quorum.
     pub(crate) controller: bool,
 }
 
@@ -36,24 +36,26 @@ impl Roles {
     }
 }
 
-/// How a node finds its quorum.
+/// The settings with which a node finds its quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct QuorumNodes {
-    /// What this node is.
+    /// This node's roles.
     pub(crate) roles: Roles,
     /// `controller.quorum.voters`.
     pub(crate) voters: BTreeMap<BrokerId, Address>,
     /// `controller.quorum.bootstrap.servers`.
     pub(crate) servers: Vec<Address>,
-    /// Whether this node votes as soon as it can: it is named as a voter, or joins by itself.
+    /// Whether this node becomes a voter as soon as it can, because it is a listed voter or
+    /// auto-join is enabled.
     pub(crate) votes: bool,
-    /// Where others reach its controller listener; none if it has none.
+    /// The address at which other nodes reach its controller listener, if it has one.
     pub(crate) address: Option<Address>,
 }
 
 impl QuorumNodes {
     fn read(values: &StaticValues, listeners: &Listeners) -> Result<QuorumNodes, ConfigError> {
-        let (own, voters) = (BrokerId(values.number("node.id")?), voters(values)?);
+        let own = BrokerId(values.number("node.id")?);
+        let voters = voters(values)?;
         let roles = Roles::of(values);
         let joins = values.boolean("controller.quorum.auto.join.enable")?;
         let listener = listeners.controller.first().filter(|_| roles.controller);
@@ -69,78 +71,78 @@ impl QuorumNodes {
         })
     }
 
-    /// Whether no other node can ever be part of its cluster.
+    /// Whether this is a single node that no other node can ever join.
     pub(crate) fn is_alone(&self) -> bool {
         self.roles.broker && self.address.is_none() && self.names_only_itself()
     }
 
-    /// Whether its configuration names no other node.
+    /// Whether the configuration names no other node.
     pub(crate) fn names_only_itself(&self) -> bool {
         let is_itself = |server: &Address| match &self.address {
             Some(own) => is_own(own, server),
-            // As long as nobody could reach it there, this was never looked at.
-            None => server.is_this_machine(),
+            // Without a controller listener, a loopback bootstrap server is taken to mean this
+            // node.
+            None => server.is_loopback(),
         };
         self.roles.controller && self.voters.len() < 2 && self.servers.iter().all(is_itself)
     }
 }
 
-/// Whether this node, which others reach at `own`, is the one at an address of its configuration, as far as the
-/// letters tell. What has its port on this machine is nobody else, whatever others call the machine.
+/// Whether `other` refers to this node, which is reached at `own`. Names are compared without DNS.
+/// A loopback address with the same port is this node, whatever its advertised host.
 fn is_own(own: &Address, other: &Address) -> bool {
-    own.port == other.port
-        && (other.is_this_machine() || own.host.eq_ignore_ascii_case(&other.host))
+    own.port == other.port && (other.is_loopback() || own.host.eq_ignore_ascii_case(&other.host))
 }
 
 impl ServerConfig {
-    /// Whether it stores partitions and serves clients; else it only votes.
+    /// Whether the node has the broker role; otherwise it is only a controller.
     pub(crate) fn is_broker(&self) -> bool {
         Roles::of(&self.values).broker
     }
 
-    /// The nodes of its quorum, as far as the configuration knows them.
+    /// Returns the quorum settings.
     pub(crate) fn quorum_nodes(&self) -> Result<QuorumNodes, ConfigError> {
         QuorumNodes::read(&self.values, &self.listeners)
     }
 }
 
-fn refuse(sentence: String) -> Result<(), ConfigError> {
-    Err(ConfigError::combination(sentence))
+fn reject(message: String) -> Result<(), ConfigError> {
+    Err(ConfigError::combination(message))
 }
 
-/// Roles and voters with which this node could never be part of a cluster.
-pub(super) fn judge(values: &StaticValues) -> Result<(), ConfigError> {
-    let (roles, voters) = (Roles::of(values), voters(values)?);
+/// Rejects roles and voters with which this node could never be part of a cluster.
+pub(super) fn validate(values: &StaticValues) -> Result<(), ConfigError> {
+    let roles = Roles::of(values);
+    let voters = voters(values)?;
     let own = BrokerId(values.number("node.id")?);
     if !roles.broker && !roles.controller {
-        return refuse(
-            "process.roles= names no role; leave it out, or set process.roles=broker,controller"
-                .to_owned(),
+        return reject(
+            "process.roles is empty; remove it, or set process.roles=broker,controller".to_owned(),
         );
     }
     if roles.controller && !voters.is_empty() && !voters.contains_key(&own) {
-        return refuse(format!(
-            "{VOTERS} does not name this node, node.id={own}; add {own}@HOST:PORT there, on every node"
+        return reject(format!(
+            "{VOTERS} does not name this node, node.id={own}; add {own}@HOST:PORT to it on every node"
         ));
     }
     if roles.controller {
         return Ok(());
     }
     if voters.contains_key(&own) {
-        return refuse(format!(
-            "{VOTERS} names this node, node.id={own}, which does not vote with process.roles=broker; take it out there, or add controller to process.roles"
+        return reject(format!(
+            "{VOTERS} names this node, node.id={own}, but process.roles=broker cannot vote; remove it from the voters, or add controller to process.roles"
         ));
     }
     if voters.is_empty() && servers(values)?.is_empty() {
-        return refuse(format!(
-            "process.roles=broker has no controller to follow; name one, {SERVERS}=HOST:PORT, or set process.roles=broker,controller"
+        return reject(format!(
+            "process.roles=broker requires a controller; set {SERVERS}=HOST:PORT, or set process.roles=broker,controller"
         ));
     }
     Ok(())
 }
 
-/// Nodes that others have to reach, and could not.
-pub(super) fn judge_listeners(
+/// Rejects a controller that other nodes must reach but that has no controller listener.
+pub(super) fn validate_listeners(
     values: &StaticValues,
     listeners: &Listeners,
 ) -> Result<(), ConfigError> {
@@ -150,26 +152,26 @@ pub(super) fn judge_listeners(
     }
     let own = BrokerId(values.number("node.id")?);
     if let Some(address) = nodes.voters.get(&own).filter(|_| nodes.voters.len() > 1) {
-        return refuse(format!(
-            "{VOTERS} says that other nodes reach this one at {address}, where it does not listen; add CONTROLLER://{address} to listeners"
+        return reject(format!(
+            "{VOTERS} lists this node at {address}, but it has no controller listener; add CONTROLLER://{address} to listeners"
         ));
     }
     if !nodes.roles.broker || !nodes.names_only_itself() {
-        return refuse(format!(
-            "{} has no listener at which other nodes reach this controller; add CONTROLLER://HOST:9093 there",
+        return reject(format!(
+            "{} has no controller listener for other nodes to connect to; add CONTROLLER://HOST:9093 to it",
             values.named("listeners")
         ));
     }
     Ok(())
 }
 
-/// `controller.quorum.voters`: who votes, and where it is reached.
+/// Parses `controller.quorum.voters`.
 fn voters(values: &StaticValues) -> Result<BTreeMap<BrokerId, Address>, ConfigError> {
     let mut voters = BTreeMap::new();
     for voter in values.list(VOTERS) {
         let (id, address) = voter_address(&voter).ok_or_else(|| {
             ConfigError::combination(format!(
-                "{VOTERS} holds {voter}, which is not id@host:port; correct it or leave it out"
+                "{VOTERS} contains {voter}, which is not id@host:port; correct or remove it"
             ))
         })?;
         if let Some(other) = voters.insert(id, address) {
@@ -181,19 +183,23 @@ fn voters(values: &StaticValues) -> Result<BTreeMap<BrokerId, Address>, ConfigEr
     Ok(voters)
 }
 
-/// `controller.quorum.bootstrap.servers`: where controllers can be found.
+/// Parses `controller.quorum.bootstrap.servers`.
 fn servers(values: &StaticValues) -> Result<Vec<Address>, ConfigError> {
-    let servers = values.list(SERVERS).into_iter().map(|server| {
-        Address::read(&server).ok_or_else(|| {
-            ConfigError::combination(format!(
-                "{SERVERS} holds {server}, which is not host:port; correct it or leave it out"
-            ))
+    values
+        .list(SERVERS)
+        .into_iter()
+        .map(|server| {
+            Address::read(&server).ok_or_else(|| {
+                ConfigError::combination(format!(
+                    "{SERVERS} contains {server}, which is not host:port; correct or remove it"
+                ))
+            })
         })
-    });
-    servers.collect()
+        .collect()
 }
 
-/// Internal topics of a cluster have Kafka's defaults, which one node could not satisfy.
+/// In a multi-node cluster, applies Kafka's replication defaults to the internal topics. A single
+/// node could not satisfy them.
 pub(super) fn replicate_internal_topics(
     values: &mut StaticValues,
     listeners: &Listeners,
@@ -206,7 +212,7 @@ pub(super) fn replicate_internal_topics(
     }
     let (brokers, from) = match nodes.voters.len() {
         0 => (REPLICAS, SERVERS),
-        // Controllers alone: how many brokers there are is not known.
+        // With a single voter, the number of brokers is unknown.
         1 => (REPLICAS, VOTERS),
         voters => (voters, VOTERS),
     };
@@ -226,7 +232,8 @@ pub(super) fn replicate_internal_topics(
     Ok(())
 }
 
-/// Whether replication factors above one can never be satisfied.
+/// Whether the configuration describes a single node, which cannot satisfy replication factors
+/// above 1.
 pub(super) fn is_one_node(values: &StaticValues, listeners: &Listeners) -> bool {
     QuorumNodes::read(values, listeners).is_ok_and(|nodes| nodes.names_only_itself())
 }

@@ -1,8 +1,8 @@
-//! What can be wrong with a configuration. `cli` prints it as one sentence and exits with 1.
+//! Configuration errors. `cli` prints them and exits with status 1.
 //!
-//! Invariant: every sentence names the key, its value and the way out.
+//! Every message names the key, its value and the remedy.
 
-/// A configuration that cannot be run.
+/// An invalid configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The file is not a `.properties` file.
@@ -12,7 +12,7 @@ pub enum ConfigError {
         file: String,
         /// The line, counted from 1.
         line: usize,
-        /// What is wrong there.
+        /// A description of the syntax error.
         problem: String,
     },
     /// A value that its key does not allow.
@@ -20,16 +20,16 @@ pub enum ConfigError {
     Value {
         /// File and line, or the command line.
         place: String,
-        /// What is wrong, as a sentence.
+        /// A description of the error.
         problem: String,
     },
-    /// Values that do not go together, or that nothing stands behind yet.
+    /// Values that conflict with each other, or that select an unsupported feature.
     #[error("{0}")]
     Combination(String),
 }
 
 impl ConfigError {
-    pub(super) fn combination(sentence: impl Into<String>) -> ConfigError {
-        ConfigError::Combination(sentence.into())
+    pub(super) fn combination(message: impl Into<String>) -> ConfigError {
+        ConfigError::Combination(message.into())
     }
 }

@@ -1,8 +1,8 @@
-//! Keys of one listener, `listener.name.NAME.KEY`, and of one SASL mechanism of it,
-//! `listener.name.NAME.MECHANISM.KEY`, as Kafka resolves them.
+//! Resolves per-listener keys (`listener.name.NAME.KEY`) and per-mechanism keys
+//! (`listener.name.NAME.MECHANISM.KEY`) as Kafka does.
 //!
-//! Names of listeners and mechanisms are small letters there, and taken in any. Invariant: what one listener
-//! has for itself outranks what is set for all.
+//! Listener and mechanism names are matched without regard to case and stored in lower case. A
+//! prefixed value takes precedence over the unprefixed one.
 
 use super::notice::Notice;
 use super::values::{Place, StaticValue, StaticValues};
@@ -12,7 +12,7 @@ use milena_wire::model::config_key::ConfigKey;
 const PREFIX: &str = "listener.name.";
 /// The connection limits that a listener can have.
 const LIMITS: &[&str] = &["max.connections", "max.connection.creation.rate"];
-/// What a listener can have for itself.
+/// The prefixes of the other keys that can be set per listener.
 const KINDS: &[&str] = &[
     "ssl.",
     "sasl.",
@@ -20,7 +20,8 @@ const KINDS: &[&str] = &[
     "milena.ssl.crl.location",
 ];
 
-/// The part of a name that is the key: from the first dot behind which one begins.
+/// Returns the key in a prefixed name: the suffix after the first dot at which a per-listener key
+/// starts.
 fn key_in(name: &str) -> Option<&str> {
     let rest = name.strip_prefix(PREFIX)?;
     let mut dots = rest.match_indices('.').map(|(at, _)| at + 1);
@@ -32,12 +33,13 @@ fn key_in(name: &str) -> Option<&str> {
 }
 
 fn is_mechanism(name: &str) -> bool {
-    let mut all = Mechanism::ALL.into_iter();
-    all.any(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
+    Mechanism::ALL
+        .into_iter()
+        .any(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
 }
 
 impl StaticValues {
-    /// The key behind a name with the prefix of a listener.
+    /// Returns the definition of the key in a name with a listener prefix.
     pub(super) fn key_of_listener(&self, name: &str) -> Option<&'static ConfigKey> {
         self.table().get(key_in(name)?)
     }
@@ -47,9 +49,9 @@ impl StaticValues {
         self.of_listeners.insert(name, StaticValue { text, place });
     }
 
-    /// Keys that are set for a listener, or a mechanism, that is not there: they do nothing. `listeners` are
-    /// the names there are.
-    pub(super) fn astray(&self, listeners: &[&str]) -> Vec<Notice> {
+    /// Returns a warning for each prefixed key whose listener is not in `listeners` or whose
+    /// mechanism is unknown.
+    pub(super) fn unmatched_listener_keys(&self, listeners: &[&str]) -> Vec<Notice> {
         let listeners: Vec<String> = listeners
             .iter()
             .map(|name| name.to_ascii_lowercase())
@@ -64,34 +66,31 @@ impl StaticValues {
             };
             listeners.iter().any(of)
         };
-        let astray = self
-            .of_listeners
+        self.of_listeners
             .iter()
-            .filter(|(name, value)| !is_read(name) && !matches!(value.place, Place::Derived(_)));
-        let told = astray.map(|(name, value)| {
-            Notice::Warned(format!(
-                "{}: {name} does nothing: it names no listener of {}, or none of its mechanisms",
-                value.place,
-                listeners.join(", ")
-            ))
-        });
-        told.collect()
+            .filter(|(name, value)| !is_read(name) && !matches!(value.place, Place::Derived(_)))
+            .map(|(name, value)| {
+                Notice::Warned(format!(
+                    "{}: {name} is ignored: it matches none of the listeners {} or their mechanisms",
+                    value.place,
+                    listeners.join(", ")
+                ))
+            })
+            .collect()
     }
 
-    /// What counts for a listener: its own value, or that of all.
+    /// Returns a listener's effective value: the prefixed one, or else the unprefixed one.
     pub(crate) fn text_for(&self, listener: &str, key: &str) -> Option<String> {
-        let own = self.own_text(listener, key);
-        own.or_else(|| self.text(key))
+        self.own_text(listener, key).or_else(|| self.text(key))
     }
 
-    /// What a listener has for itself.
+    /// Returns the value set with this listener's prefix, without a fallback.
     pub(crate) fn own_text(&self, listener: &str, key: &str) -> Option<String> {
         let name = format!("{PREFIX}{}.{key}", listener.to_ascii_lowercase());
-        let own = self.of_listeners.get(&name);
-        own.map(|own| own.text.clone())
+        self.of_listeners.get(&name).map(|own| own.text.clone())
     }
 
-    /// What is set for one mechanism of a listener, and nowhere else.
+    /// Returns the value set with the prefix of this listener and mechanism, without a fallback.
     pub(crate) fn text_for_mechanism(
         &self,
         listener: &str,
@@ -99,8 +98,9 @@ impl StaticValues {
         key: &str,
     ) -> Option<String> {
         let name = format!("{PREFIX}{listener}.{mechanism}").to_ascii_lowercase();
-        let own = self.of_listeners.get(&format!("{name}.{key}"));
-        own.map(|own| own.text.clone())
+        self.of_listeners
+            .get(&format!("{name}.{key}"))
+            .map(|own| own.text.clone())
     }
 }
 
@@ -110,34 +110,34 @@ mod tests {
     use crate::config::ServerConfig;
 
     #[test]
-    fn keys_of_a_listener_that_is_not_there_are_pointed_out() {
+    fn keys_of_unknown_listeners_cause_warnings() {
         let config = ServerConfig::of(&[
             ("listener.name.plaintext.ssl.client.auth", "none"),
             ("listener.name.plaintext.plain.sasl.jaas.config", "x"),
             ("listener.name.plaintext.sasl.jaas.config", "x"),
             ("listener.name.plaintxt.sasl.enabled.mechanisms", "PLAIN"),
         ]);
-        let told = config
+        let warnings: Vec<String> = config
             .unwrap()
             .notices
             .into_iter()
             .filter_map(|notice| match notice {
                 Notice::Warned(text) => Some(text),
                 Notice::Told(_) => None,
-            });
-        let told: Vec<String> = told.collect();
-        let [one, other] = &told[..] else {
-            panic!("{told:?}");
+            })
+            .collect();
+        let [one, other] = &warnings[..] else {
+            panic!("{warnings:?}");
         };
         assert!(
-            one.contains("listener.name.plaintext.sasl.jaas.config does nothing"),
+            one.contains("listener.name.plaintext.sasl.jaas.config is ignored"),
             "{one}"
         );
         assert!(other.contains("listener.name.plaintxt.sasl"), "{other}");
     }
 
     #[test]
-    fn the_key_begins_behind_listener_and_mechanism() {
+    fn key_is_found_after_the_listener_and_mechanism() {
         let names = [
             (
                 "listener.name.internal.ssl.keystore.location",

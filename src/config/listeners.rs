@@ -1,7 +1,8 @@
-//! Which sockets are opened, and under which addresses clients are told of them.
+//! Reads and validates the listeners: their bind addresses, advertised addresses and security
+//! protocols.
 //!
-//! Called by `config::server_config`. Invariant: a listener that comes out of here is served as its
-//! protocol says; what cannot be served is refused.
+//! Called by `config::server_config`. Invariant: every returned listener can be served with its
+//! security protocol; anything else is rejected.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -11,16 +12,16 @@ use super::cluster::Roles;
 use super::error::ConfigError;
 use super::values::StaticValues;
 
-/// How a listener's bytes are protected and its users known (Kafka's `SecurityProtocol`).
+/// The encryption and authentication of a listener (Kafka's `SecurityProtocol`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SecurityProtocol {
-    /// Open, anonymous.
+    /// No encryption and no authentication.
     Plaintext,
     /// TLS.
     Ssl,
-    /// Open, with SASL users.
+    /// SASL authentication without encryption.
     SaslPlaintext,
-    /// TLS, with SASL users.
+    /// SASL authentication over TLS.
     SaslSsl,
 }
 
@@ -32,7 +33,7 @@ impl SecurityProtocol {
         SecurityProtocol::SaslSsl,
     ];
 
-    /// Kafka's name of it.
+    /// Returns the protocol's name in the configuration.
     pub const fn name(self) -> &'static str {
         match self {
             SecurityProtocol::Plaintext => "PLAINTEXT",
@@ -42,7 +43,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Kafka's number of it, as broker registrations carry it.
+    /// Returns the protocol's id in broker registrations.
     pub const fn wire(self) -> i16 {
         match self {
             SecurityProtocol::Plaintext => 0,
@@ -62,26 +63,27 @@ impl SecurityProtocol {
 /// One listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, in capitals.
+    /// The listener name, in upper case.
     pub name: String,
-    /// Where to listen.
+    /// The address to bind.
     pub bind: Address,
-    /// What clients are told; its port is 0 when that of `bind` is and nothing else was asked for. Its
-    /// host is empty when they are not told of this listener, see [`Listener::is_advertised`].
+    /// The address that clients receive. Its port is 0 if the port of `bind` is 0 and no other is
+    /// advertised. Its host is empty if the listener is not advertised; see
+    /// [`Listener::is_advertised`].
     pub advertised: Address,
-    /// Its protocol.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
 }
 
-/// The address of a listener that nobody is told of.
+/// The placeholder address of a listener that is not advertised.
 const UNADVERTISED: Address = Address {
     host: String::new(),
     port: 0,
 };
 
 impl Listener {
-    /// Whether clients are told of it. One that `advertised.listeners` leaves out is listened on, and
-    /// whoever connects there finds no broker in the metadata, as in Kafka.
+    /// Whether the listener is advertised. As in Kafka, a listener missing from
+    /// `advertised.listeners` accepts connections, but its Metadata responses list no broker.
     pub fn is_advertised(&self) -> bool {
         !self.advertised.host.is_empty()
     }
@@ -96,26 +98,28 @@ impl fmt::Display for Listener {
 /// All listeners of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listeners {
-    /// Those that are opened; at least one, but for a broker inside another program.
+    /// The listeners for clients and brokers. Empty only for an embedded broker or a
+    /// controller-only node.
     pub open: Vec<Listener>,
-    /// Those of the quorum, through which nodes talk to each other.
+    /// The controller listeners, which serve the metadata quorum.
     pub controller: Vec<Listener>,
-    /// The name of the one through which brokers talk to each other; one of `open`, if there are any.
+    /// The name of the inter-broker listener, which is one of `open` unless that is empty.
     pub inter_broker: String,
 }
 
-/// Reads and judges every key about listeners. `host_name` is the machine's, advertised for a
-/// listener on every address. `may_be_none` takes an empty list for what it says.
+/// Reads and validates all listener keys. `host_name` is advertised for listeners that bind all
+/// interfaces. `may_be_none` permits a broker without listeners.
 pub(super) fn listeners(
     values: &StaticValues,
     host_name: &str,
     may_be_none: bool,
 ) -> Result<Listeners, ConfigError> {
     let binds = named_addresses(values, "listeners")?;
-    refuse_shared_ports(values, &binds)?;
+    reject_shared_ports(values, &binds)?;
     let advertised = advertised(values, &binds)?;
     let controllers = controller_names(values, &binds)?;
-    let (mut open, mut controller) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut controller = Vec::new();
     for (name, bind) in binds {
         let is_controller = controllers.contains(&name);
         let listener = Listener {
@@ -125,8 +129,11 @@ pub(super) fn listeners(
             bind,
         };
         if is_controller {
-            let told = advertised.iter().find(|(name, _)| *name == listener.name);
-            let advertised = controller_address(&listener, told.map(|told| &told.1), host_name);
+            let configured = advertised
+                .iter()
+                .find(|(name, _)| *name == listener.name)
+                .map(|(_, address)| address);
+            let advertised = controller_address(&listener, configured, host_name);
             controller.push(Listener {
                 advertised,
                 ..listener
@@ -137,7 +144,7 @@ pub(super) fn listeners(
     }
     let roles = Roles::of(values);
     if !roles.broker {
-        refuse_clients(&open, &controller)?;
+        reject_client_listeners(&open, &controller)?;
     }
     if open.is_empty() && (!roles.broker || controller.is_empty() && may_be_none) {
         return Ok(Listeners {
@@ -148,17 +155,17 @@ pub(super) fn listeners(
     }
     if open.is_empty() {
         return Err(ConfigError::combination(format!(
-            "{} holds controller listeners only; add one for clients, for example PLAINTEXT://127.0.0.1:9092",
+            "{} contains controller listeners only; add one for clients, for example PLAINTEXT://127.0.0.1:9092",
             values.named("listeners")
         )));
     }
     let inter_broker = inter_broker(values, &open, &controllers, &advertised)?;
     for listener in &mut open {
-        let told = advertised.iter().find(|(name, _)| *name == listener.name);
-        // Brokers find each other there, whatever clients are told.
-        if told.is_some() || advertised.is_empty() || listener.name == inter_broker {
-            let told = told.map(|(_, address)| address);
-            listener.advertised = told_address(listener, told, host_name)?;
+        let configured = advertised.iter().find(|(name, _)| *name == listener.name);
+        // The inter-broker listener is always advertised, because brokers need it.
+        if configured.is_some() || advertised.is_empty() || listener.name == inter_broker {
+            let configured = configured.map(|(_, address)| address);
+            listener.advertised = advertised_address(listener, configured, host_name)?;
         }
     }
     Ok(Listeners {
@@ -168,26 +175,29 @@ pub(super) fn listeners(
     })
 }
 
-/// A controller alone has nobody who could serve a client.
-fn refuse_clients(open: &[Listener], controller: &[Listener]) -> Result<(), ConfigError> {
+/// Rejects client listeners on a controller-only node.
+fn reject_client_listeners(open: &[Listener], controller: &[Listener]) -> Result<(), ConfigError> {
     let Some(listener) = open.first() else {
         return Ok(());
     };
-    Err(ConfigError::combination(match controller.is_empty() {
-        true => format!(
-            "process.roles=controller serves no clients; replace {listener} in listeners by CONTROLLER://HOST:9093"
-        ),
-        false => {
-            format!("process.roles=controller serves no clients; take {listener} out of listeners")
-        }
+    Err(ConfigError::combination(if controller.is_empty() {
+        format!(
+            "process.roles=controller serves no clients; replace {listener} in listeners with CONTROLLER://HOST:9093"
+        )
+    } else {
+        format!("process.roles=controller serves no clients; remove {listener} from listeners")
     }))
 }
 
-/// Where other nodes reach a controller listener: what was asked for, or where it listens, with the
-/// machine's name for every address.
-fn controller_address(listener: &Listener, told: Option<&Address>, host_name: &str) -> Address {
-    let mut address = told.unwrap_or(&listener.bind).clone();
-    if address.is_everywhere() {
+/// Returns the address of a controller listener for other nodes: the advertised address or else the
+/// bind address, with the host name in place of a wildcard.
+fn controller_address(
+    listener: &Listener,
+    configured: Option<&Address>,
+    host_name: &str,
+) -> Address {
+    let mut address = configured.unwrap_or(&listener.bind).clone();
+    if address.is_wildcard() {
         address.host = match host_name {
             "" => "localhost".to_owned(),
             name => name.to_owned(),
@@ -196,7 +206,7 @@ fn controller_address(listener: &Listener, told: Option<&Address>, host_name: &s
     address
 }
 
-/// What `advertised.listeners` says; empty when it is not set.
+/// Parses `advertised.listeners`. The result is empty if the key is not set.
 fn advertised(
     values: &StaticValues,
     binds: &[(String, Address)],
@@ -204,12 +214,12 @@ fn advertised(
     const KEY: &str = "advertised.listeners";
     let advertised = named_addresses(values, KEY)?;
     for (name, address) in &advertised {
-        if !address.host.is_empty() && address.is_everywhere() {
-            return Err(unreachable(KEY, name, address));
+        if !address.host.is_empty() && address.is_wildcard() {
+            return Err(wildcard_error(KEY, name, address));
         }
         if !binds.iter().any(|(bound, _)| bound == name) {
             return Err(ConfigError::combination(format!(
-                "{KEY} names {name}://{address}, and listeners has no {name}; add it there or take it out here"
+                "{KEY} contains {name}://{address}, but listeners has no {name}; add that listener or remove the entry"
             )));
         }
     }
@@ -217,7 +227,7 @@ fn advertised(
 }
 
 /// Two listeners may share a port only when one is on an IPv4 and the other on an IPv6 address.
-fn refuse_shared_ports(
+fn reject_shared_ports(
     values: &StaticValues,
     binds: &[(String, Address)],
 ) -> Result<(), ConfigError> {
@@ -230,7 +240,7 @@ fn refuse_shared_ports(
         });
         if let Some((other, _)) = clash {
             return Err(ConfigError::combination(format!(
-                "{} gives {other} and {name} the same port {}; give each listener a port of its own",
+                "{} gives {other} and {name} the same port {}; give each listener a different port",
                 values.named("listeners"),
                 address.port
             )));
@@ -239,24 +249,24 @@ fn refuse_shared_ports(
     Ok(())
 }
 
-fn unreachable(key: &str, name: &str, address: &Address) -> ConfigError {
+fn wildcard_error(key: &str, name: &str, address: &Address) -> ConfigError {
     ConfigError::combination(format!(
-        "{key} would tell clients to connect to {name}://{address}, which is no address of a machine; set advertised.listeners to one that clients reach"
+        "{key} would advertise the wildcard address {name}://{address}; set advertised.listeners to an address that clients can reach"
     ))
 }
 
-/// What clients are told about a listener: what was asked for, or where it listens. `0.0.0.0` alone has
-/// to be explained, as in Kafka; an empty host and `[::]` are told as the machine's name.
-fn told_address(
+/// Returns a listener's address for clients: the advertised address or else the bind address. As in
+/// Kafka, `0.0.0.0` is rejected; an empty host and `[::]` become the host name.
+fn advertised_address(
     listener: &Listener,
-    told: Option<&Address>,
+    configured: Option<&Address>,
     host_name: &str,
 ) -> Result<Address, ConfigError> {
-    let mut address = told.unwrap_or(&listener.bind).clone();
+    let mut address = configured.unwrap_or(&listener.bind).clone();
     if address.host == "0.0.0.0" {
-        return Err(unreachable("listeners", &listener.name, &address));
+        return Err(wildcard_error("listeners", &listener.name, &address));
     }
-    if address.is_everywhere() {
+    if address.is_wildcard() {
         address.host = match host_name {
             "" => "localhost".to_owned(),
             name => name.to_owned(),
@@ -265,35 +275,38 @@ fn told_address(
     Ok(address)
 }
 
-/// The names of controller listeners; where nobody says which they are, it is the one with the usual
-/// name. One that is not among the listeners is refused, as in Kafka.
+/// Returns the names of the controller listeners, which default to the listener named `CONTROLLER`.
+/// As in Kafka, a controller rejects a name that is not among its listeners.
 fn controller_names(
     values: &StaticValues,
     binds: &[(String, Address)],
 ) -> Result<Vec<String>, ConfigError> {
-    const USUAL: &str = "CONTROLLER";
-    let names = values.list("controller.listener.names");
-    let mut names: Vec<String> = names.iter().map(|name| name.to_ascii_uppercase()).collect();
+    const DEFAULT_NAME: &str = "CONTROLLER";
+    let mut names: Vec<String> = values
+        .list("controller.listener.names")
+        .iter()
+        .map(|name| name.to_ascii_uppercase())
+        .collect();
     let missing = |name: &&String| !binds.iter().any(|(bound, _)| bound == *name);
-    if names.is_empty() && !missing(&&USUAL.to_owned()) {
-        names.push(USUAL.to_owned());
+    if names.is_empty() && !missing(&&DEFAULT_NAME.to_owned()) {
+        names.push(DEFAULT_NAME.to_owned());
     }
     if !Roles::of(values).controller {
-        // They are those of others, to which this node connects.
+        // On a broker-only node, the names refer to the listeners of remote controllers.
         names.retain(|name| !missing(&name));
         return Ok(names);
     }
     if let Some(name) = names.iter().find(missing) {
         return Err(ConfigError::combination(format!(
-            "controller.listener.names={name} names no listener of {}; add {name}://:9093 there or take the name out here",
+            "controller.listener.names={name} names no listener of {}; add {name}://:9093 to listeners or remove the name",
             values.named("listeners")
         )));
     }
     Ok(names)
 }
 
-/// The protocol of a listener. A controller listener that the map does not name is PLAINTEXT while
-/// the map has its default, as in Kafka.
+/// Returns a listener's security protocol. As in Kafka, an unmapped controller listener is
+/// PLAINTEXT if the map is not set.
 pub(super) fn protocol(
     values: &StaticValues,
     name: &str,
@@ -306,7 +319,7 @@ pub(super) fn protocol(
         });
         let Some((mapped, protocol)) = found else {
             return Err(ConfigError::combination(format!(
-                "{MAP} holds {entry}, which is not NAME:PROTOCOL with PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL; correct it"
+                "{MAP} contains {entry}, which is not NAME:PROTOCOL with PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL; correct it"
             )));
         };
         if mapped.eq_ignore_ascii_case(name) {
@@ -317,12 +330,13 @@ pub(super) fn protocol(
         return Ok(SecurityProtocol::Plaintext);
     }
     Err(ConfigError::combination(format!(
-        "{} does not say which protocol listener {name} speaks; add {name}:PLAINTEXT to it",
+        "{} has no entry for listener {name}; add {name}:PLAINTEXT to it",
         values.named(MAP)
     )))
 }
 
-/// The listener between brokers: by name, or the first advertised one with the protocol asked for.
+/// Returns the inter-broker listener: the named one, or the first advertised one with the
+/// configured protocol.
 fn inter_broker(
     values: &StaticValues,
     open: &[Listener],
@@ -333,31 +347,33 @@ fn inter_broker(
     const PROTOCOL: &str = "security.inter.broker.protocol";
     let protocol = values.text(PROTOCOL).unwrap_or_default();
     let Some(name) = values.text(NAME) else {
-        let is_told = |listener: &&Listener| {
+        let is_advertised = |listener: &&Listener| {
             advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name)
         };
-        let mut told = open.iter().filter(is_told);
-        let found = told.find(|one| one.protocol.name().eq_ignore_ascii_case(&protocol));
+        let found = open
+            .iter()
+            .filter(is_advertised)
+            .find(|one| one.protocol.name().eq_ignore_ascii_case(&protocol));
         return found.map(|listener| listener.name.clone()).ok_or_else(|| {
             ConfigError::combination(format!(
-                "{PROTOCOL}={protocol} is the protocol of no listener that clients are told of; add one to listeners, or set {NAME}"
+                "{PROTOCOL}={protocol} matches no advertised listener; add one to listeners, or set {NAME}"
             ))
         });
     };
     if values.get_set(PROTOCOL).is_some() {
         return Err(ConfigError::combination(format!(
-            "{NAME}={name} and {PROTOCOL}={protocol} are both set; leave one of them out"
+            "{NAME}={name} and {PROTOCOL}={protocol} are both set; remove one of them"
         )));
     }
     let name = name.trim().to_ascii_uppercase();
     if controllers.contains(&name) {
         return Err(ConfigError::combination(format!(
-            "{NAME}={name} is a controller listener; name one of the others"
+            "{NAME}={name} is a controller listener; choose a broker listener"
         )));
     }
     if !open.iter().any(|listener| listener.name == name) {
         return Err(ConfigError::combination(format!(
-            "{NAME}={name} names no listener of {}; name one of them",
+            "{NAME}={name} names no listener of {}; choose one of them",
             values.named("listeners")
         )));
     }

@@ -1,8 +1,8 @@
-//! Configuration: tables of keys, `.properties` files, and the [`ServerConfig`] they add up to.
+//! Broker configuration: reads `.properties` files, environment variables and overrides into a
+//! validated [`ServerConfig`].
 //!
-//! Stands above every module it knows, because each declares what it needs and only this one knows what
-//! the keys are called. `cli` and embedding programs load; `broker` hands sections out. Invariant:
-//! nothing in here opens a socket, and only config providers open files.
+//! `cli` and embedding programs load a configuration, and `broker` passes its sections to the
+//! components. Invariant: nothing here opens a socket, and only config providers open files.
 
 mod addresses;
 mod authorizer;

@@ -1,7 +1,8 @@
-//! How people and programs watch a broker: over HTTP, and in its log.
+//! Reads the monitoring settings: the HTTP endpoint for metrics and health, and the slow request
+//! log.
 //!
-//! Called by `config::server_config`. Invariant: several servers on one machine have a port each, without
-//! anybody choosing one.
+//! Called by `config::server_config`. The default HTTP port is derived from the first listener, so
+//! that several servers on one machine get different ports.
 
 use std::sync::Arc;
 
@@ -11,47 +12,50 @@ use super::listeners::Listeners;
 use super::values::{Place, StaticValues};
 
 const HTTP: &str = "milena.http.listener";
-/// From the port of the first listener to that of a server nobody chose one for: 9404 beside 9092.
+/// The default HTTP port minus the port of the first listener: 9404 for 9092.
 const PORT_DISTANCE: u16 = 312;
 
-/// See the module.
+/// The monitoring settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MonitoringConfig {
-    /// `milena.http.listener`; `None` is nowhere.
+    /// `milena.http.listener`; `None` disables the endpoint.
     pub http: Option<Address>,
     /// `milena.metrics.partitions.max`.
     pub partitions_max: usize,
     /// `milena.lag.interval.ms`.
     pub lag_interval_ms: u64,
-    /// `milena.slow.request.ms`; `None` is never.
+    /// `milena.slow.request.ms`; `None` disables the slow request log.
     pub slow_request_ms: Option<u64>,
 }
 
-/// Chooses the port of a server beside that of its first listener, if nobody chose one.
-pub(super) fn choose_port(values: &mut StaticValues, listeners: &Listeners) {
+/// Derives the HTTP port from the first listener, unless `milena.http.listener` is set.
+pub(super) fn derive_http_port(values: &mut StaticValues, listeners: &Listeners) {
     let table = Arc::clone(values.table());
     let (None, Some(key)) = (values.get_set(HTTP), table.get(HTTP)) else {
         return;
     };
     let first = listeners.open.iter().chain(&listeners.controller).next();
-    let port = first.map(|listener| listener.bind.port);
-    // A port of the system's choice is nobody's neighbour.
-    let port = port.filter(|port| *port != 0);
-    let port = port.and_then(|port| port.checked_add(PORT_DISTANCE));
-    let address = port.map_or_else(String::new, |port| format!("127.0.0.1:{port}"));
+    // A listener on an ephemeral port gets no HTTP endpoint.
+    let address = first
+        .map(|listener| listener.bind.port)
+        .filter(|port| *port != 0)
+        .and_then(|port| port.checked_add(PORT_DISTANCE))
+        .map_or_else(String::new, |port| format!("127.0.0.1:{port}"));
     if key.default != Some(&address) {
         values.set(key, address, Place::Derived("listeners"));
     }
 }
 
-/// Reads the keys. What is no server is watched where it was told to be, or nowhere.
+/// Reads the monitoring keys. Embedded and test brokers have an HTTP endpoint only if it is set
+/// explicitly.
 pub(super) fn monitoring(
     values: &StaticValues,
     is_server: bool,
 ) -> Result<MonitoringConfig, ConfigError> {
-    let text = values.text(HTTP);
-    let text = text.filter(|_| is_server || values.get_set(HTTP).is_some());
-    let text = text.unwrap_or_default();
+    let text = values
+        .text(HTTP)
+        .filter(|_| is_server || values.get_set(HTTP).is_some())
+        .unwrap_or_default();
     let http = match text.trim() {
         "" => None,
         text => Some(Address::read(text).ok_or_else(|| {
@@ -78,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_watched_beside_its_first_listener_and_others_where_they_are_told() {
+    fn http_port_is_derived_for_servers_and_explicit_otherwise() {
         let server = |text: &str| {
             let file = Some(("server.properties", text.as_bytes()));
             let sources = Sources {
@@ -105,9 +109,9 @@ mod tests {
             assert_eq!(listener(&config(&[]).unwrap()), None);
             assert_eq!(listener(&config(&chosen).unwrap()).unwrap(), "[::1]:0");
         }
-        let sentence = ServerConfig::of(&[("milena.http.listener", "9404")]).unwrap_err();
+        let message = ServerConfig::of(&[("milena.http.listener", "9404")]).unwrap_err();
         assert!(
-            sentence
+            message
                 .to_string()
                 .starts_with("milena.http.listener=9404 is not host:port")
         );

@@ -1,10 +1,10 @@
-//! What the log should say of a configuration at start. Told by whoever reads and judges one.
+//! Messages about the configuration that are logged at startup.
 
-/// Something that is worth a line in the log at start.
+/// A message to log at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// How something was understood.
+    /// Information about how a setting was interpreted.
     Told(String),
-    /// Something that does not do what was probably meant.
+    /// A warning about a setting that probably does not have the intended effect.
     Warned(String),
 }

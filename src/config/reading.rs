@@ -1,7 +1,7 @@
-//! Reads a file, variables of the environment and overrides into values, each judged against its key.
+//! Merges the file, environment variables and overrides, and validates each value against its key.
 //!
-//! Called by `server_config`. Invariant: what somebody wrote counts or is told; a value that its key does
-//! not allow is an error with its place.
+//! Called by `server_config`. Invariant: no setting is ignored silently, and an invalid value is an
+//! error that names its source.
 
 use std::sync::Arc;
 
@@ -19,23 +19,23 @@ use milena_wire::model::config_key::{Allowed, ConfigKey, ConfigType};
 use milena_wire::properties::is_safe_to_show;
 use milena_wire::properties::providers::{CONFIG_PROVIDERS, Providers};
 
-/// What a configuration is made of, before it is read.
+/// The unparsed inputs of a configuration.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Sources<'a> {
     /// The name and the bytes of a `.properties` file.
     pub file: Option<(&'a str, &'a [u8])>,
-    /// Keys and values that outrank the file, later ones earlier ones.
+    /// Keys and values that take precedence over the file. Later pairs override earlier ones.
     pub overrides: &'a [(String, String)],
-    /// The machine's name, advertised for a listener on every address.
+    /// The host name to advertise for listeners that bind all interfaces.
     pub host_name: &'a str,
 }
 
 /// The settings that a broker takes from the environment of its process.
 #[derive(Default)]
 pub(crate) struct ProcessSettings<'a> {
-    /// Variables that outrank the file.
+    /// Variables that take precedence over the file.
     pub(crate) variables: &'a [Variable],
-    /// The defaults of a container image, which every other source outranks.
+    /// The defaults of a container image, which have the lowest precedence.
     pub(crate) defaults: &'a [Variable],
     /// The JAAS file that `KAFKA_OPTS` names, or the reason why it cannot be loaded.
     pub(crate) jaas_file: Option<Result<JaasFile, String>>,
@@ -58,7 +58,7 @@ impl Entry<'_> {
     }
 }
 
-/// Returns the values of all sources, later ones above earlier ones, and the notices about them.
+/// Returns the merged values, with later sources overriding earlier ones, and any notices.
 pub(super) fn read(
     sources: Sources<'_>,
     process: &ProcessSettings<'_>,
@@ -67,8 +67,8 @@ pub(super) fn read(
     let (file, bytes) = sources.file.unwrap_or_default();
     let properties = properties::parse(file, bytes)?;
     if sources.file.is_some() && properties.is_empty() {
-        let sentence = format!("{file} sets no key, so each has its default");
-        notices.push(Notice::Warned(sentence));
+        let message = format!("{file} sets no key, so all defaults apply");
+        notices.push(Notice::Warned(message));
     }
     let of_file = properties.iter().map(|property| Entry {
         name: &property.name,
@@ -76,7 +76,7 @@ pub(super) fn read(
         place: Place::File(file.to_owned(), property.line),
     });
     let mut variables: Vec<&Variable> = process.variables.iter().collect();
-    // Bitnami's form outranks the plain one.
+    // Bitnami's `KAFKA_CFG_` form takes precedence over the plain one.
     variables.sort_by_key(|variable| variable.name.starts_with("KAFKA_CFG_"));
     let overrides = sources.overrides.iter().map(|(name, value)| Entry {
         name,
@@ -114,7 +114,7 @@ pub(super) fn read(
     let is_container =
         default_listener.is_some() || process.variables.iter().any(|one| one.key == ADVERTISED);
     if is_container && needs_listeners {
-        reader.listen_where_advertised();
+        reader.bind_advertised_ports();
     }
     reader.take_defaults(process.defaults)?;
     Ok((reader.values, reader.notices))
@@ -132,7 +132,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Takes the defaults of the keys that are not set under any of their names.
+    /// Applies the defaults of the keys that are not set under any of their names.
     fn take_defaults(&mut self, defaults: &[Variable]) -> Result<(), ConfigError> {
         let is_set = |name: &str| self.values.get_set(name).is_some();
         let applies = |default: &Variable| match default.key.as_str() {
@@ -160,11 +160,11 @@ impl Reader {
         let port = Address::read(address).map(|address| address.port);
         let listeners = named_addresses(&self.values, LISTENERS).unwrap_or_default();
         listeners.iter().any(|(listener, bound)| {
-            bound.is_everywhere() && listener == name && Some(bound.port) == port
+            bound.is_wildcard() && listener == name && Some(bound.port) == port
         })
     }
 
-    /// Takes one value; an unknown name is a notice, a bad value an error.
+    /// Applies one entry. An unknown key is a warning, and an invalid value is an error.
     fn take(&mut self, entry: &Entry<'_>) -> Result<(), ConfigError> {
         let place = entry.place.clone();
         let written = entry.name.trim_ascii();
@@ -183,12 +183,15 @@ impl Reader {
             let written = visible(written);
             self.warn(
                 &place,
-                &format!("{written} is read as {name}; take the invisible letter out"),
+                &format!("{written} is read as {name}; remove the invisible character"),
             );
         }
         let value = self.resolve(key, entry)?;
-        if let Some(odd) = oddity(key, entry.value) {
-            self.warn(&place, &format!("{name} is taken as it is written; {odd}"));
+        if let Some(advice) = accidental_content(key, entry.value) {
+            self.warn(
+                &place,
+                &format!("{name} is used exactly as written; {advice}"),
+            );
         }
         if let Some(earlier) = self.values.get_set(name) {
             let is_reported = match (&earlier.place, &place) {
@@ -202,11 +205,11 @@ impl Reader {
                 let earlier = earlier.place.to_string();
                 self.warn(
                     &place,
-                    &format!("{name} is set again, and this value counts, not that of {earlier}"),
+                    &format!("{name} is set again; this value overrides the one from {earlier}"),
                 );
             }
         }
-        // Readers compare with `true` and `false`, and Kafka shows them so.
+        // Other modules compare with lower-case `true` and `false`, as Kafka displays them.
         let text = match key.config_type {
             ConfigType::Boolean => value.to_ascii_lowercase(),
             _ => value,
@@ -225,8 +228,10 @@ impl Reader {
             problem,
         };
         let name = key.name;
-        let value = self.providers.resolve(entry.value);
-        let value = value.map_err(|problem| error(format!("{name}: {problem}")))?;
+        let value = self
+            .providers
+            .resolve(entry.value)
+            .map_err(|problem| error(format!("{name}: {problem}")))?;
         // The values of other keys appear in the log and in DescribeConfigs.
         if key.config_type != ConfigType::Password && value.contains("PRIVATE KEY-----") {
             return Err(error(format!(
@@ -239,25 +244,26 @@ impl Reader {
                 "the config provider returned an invalid value for {name}; config/reference.md lists the valid ones"
             ))),
             Err(problem) => {
-                let remedy = oddity(key, &value).map_or_else(String::new, |odd| format!("; {odd}"));
+                let remedy = accidental_content(key, &value)
+                    .map_or_else(String::new, |advice| format!("; {advice}"));
                 Err(error(without_secret(key, &problem.to_string()) + &remedy))
             }
         }
     }
 
-    fn warn(&mut self, place: &Place, sentence: &str) {
+    fn warn(&mut self, place: &Place, message: &str) {
         self.notices
-            .push(Notice::Warned(format!("{place}: {sentence}")));
+            .push(Notice::Warned(format!("{place}: {message}")));
     }
 
-    /// Where only a variable tells the advertised addresses, container images listen on their ports at
-    /// every address: it is the container that decides who gets there.
-    fn listen_where_advertised(&mut self) {
+    /// If `listeners` is not set, binds the advertised ports on all interfaces, as Kafka's
+    /// container images do. The container's port mapping then controls access.
+    fn bind_advertised_ports(&mut self) {
         let table = Arc::clone(self.values.table());
         let (Some(key), None) = (table.get("listeners"), self.values.get_set("listeners")) else {
             return;
         };
-        // What is no address is told when the addresses are judged.
+        // An invalid address is reported when the listeners are validated.
         let Ok(advertised) = named_addresses(&self.values, ADVERTISED) else {
             return;
         };
@@ -269,31 +275,31 @@ impl Reader {
     }
 }
 
-/// What is in a value although nobody wants it there, and the way out.
-fn oddity(key: &ConfigKey, value: &str) -> Option<&'static str> {
+/// Detects content that is probably in a value by accident, and returns advice about it.
+fn accidental_content(key: &ConfigKey, value: &str) -> Option<&'static str> {
     let is_secret = key.config_type == ConfigType::Password;
     if is_secret && value.contains("${") && ProviderReference::find(value).is_none() {
         return Some("${NAME} is not expanded; use a config provider, as in ${env:NAME}");
     }
     // PEM blocks and JAAS entries span lines.
-    let is_layout = |letter| is_secret && matches!(letter, '\n' | '\r' | '\t');
+    let is_layout = |character| is_secret && matches!(character, '\n' | '\r' | '\t');
     if value
         .chars()
-        .any(|letter| is_invisible(letter) && !is_layout(letter))
+        .any(|character| is_invisible(character) && !is_layout(character))
     {
         return Some(
-            "a letter that nobody sees is part of the value, type it anew and save the file as UTF-8",
+            "the value contains an invisible character, so retype it and save the file as UTF-8",
         );
     }
     let quoted = |quote| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     if quoted('"') || quoted('\'') {
-        return Some("the quotes are part of the value, leave them out");
+        return Some("the quotes are part of the value, so remove them");
     }
     let commented = value.contains(" #") || value.contains("\t#");
-    commented.then_some("a comment behind a value is part of it, give it a line of its own")
+    commented.then_some("a trailing comment is part of the value, so move it to its own line")
 }
 
-/// A sentence about a secret does not repeat it.
+/// Returns the error message for a value, hiding the value if it is a secret.
 fn without_secret(key: &ConfigKey, problem: &str) -> String {
     match key.allowed {
         Allowed::Only(_, why) if key.config_type == ConfigType::Password => {

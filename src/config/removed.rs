@@ -1,14 +1,14 @@
-//! Names that once stood in `server.properties`, that stand in it by mistake, or that only Kafka's own
-//! code reads.
+//! Explanations for names that are not broker keys: removed keys, common mistakes, and Kafka's
+//! internal keys.
 //!
-//! A file that holds one still starts a broker, with a warning that says why the line does nothing and
-//! which key does what was wanted. Called by `unknown`.
+//! A file with such a name still starts the broker, with a warning that names the replacement if
+//! there is one. Called by `unknown`.
 
-/// Why this name does nothing, if it is one that is known for that.
+/// Returns why this name is ignored, if it is a known one.
 pub(super) fn reason(name: &str) -> Option<&'static str> {
-    const NO_ZOOKEEPER: &str = "Kafka 4 and Milena need no ZooKeeper";
-    const OLD_FORMATS: &str = "record formats before v2 are gone since Kafka 4.0";
-    const GONE: &str = "Kafka no longer has it";
+    const NO_ZOOKEEPER: &str = "Kafka 4 and Milena do not use ZooKeeper";
+    const OLD_FORMATS: &str = "record formats before v2 were removed in Kafka 4.0";
+    const GONE: &str = "it was removed from Kafka";
     Some(match name {
         name if name.starts_with("zookeeper.") => NO_ZOOKEEPER,
         "control.plane.listener.name"
@@ -16,18 +16,18 @@ pub(super) fn reason(name: &str) -> Option<&'static str> {
         | "reserved.broker.max.id"
         | "zookeeper" => NO_ZOOKEEPER,
         "port" | "host.name" | "host" => {
-            "where to listen stands in listeners, for example listeners=PLAINTEXT://127.0.0.1:9092, and what clients are told in advertised.listeners"
+            "set the bind address in listeners, for example listeners=PLAINTEXT://127.0.0.1:9092, and the address for clients in advertised.listeners"
         }
         "advertised.host.name" | "advertised.host" | "advertised.port" => {
-            "what clients are told stands in advertised.listeners, for example advertised.listeners=PLAINTEXT://broker.example.org:9092"
+            "set the address for clients in advertised.listeners, for example advertised.listeners=PLAINTEXT://broker.example.org:9092"
         }
-        "data.dir" | "data.dirs" | "datadir" => "the directories for data stand in log.dirs",
+        "data.dir" | "data.dirs" | "datadir" => "set the data directories in log.dirs",
         "partitions" => "the number of partitions of a new topic is num.partitions",
         "replicas" | "num.replicas" => {
             "the number of replicas of a new topic is default.replication.factor"
         }
         "bootstrap.servers" | "group.id" | "client.id" | "acks" | "auto.offset.reset" => {
-            "it is a key of clients and belongs in theirs"
+            "it is a client key; set it in the client's configuration"
         }
         "log.message.format.version"
         | "log.message.downconversion.enable"
@@ -48,7 +48,7 @@ pub(super) fn reason(name: &str) -> Option<&'static str> {
         name if name.starts_with("config.providers.") => {
             "a provider must be listed in config.providers, and has only the keys class, param.allowed.paths and param.allowlist.pattern"
         }
-        "delegation.token.master.key" => "its name is delegation.token.secret.key",
+        "delegation.token.master.key" => "it was renamed to delegation.token.secret.key",
         "leader.imbalance.per.broker.percentage"
         | "offsets.commit.required.acks"
         | "metadata.max.snapshot.interval.ms"
@@ -62,13 +62,15 @@ pub(super) fn reason(name: &str) -> Option<&'static str> {
         "unstable.api.versions.enable" | "unstable.feature.versions.enable" => {
             "Milena has no unstable versions of requests or features"
         }
-        name if INTERNAL.contains(&name) => "it tunes what only Kafka's own code has",
+        name if INTERNAL.contains(&name) => {
+            "it is an internal Kafka key without an equivalent in Milena"
+        }
         _ => return None,
     })
 }
 
-/// Keys that Kafka 4.4 reads and neither describes nor documents. Those that mean something here are in
-/// the tables.
+/// Kafka 4.4's internal, undocumented keys. Those that have an effect in Milena are in the key
+/// tables instead.
 const INTERNAL: &[&str] = &[
     "controller.performance.always.log.threshold.ms",
     "controller.performance.sample.period.ms",

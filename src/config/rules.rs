@@ -1,8 +1,8 @@
-//! Rules between values: contradictions, and what nothing stands behind yet.
+//! Validation across keys, and the defaults that depend on other keys.
 //!
-//! Called by `config::server_config`. Sources: Kafka's `KafkaConfig.validateValues` and
-//! `GroupCoordinatorConfig`. Invariant: a rule either refuses with key, value and way out, or adds
-//! a notice; none changes what was asked for.
+//! Called by `config::server_config`. Modelled on Kafka's `KafkaConfig.validateValues` and
+//! `GroupCoordinatorConfig`. Invariant: a rule may reject a configuration or add a notice, but
+//! never changes a value that was set explicitly.
 
 use std::sync::Arc;
 
@@ -14,15 +14,16 @@ use super::notice::Notice;
 use super::values::{Place, StaticValues};
 use milena_metadata::config_check::check_log_defaults;
 
-/// `broker.id` and `node.id` are one thing; whichever is set, both have its value.
-pub(super) fn settle_node_id(values: &mut StaticValues) -> Result<(), ConfigError> {
+/// Gives `node.id` and its alias `broker.id` the same value.
+pub(super) fn resolve_node_id(values: &mut StaticValues) -> Result<(), ConfigError> {
     let set = |values: &StaticValues, name| values.get_set(name).map(|set| set.text.clone());
-    let (node, broker) = (set(values, "node.id"), set(values, "broker.id"));
+    let node = set(values, "node.id");
+    let broker = set(values, "broker.id");
     if let (Some(node), Some(broker)) = (&node, &broker)
         && node != broker
     {
         return Err(ConfigError::combination(format!(
-            "node.id={node} and broker.id={broker} are the same thing with two values; leave broker.id out"
+            "node.id={node} and broker.id={broker} must be equal; remove broker.id"
         )));
     }
     let id: i64 = values.number("node.id")?;
@@ -40,11 +41,12 @@ pub(super) fn settle_node_id(values: &mut StaticValues) -> Result<(), ConfigErro
     Ok(())
 }
 
-/// The memory for all requests holds the largest one, unless somebody said how much it is.
-pub(super) fn make_room_for_a_request(values: &mut StaticValues) -> Result<(), ConfigError> {
+/// Raises the default of `queued.max.request.bytes` so that the largest request fits.
+pub(super) fn derive_request_memory(values: &mut StaticValues) -> Result<(), ConfigError> {
     const LARGEST: &str = "socket.request.max.bytes";
     const ALL: &str = "queued.max.request.bytes";
-    let (largest, all): (i64, i64) = (values.number(LARGEST)?, values.number(ALL)?);
+    let largest: i64 = values.number(LARGEST)?;
+    let all: i64 = values.number(ALL)?;
     let table = Arc::clone(values.table());
     if let (None, Some(key)) = (values.get_set(ALL), table.get(ALL))
         && largest > all
@@ -54,7 +56,7 @@ pub(super) fn make_room_for_a_request(values: &mut StaticValues) -> Result<(), C
     Ok(())
 }
 
-/// Pairs of which the first must not be above the second.
+/// Pairs of keys in which the first value must not exceed the second.
 const ORDERED: &[(&str, &str)] = &[
     ("socket.request.max.bytes", "queued.max.request.bytes"),
     ("replica.fetch.wait.max.ms", "replica.socket.timeout.ms"),
@@ -165,10 +167,11 @@ const ORDERED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Values that do not go together.
-pub(super) fn refuse_contradictions(values: &StaticValues) -> Result<(), ConfigError> {
+/// Rejects values that conflict with each other.
+pub(super) fn reject_conflicts(values: &StaticValues) -> Result<(), ConfigError> {
     for (less, more) in ORDERED {
-        let (low, high): (i64, i64) = (values.number(less)?, values.number(more)?);
+        let low: i64 = values.number(less)?;
+        let high: i64 = values.number(more)?;
         let is_none = high < 0 || (high == 0 && *more == "queued.max.request.bytes");
         if !is_none && low > high {
             return Err(ConfigError::combination(format!(
@@ -190,37 +193,36 @@ pub(super) fn refuse_contradictions(values: &StaticValues) -> Result<(), ConfigE
         .unwrap_or_default();
     if values.number::<i64>("max.connections.per.ip")? == 0 && overrides.is_empty() {
         return Err(ConfigError::combination(
-            "max.connections.per.ip=0 lets nobody in; raise it, or name addresses in max.connections.per.ip.overrides",
+            "max.connections.per.ip=0 rejects all connections; raise it, or list addresses in max.connections.per.ip.overrides",
         ));
     }
     Ok(())
 }
 
-/// What the log should say about a configuration that can be run.
-pub(super) fn remarks(listeners: &Listeners, values: &StaticValues) -> Vec<Notice> {
-    let mut told = Vec::new();
-    let is_chosen = values.get_set("advertised.listeners").is_some();
+/// Returns the startup notices for a valid configuration.
+pub(super) fn startup_notices(listeners: &Listeners, values: &StaticValues) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    let is_explicit = values.get_set("advertised.listeners").is_some();
     for listener in &listeners.open {
         if !listener.is_advertised() {
-            told.push(Notice::Warned(format!(
-                "listener {listener} is not in advertised.listeners, so clients that connect there are told of no broker; add it there, or take it out of listeners"
+            notices.push(Notice::Warned(format!(
+                "listener {listener} is not in advertised.listeners, so its clients receive no broker address; advertise it, or remove it from listeners"
             )));
-        } else if listener.bind.is_everywhere()
-            && (!is_chosen || listener.advertised.is_this_machine())
+        } else if listener.bind.is_wildcard() && (!is_explicit || listener.advertised.is_loopback())
         {
-            told.push(Notice::Told(format!(
-                "listener {listener} listens on every address, and clients are told {}; set advertised.listeners if they do not reach that",
+            notices.push(Notice::Told(format!(
+                "listener {listener} binds all interfaces and is advertised as {}; set advertised.listeners if clients cannot reach that address",
                 listener.advertised
             )));
         }
     }
     if is_one_node(values, listeners) {
-        told.extend(factors_above_one_node(values));
+        notices.extend(factors_above_one_node(values));
     }
-    told
+    notices
 }
 
-/// Replication factors that one node cannot satisfy.
+/// Returns a warning for each replication factor that a single node cannot satisfy.
 fn factors_above_one_node(values: &StaticValues) -> Vec<Notice> {
     [
         "default.replication.factor",
@@ -232,7 +234,7 @@ fn factors_above_one_node(values: &StaticValues) -> Vec<Notice> {
     .filter(|name| values.number::<i64>(name).is_ok_and(|factor| factor > 1))
     .map(|name| {
         Notice::Warned(format!(
-            "{} asks for more brokers than this one, so topics that need it cannot be created; set it to 1",
+            "{} cannot be satisfied by a single broker, so topics that use it cannot be created; set it to 1",
             values.named(name)
         ))
     })

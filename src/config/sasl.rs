@@ -1,8 +1,9 @@
-//! How listeners let users in by SASL, and as whom this node logs in to others.
+//! Reads the SASL settings of each listener, and the credentials with which this node authenticates
+//! to others.
 //!
-//! Called by `server_config`, after the listeners were judged. Invariant: a listener that asks for SASL has mechanisms
-//! that are there, and for PLAIN somebody who can log in; a cluster of several nodes never learns only later that they
-//! cannot log in to each other.
+//! Called by `server_config` after the listeners are validated. Invariant: a SASL listener has only
+//! supported mechanisms, and at least one user for PLAIN. In a multi-node cluster, missing
+//! credentials between nodes are an error at startup.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,20 +22,21 @@ const JAAS: &str = "sasl.jaas.config";
 const BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
 const CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
 
-/// See the module.
+/// The SASL settings of a node.
 #[derive(Debug, Clone, Default)]
 pub struct SaslConfig {
-    /// How each listener lets users in, by its name, if it asks for SASL.
+    /// The settings of each SASL listener, by listener name.
     pub listeners: BTreeMap<String, Arc<Rules>>,
-    /// Which tokens listeners with OAUTHBEARER take, and where the keys are that sign them, if they are signed.
+    /// The token validation of each OAUTHBEARER listener, with the source of its keys unless tokens
+    /// are unsigned.
     pub bearers: BTreeMap<String, (BearerRules, Option<JwksSource>)>,
-    /// As whom this node connects to other brokers.
+    /// The credentials for connections to other brokers.
     pub inter_broker: Option<ClientLogin>,
-    /// As whom it connects to controllers.
+    /// The credentials for connections to controllers.
     pub controller: Option<ClientLogin>,
 }
 
-/// Where the keys are that sign tokens.
+/// The source of an issuer's JSON Web Key Set.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JwksSource {
     /// `sasl.oauthbearer.jwks.endpoint.url`: `file://`, `http://` or `https://`.
@@ -43,7 +45,7 @@ pub struct JwksSource {
     pub tls: Option<TlsSettings>,
     /// `sasl.oauthbearer.jwks.endpoint.refresh.ms`.
     pub refresh_ms: u64,
-    /// The first and the longest pause between two tries.
+    /// The initial and the maximum retry backoff, in milliseconds.
     pub backoff_ms: (u64, u64),
 }
 
@@ -57,7 +59,7 @@ impl fmt::Debug for JwksSource {
 }
 
 impl SecurityProtocol {
-    /// Whether users log in by SASL.
+    /// Whether clients authenticate with SASL.
     pub const fn has_sasl(self) -> bool {
         matches!(
             self,
@@ -66,11 +68,11 @@ impl SecurityProtocol {
     }
 }
 
-fn refused<T>(sentence: String) -> Result<T, ConfigError> {
-    Err(ConfigError::combination(sentence))
+fn rejected<T>(message: String) -> Result<T, ConfigError> {
+    Err(ConfigError::combination(message))
 }
 
-/// Reads and judges every key about SASL.
+/// Reads and validates all SASL keys.
 pub(super) fn sasl(
     values: &StaticValues,
     listeners: &Listeners,
@@ -90,49 +92,53 @@ pub(super) fn sasl(
                 .insert(listener.name.clone(), Arc::new(rules));
         }
     }
-    // It needs no login while it is alone; others may join it later.
+    // A single node needs no credentials, but keeps valid ones in case other nodes join later.
     let is_alone = is_one_node(values, listeners);
-    let needed = |login: Result<ClientLogin, ConfigError>| match is_alone {
-        true => Ok(login.ok()),
-        false => login.map(Some),
+    let needed = |login: Result<ClientLogin, ConfigError>| {
+        if is_alone {
+            Ok(login.ok())
+        } else {
+            login.map(Some)
+        }
     };
     if config.listeners.contains_key(&listeners.inter_broker) {
         config.inter_broker = needed(login(values, &listeners.inter_broker, BROKERS))?;
     }
     let name = controller_name(values);
-    let asks = protocol(values, &name, true).map(SecurityProtocol::has_sasl);
-    if asks.or_else(|error| if is_alone { Ok(false) } else { Err(error) })? {
+    let uses_sasl = protocol(values, &name, true).map(SecurityProtocol::has_sasl);
+    if uses_sasl.or_else(|error| if is_alone { Ok(false) } else { Err(error) })? {
         config.controller = needed(login(values, &name, CONTROLLERS))?;
     }
     Ok(config)
 }
 
-/// The listener at which controllers are reached: the first that is named.
+/// Returns the listener name for connections to controllers: the first in
+/// `controller.listener.names`.
 fn controller_name(values: &StaticValues) -> String {
-    let names = values.list("controller.listener.names");
-    let first = names.first().map(|name| name.to_ascii_uppercase());
-    first.unwrap_or_else(|| "CONTROLLER".to_owned())
+    values
+        .list("controller.listener.names")
+        .first()
+        .map_or_else(|| "CONTROLLER".to_owned(), |name| name.to_ascii_uppercase())
 }
 
-/// The mechanism of this name.
+/// Parses a mechanism name from the value of `key`.
 fn mechanism(listener: &str, key: &str, name: &str) -> Result<Mechanism, ConfigError> {
     let all = Mechanism::ALL.map(Mechanism::name).join(", ");
     let what = match name {
-        "GSSAPI" => "GSSAPI, which is Kerberos and not there".to_owned(),
-        _ => format!("{name}, which is no mechanism here"),
+        "GSSAPI" => "GSSAPI (Kerberos), which is not supported".to_owned(),
+        _ => format!("{name}, which is not a supported mechanism"),
     };
-    let sentence =
-        format!("listener {listener} asks for SASL, and {key} has {what}; set it to some of {all}");
-    Mechanism::of(name).ok_or_else(|| ConfigError::combination(sentence))
+    let message = format!("listener {listener} uses SASL, but {key} has {what}; choose from {all}");
+    Mechanism::of(name).ok_or_else(|| ConfigError::combination(message))
 }
 
-/// The key for one mechanism of a listener, as people write it.
+/// Returns the full name of a key for one mechanism of a listener.
 fn key_name(listener: &str, mechanism: Mechanism, key: &str) -> String {
     let name = format!("listener.name.{listener}.{mechanism}").to_ascii_lowercase();
     format!("{name}.{key}")
 }
 
-/// What is said of the logins of one mechanism of a listener.
+/// Parses the JAAS configuration for one mechanism of a listener.
 fn jaas(
     values: &StaticValues,
     listener: &str,
@@ -142,9 +148,9 @@ fn jaas(
         return Ok(None);
     };
     let name = key_name(listener, mechanism, JAAS);
-    let jaas = Jaas::parse(&text).map_err(|error| error.to_string());
-    let judged = jaas.and_then(|jaas| mechanism.judge(&jaas).map(|()| jaas));
-    judged
+    Jaas::parse(&text)
+        .map_err(|error| error.to_string())
+        .and_then(|jaas| mechanism.judge(&jaas).map(|()| jaas))
         .map(Some)
         .map_err(|error| ConfigError::combination(format!("{name} cannot be used: {error}")))
 }
@@ -163,14 +169,15 @@ fn rules(values: &StaticValues, listener: &str, is_controller: bool) -> Result<R
     for name in names.filter(|name| !name.is_empty()) {
         let mechanism = mechanism(listener, MECHANISMS, name)?;
         if is_controller && matches!(mechanism, Mechanism::Scram(_)) {
-            return refused(format!(
-                "controller listener {listener} has {mechanism} in {MECHANISMS}, and controllers know only the users of their own files; set listener.name.{}.{MECHANISMS}=PLAIN",
+            return rejected(format!(
+                "controller listener {listener} has {mechanism} in {MECHANISMS}, but controller listeners do not support SCRAM; set listener.name.{}.{MECHANISMS}=PLAIN",
                 listener.to_ascii_lowercase()
             ));
         }
         let own = values.text_for_mechanism(listener, mechanism.name(), REAUTH);
         let lifetime = number(own.or_else(|| values.text_for(listener, REAUTH)));
-        // Nodes keep their connections to a controller: one that ends says that its node has ended.
+        // Controller connections never expire, because a closed one makes the controller fence its
+        // broker.
         let lifetime = lifetime.filter(|ms| *ms > 0 && !is_controller);
         rules.mechanisms.push((mechanism, lifetime));
         if mechanism == Mechanism::Plain {
@@ -178,8 +185,8 @@ fn rules(values: &StaticValues, listener: &str, is_controller: bool) -> Result<R
         }
     }
     if rules.mechanisms.is_empty() {
-        return refused(format!(
-            "listener {listener} asks for SASL, and {MECHANISMS} is empty; set it to SCRAM-SHA-256, for example"
+        return rejected(format!(
+            "listener {listener} uses SASL, but {MECHANISMS} is empty; set it to SCRAM-SHA-256, for example"
         ));
     }
     Ok(rules)
@@ -192,8 +199,8 @@ fn plain_users(values: &StaticValues, listener: &str) -> Result<PlainUsers, Conf
     let users = PlainUsers::of(&jaas);
     if users.is_empty() {
         let name = key_name(listener, Mechanism::Plain, JAAS);
-        return refused(format!(
-            "listener {listener} has PLAIN and nobody who could log in by it; set {name}=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"PASSWORD\";"
+        return rejected(format!(
+            "listener {listener} enables PLAIN but has no users; set {name}=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"PASSWORD\";"
         ));
     }
     Ok(users)
@@ -230,10 +237,10 @@ fn issuer_tls(values: &StaticValues, listener: &str) -> Result<TlsSettings, Conf
     })
 }
 
-/// Kafka's class that takes tokens without a signature.
+/// Kafka's validator class that accepts unsigned tokens.
 const UNSECURED: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 
-/// Which tokens a listener takes.
+/// Reads a listener's OAUTHBEARER settings.
 fn bearer(
     values: &StaticValues,
     listener: &str,
@@ -259,27 +266,27 @@ fn bearer(
         return Ok((rules, None));
     }
     let Some(url) = text("sasl.oauthbearer.jwks.endpoint.url") else {
-        return refused(format!(
-            "listener {listener} has {bearer}, and nobody's tokens count; set sasl.oauthbearer.jwks.endpoint.url to where the keys of their issuer are"
+        return rejected(format!(
+            "listener {listener} enables {bearer} but has no keys to verify tokens; set sasl.oauthbearer.jwks.endpoint.url to the issuer's JWKS URL"
         ));
     };
     if !["file:/", "http://", "https://"]
         .iter()
         .any(|scheme| url.starts_with(scheme))
     {
-        return refused(format!(
-            "sasl.oauthbearer.jwks.endpoint.url={} is no URL of a file; begin it with https://, http:// or file://",
+        return rejected(format!(
+            "sasl.oauthbearer.jwks.endpoint.url={} is not a supported URL; it must start with https://, http:// or file://",
             redact_url(&url)
         ));
     }
-    for (is_there, what) in [
+    for (is_set, what) in [
         (rules.issuer.is_some(), "issuer"),
         (!rules.audiences.is_empty(), "audience"),
     ] {
         let allowed = text(&format!("sasl.oauthbearer.allow.unverified.{what}"));
-        if !is_there && allowed.as_deref() != Some("true") {
-            return refused(format!(
-                "listener {listener} would take tokens with any {what}; set sasl.oauthbearer.expected.{what}, or sasl.oauthbearer.allow.unverified.{what}=true"
+        if !is_set && allowed.as_deref() != Some("true") {
+            return rejected(format!(
+                "listener {listener} would accept tokens with any {what}; set sasl.oauthbearer.expected.{what}, or sasl.oauthbearer.allow.unverified.{what}=true"
             ));
         }
     }
@@ -298,14 +305,15 @@ fn bearer(
     Ok((rules, Some(source)))
 }
 
-/// As whom this node logs in to a listener of others, which has the name and the mechanisms of its own.
+/// Reads the credentials for connections to `listener` on other nodes, which are assumed to enable
+/// the same mechanisms.
 fn login(values: &StaticValues, listener: &str, key: &str) -> Result<ClientLogin, ConfigError> {
     let name = values.text(key).unwrap_or_default();
     let mechanism = mechanism(listener, key, name.trim())?;
     let enabled = values.text_for(listener, MECHANISMS).unwrap_or_default();
     let is_here = key == BROKERS || Roles::of(values).controller;
     if is_here && !enabled.split(',').any(|one| one.trim() == mechanism.name()) {
-        return refused(format!(
+        return rejected(format!(
             "{key}={mechanism} is not among {MECHANISMS}={enabled} of listener {listener}; add it there"
         ));
     }
@@ -316,8 +324,8 @@ fn login(values: &StaticValues, listener: &str, key: &str) -> Result<ClientLogin
             Mechanism::OauthBearer => "clientId and clientSecret",
             _ => "username and password",
         };
-        return refused(format!(
-            "this node has to log in to others at listener {listener}, and nothing says as whom; set {options} in {name}"
+        return rejected(format!(
+            "this node needs credentials for listener {listener} of other nodes; set {options} in {name}"
         ));
     }
     // Token requests go to the same issuer as key requests, so they have the same fallback.
@@ -330,10 +338,10 @@ fn login(values: &StaticValues, listener: &str, key: &str) -> Result<ClientLogin
             jaas.options.entry(key.name.to_owned()).or_insert(value);
         }
     }
-    let login = ClientLogin::configure(mechanism, &jaas, |key| {
+    ClientLogin::configure(mechanism, &jaas, |key| {
         setting(values, listener, mechanism, key)
-    });
-    login.map_err(|error| ConfigError::combination(format!("{name} cannot be used: {error}")))
+    })
+    .map_err(|error| ConfigError::combination(format!("{name} cannot be used: {error}")))
 }
 
 #[cfg(test)]

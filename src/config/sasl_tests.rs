@@ -1,4 +1,4 @@
-//! What comes of keys about SASL, and the sentences for those that cannot be.
+//! Tests valid SASL settings and the error messages for invalid ones.
 
 use expect_test::expect;
 
@@ -25,7 +25,7 @@ fn config(pairs: &[(&str, &str)]) -> Result<SaslConfig, String> {
 }
 
 #[test]
-fn a_listener_has_its_own_mechanisms_users_and_times() {
+fn listener_overrides_mechanisms_and_session_lifetimes() {
     let config = config(&[
         PLAIN,
         ("sasl.enabled.mechanisms", "GSSAPI"),
@@ -54,7 +54,7 @@ fn a_listener_has_its_own_mechanisms_users_and_times() {
 }
 
 #[test]
-fn what_cannot_be_is_told_with_the_way_out() {
+fn invalid_settings_are_rejected_with_a_remedy() {
     let scram = ("sasl.enabled.mechanisms", "SCRAM-SHA-256");
     let cluster = [
         (
@@ -96,29 +96,31 @@ fn what_cannot_be_is_told_with_the_way_out() {
             ("sasl.oauthbearer.expected.issuer", "me"),
         ],
     ];
-    let told = cases.iter().map(|pairs| config(pairs).unwrap_err());
-    let told: Vec<String> = told.collect();
-    assert!(!told.iter().any(|sentence| sentence.contains("secret")));
+    let messages: Vec<String> = cases
+        .iter()
+        .map(|pairs| config(pairs).unwrap_err())
+        .collect();
+    assert!(!messages.iter().any(|message| message.contains("secret")));
     expect![[r#"
-        listener SASL_PLAINTEXT asks for SASL, and sasl.enabled.mechanisms has GSSAPI, which is Kerberos and not there; set it to some of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
-        listener SASL_PLAINTEXT asks for SASL, and sasl.enabled.mechanisms has plain, which is no mechanism here; set it to some of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
-        listener SASL_PLAINTEXT asks for SASL, and sasl.enabled.mechanisms is empty; set it to SCRAM-SHA-256, for example
-        listener SASL_PLAINTEXT has PLAIN and nobody who could log in by it; set listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="PASSWORD";
+        listener SASL_PLAINTEXT uses SASL, but sasl.enabled.mechanisms has GSSAPI (Kerberos), which is not supported; choose from PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
+        listener SASL_PLAINTEXT uses SASL, but sasl.enabled.mechanisms has plain, which is not a supported mechanism; choose from PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
+        listener SASL_PLAINTEXT uses SASL, but sasl.enabled.mechanisms is empty; set it to SCRAM-SHA-256, for example
+        listener SASL_PLAINTEXT enables PLAIN but has no users; set listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="PASSWORD";
         listener.name.sasl_plaintext.plain.sasl.jaas.config cannot be used: the semicolon at its end is missing (in a properties file, end each continued line with a backslash); write it as org.apache.kafka.common.security.plain.PlainLoginModule required username="NAME" password="PASSWORD";
-        listener.name.sasl_plaintext.plain.sasl.jaas.config cannot be used: sasl.jaas.config names ScramLoginModule, and PLAIN wants PlainLoginModule
-        listener SASL_PLAINTEXT asks for SASL, and sasl.mechanism.inter.broker.protocol has GSSAPI, which is Kerberos and not there; set it to some of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
-        this node has to log in to others at listener SASL_PLAINTEXT, and nothing says as whom; set username and password in listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config
+        listener.name.sasl_plaintext.plain.sasl.jaas.config cannot be used: sasl.jaas.config names ScramLoginModule, but PLAIN requires PlainLoginModule
+        listener SASL_PLAINTEXT uses SASL, but sasl.mechanism.inter.broker.protocol has GSSAPI (Kerberos), which is not supported; choose from PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
+        this node needs credentials for listener SASL_PLAINTEXT of other nodes; set username and password in listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config
         sasl.mechanism.inter.broker.protocol=SCRAM-SHA-256 is not among sasl.enabled.mechanisms=PLAIN of listener SASL_PLAINTEXT; add it there
-        controller listener CONTROLLER has SCRAM-SHA-256 in sasl.enabled.mechanisms, and controllers know only the users of their own files; set listener.name.controller.sasl.enabled.mechanisms=PLAIN
-        listener SASL_PLAINTEXT has OAUTHBEARER, and nobody's tokens count; set sasl.oauthbearer.jwks.endpoint.url to where the keys of their issuer are
-        sasl.oauthbearer.jwks.endpoint.url=keys.json is no URL of a file; begin it with https://, http:// or file://
-        listener SASL_PLAINTEXT would take tokens with any issuer; set sasl.oauthbearer.expected.issuer, or sasl.oauthbearer.allow.unverified.issuer=true
-        listener SASL_PLAINTEXT would take tokens with any audience; set sasl.oauthbearer.expected.audience, or sasl.oauthbearer.allow.unverified.audience=true"#]]
-    .assert_eq(&told.join("\n"));
+        controller listener CONTROLLER has SCRAM-SHA-256 in sasl.enabled.mechanisms, but controller listeners do not support SCRAM; set listener.name.controller.sasl.enabled.mechanisms=PLAIN
+        listener SASL_PLAINTEXT enables OAUTHBEARER but has no keys to verify tokens; set sasl.oauthbearer.jwks.endpoint.url to the issuer's JWKS URL
+        sasl.oauthbearer.jwks.endpoint.url=keys.json is not a supported URL; it must start with https://, http:// or file://
+        listener SASL_PLAINTEXT would accept tokens with any issuer; set sasl.oauthbearer.expected.issuer, or sasl.oauthbearer.allow.unverified.issuer=true
+        listener SASL_PLAINTEXT would accept tokens with any audience; set sasl.oauthbearer.expected.audience, or sasl.oauthbearer.allow.unverified.audience=true"#]]
+    .assert_eq(&messages.join("\n"));
 }
 
 #[test]
-fn nodes_of_a_cluster_know_as_whom_they_log_in() {
+fn cluster_nodes_get_broker_and_controller_credentials() {
     let config = config(&[
         PLAIN,
         ("listener.name.controller.plain.sasl.jaas.config", PLAIN.1),

@@ -1,8 +1,8 @@
-//! The configuration of one server, read, judged and typed: what `Broker::start` is given.
+//! The validated, typed configuration of one server, which `Broker::start` takes.
 //!
-//! Built from a file's bytes and overrides by `cli`, by tests and by embedding programs; only
-//! config providers open files. Invariant: a [`ServerConfig`] that exists can be run; every value was judged,
-//! and what goes against another value was refused with a sentence.
+//! `cli`, tests and embedding programs build it from a file's bytes and overrides; only config
+//! providers open files. Invariant: a loaded [`ServerConfig`] has passed the validation of every
+//! value and of the rules across keys.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use super::addresses::overrides_per_ip;
 use super::authorizer::authorizer;
 use super::error::ConfigError;
 use super::listeners::{Listeners, listeners};
-use super::monitoring::{MonitoringConfig, choose_port, monitoring};
+use super::monitoring::{MonitoringConfig, derive_http_port, monitoring};
 use super::notice::Notice;
 use super::reading::{ProcessSettings, Sources, read};
 use super::rules;
@@ -26,7 +26,7 @@ use milena_metadata::config_check::{CORDONED_LOG_DIRS, check_cordoned};
 use milena_security::StandardAuthorizer;
 use milena_wire::model::BrokerId;
 
-/// Who this node is.
+/// The identity of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
     /// `node.id`.
@@ -35,56 +35,60 @@ pub struct NodeConfig {
     pub rack: Option<String>,
 }
 
-/// Where data lies. The directories need not exist yet.
+/// The data directories, which need not exist yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirsConfig {
-    /// `log.dirs`: at least one, none twice.
+    /// `log.dirs`: not empty, and without duplicates.
     pub directories: Vec<PathBuf>,
-    /// `metadata.log.dir`, or the first of them.
+    /// `metadata.log.dir`, or else the first log directory.
     pub metadata: PathBuf,
 }
 
 impl LogDirsConfig {
-    /// The directories as Kafka tells of them: from the root on, whatever the process does later.
+    /// Returns the log directories as absolute paths, as Kafka reports them.
     pub fn absolute(&self) -> Vec<PathBuf> {
         let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
         self.directories.iter().map(absolute).collect()
     }
 
-    /// The directory of the metadata in the same way.
+    /// Returns the metadata directory as an absolute path.
     pub fn absolute_metadata(&self) -> PathBuf {
         std::path::absolute(&self.metadata).unwrap_or_else(|_| self.metadata.clone())
     }
 
-    /// Every name by which they may be meant: as they were given, and from the root on.
+    /// Returns all names by which a request may refer to the log directories: as configured, and
+    /// absolute.
     pub fn names(&self) -> Vec<String> {
-        let given = self.directories.iter().cloned();
-        let all = given.chain(self.absolute());
-        all.map(|path| path.display().to_string()).collect()
+        self.directories
+            .iter()
+            .cloned()
+            .chain(self.absolute())
+            .map(|path| path.display().to_string())
+            .collect()
     }
 }
 
 /// Options of client sockets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SocketConfig {
-    /// `socket.send.buffer.bytes`; `None` leaves it to the system.
+    /// `socket.send.buffer.bytes`; `None` uses the operating system's default.
     pub send_buffer_bytes: Option<usize>,
-    /// `socket.receive.buffer.bytes`; `None` leaves it to the system.
+    /// `socket.receive.buffer.bytes`; `None` uses the operating system's default.
     pub receive_buffer_bytes: Option<usize>,
     /// `socket.listen.backlog.size`.
     pub backlog: u32,
 }
 
-/// What connections and requests may take.
+/// Resource limits for connections and requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitsConfig {
-    /// `max.connections`; changes while the broker runs.
+    /// `max.connections`; can be changed dynamically.
     pub connections_max: usize,
-    /// `max.connections.per.ip`; changes while the broker runs.
+    /// `max.connections.per.ip`; can be changed dynamically.
     pub connections_per_ip_max: usize,
-    /// `max.connections.per.ip.overrides`; changes while the broker runs.
+    /// `max.connections.per.ip.overrides`; can be changed dynamically.
     pub connections_per_ip_overrides: BTreeMap<IpAddr, usize>,
-    /// `connections.max.idle.ms`; `None` is never.
+    /// `connections.max.idle.ms`; `None` disables the timeout.
     pub connection_idle_ms_max: Option<u64>,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: usize,
@@ -112,7 +116,7 @@ pub struct LimitsConfig {
     pub described_partitions_max: i32,
 }
 
-/// How work is spread over threads and between memory and disk.
+/// Thread counts and disk I/O settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EngineConfig {
     /// `milena.data.threads`; `None` is one for every two cores.
@@ -121,11 +125,11 @@ pub struct EngineConfig {
     pub recovery_threads_per_log_dir: usize,
     /// `milena.disk.threads.per.log.dir`.
     pub disk_threads_per_log_dir: usize,
-    /// `milena.unflushed.bytes.max`, of each log directory.
+    /// `milena.unflushed.bytes.max`, per log directory.
     pub unflushed_bytes_max: u64,
     /// `milena.sendfile.bytes.min`.
     pub sendfile_bytes_min: usize,
-    /// `milena.scrub.max.bytes.per.second`, of each log directory; zero for never.
+    /// `milena.scrub.max.bytes.per.second`, per log directory; 0 disables scrubbing.
     pub scrub_bytes_per_second: u64,
     /// `milena.scrub.interval.ms`.
     pub scrub_interval_ms: u64,
@@ -133,7 +137,7 @@ pub struct EngineConfig {
     pub shutdown_timeout_ms: u64,
 }
 
-/// How often logs are looked after.
+/// The intervals of retention checks and checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpkeepConfig {
     /// `log.retention.check.interval.ms`, or `producer.id.expiration.check.interval.ms` if that is
@@ -149,7 +153,7 @@ pub struct UpkeepConfig {
     pub high_watermark_interval_ms: u64,
 }
 
-/// How topics come and go.
+/// Settings for topic creation and deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicsConfig {
     /// `auto.create.topics.enable`.
@@ -162,68 +166,68 @@ pub struct TopicsConfig {
     pub replication_factor: i16,
 }
 
-/// When the metadata log is cut.
+/// Settings for snapshots of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumConfig {
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub snapshot_bytes: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; `None` is never for time alone.
+    /// `metadata.log.max.snapshot.interval.ms`; `None` disables time-based snapshots.
     pub snapshot_interval_ms: Option<u64>,
 }
 
-/// Everything a server is started with. Values that change while the broker runs are here as the
-/// file has them; `metadata` resolves them anew above [`StaticValues::explicit`].
+/// The complete configuration of a server. Dynamic keys have their static values here; `metadata`
+/// applies dynamic changes on top of [`StaticValues::explicit`].
 #[derive(Debug, Clone)]
 pub struct ServerConfig {
-    /// Who this node is.
+    /// The node's identity.
     pub node: NodeConfig,
-    /// Its listeners.
+    /// The listeners.
     pub listeners: Listeners,
-    /// Who logs in there by SASL, and as whom this node does elsewhere.
+    /// The SASL settings of the listeners, and this node's own credentials.
     pub sasl: SaslConfig,
-    /// Its directories.
+    /// The data directories.
     pub log_dirs: LogDirsConfig,
-    /// Its sockets.
+    /// Socket options.
     pub sockets: SocketConfig,
-    /// What clients may take.
+    /// Resource limits.
     pub limits: LimitsConfig,
-    /// Threads and disk.
+    /// Thread counts and disk I/O settings.
     pub engine: EngineConfig,
-    /// Upkeep of logs.
+    /// Retention and checkpoint intervals.
     pub upkeep: UpkeepConfig,
-    /// Topics.
+    /// Topic creation and deletion.
     pub topics: TopicsConfig,
-    /// The metadata log.
+    /// Snapshots of the metadata log.
     pub quorum: QuorumConfig,
-    /// How it is watched.
+    /// Metrics, health checks and the slow request log.
     pub monitoring: MonitoringConfig,
-    /// Who may do what, if ACLs decide that.
+    /// The ACL authorizer, if it is enabled.
     pub authorizer: Option<StandardAuthorizer>,
-    /// Every value as text, with where it was set.
+    /// All values as text, with their sources.
     pub values: StaticValues,
-    /// What the log should say at start.
+    /// Messages to log at startup.
     pub notices: Vec<Notice>,
 }
 
-/// Whom a configuration is for, which decides what is served where nobody says so.
+/// The use of a configuration, which determines the default listeners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// A process of its own: clients, and whoever watches it.
+    /// A standalone process: a client listener and the HTTP endpoint.
     Server,
-    /// A test: clients.
+    /// A test: a client listener only.
     Test,
-    /// A broker inside another program: nobody.
+    /// A broker inside another program: no listeners.
     Embedded,
 }
 
 impl ServerConfig {
-    /// Reads and judges a configuration.
+    /// Parses and validates a configuration.
     pub fn load(sources: Sources<'_>) -> Result<ServerConfig, ConfigError> {
-        ServerConfig::judge(sources, &ProcessSettings::default(), Purpose::Server)
+        ServerConfig::validate(sources, &ProcessSettings::default(), Purpose::Server)
     }
 
-    /// As [`ServerConfig::load`], with variables of the environment above the file and below the
-    /// overrides.
+    /// Like [`ServerConfig::load`], with environment variables that take precedence over the file
+    /// but not over the overrides.
     ///
     /// # Errors
     /// As [`ServerConfig::load`].
@@ -243,10 +247,10 @@ impl ServerConfig {
         sources: Sources<'_>,
         process: &ProcessSettings<'_>,
     ) -> Result<ServerConfig, ConfigError> {
-        ServerConfig::judge(sources, process, Purpose::Server)
+        ServerConfig::validate(sources, process, Purpose::Server)
     }
 
-    fn judge(
+    fn validate(
         sources: Sources<'_>,
         process: &ProcessSettings<'_>,
         purpose: Purpose,
@@ -255,15 +259,15 @@ impl ServerConfig {
         notices.extend(java_classes::ignore(&mut values));
         let embedded = purpose == Purpose::Embedded;
         if embedded {
-            listen_nowhere_unless_told(&mut values);
+            default_to_no_listeners(&mut values);
         }
-        rules::settle_node_id(&mut values)?;
-        rules::make_room_for_a_request(&mut values)?;
-        cluster::judge(&values)?;
-        rules::refuse_contradictions(&values)?;
+        rules::resolve_node_id(&mut values)?;
+        rules::derive_request_memory(&mut values)?;
+        cluster::validate(&values)?;
+        rules::reject_conflicts(&values)?;
         let listeners = listeners(&values, sources.host_name, embedded)?;
-        cluster::judge_listeners(&values, &listeners)?;
-        tls::judge(&values, &listeners)?;
+        cluster::validate_listeners(&values, &listeners)?;
+        tls::validate(&values, &listeners)?;
         cluster::replicate_internal_topics(&mut values, &listeners)?;
         if let Some(file) = &process.jaas_file {
             jaas_file::apply(file, &mut values, &listeners, &mut notices)?;
@@ -272,14 +276,18 @@ impl ServerConfig {
         let authorizer = authorizer(&values, &listeners, &mut notices)?;
         let is_server = purpose == Purpose::Server;
         if is_server {
-            choose_port(&mut values, &listeners);
+            derive_http_port(&mut values, &listeners);
         }
-        notices.extend(rules::remarks(&listeners, &values));
+        notices.extend(rules::startup_notices(&listeners, &values));
         let controllers = values.list("controller.listener.names");
-        let open = listeners.open.iter().chain(&listeners.controller);
-        let names = open.map(|listener| &*listener.name);
-        let names = names.chain(controllers.iter().map(String::as_str));
-        notices.extend(values.astray(&names.collect::<Vec<_>>()));
+        let names: Vec<&str> = listeners
+            .open
+            .iter()
+            .chain(&listeners.controller)
+            .map(|listener| &*listener.name)
+            .chain(controllers.iter().map(String::as_str))
+            .collect();
+        notices.extend(values.unmatched_listener_keys(&names));
         Ok(ServerConfig {
             node: NodeConfig {
                 id: BrokerId(values.number("node.id")?),
@@ -301,14 +309,14 @@ impl ServerConfig {
         })
     }
 
-    /// A configuration of keys and values alone, for tests and embedding programs. Later pairs
-    /// outrank earlier ones.
+    /// Creates a configuration from key-value pairs, for tests and embedding programs. Later pairs
+    /// override earlier ones.
     pub fn of(pairs: &[(&str, &str)]) -> Result<ServerConfig, ConfigError> {
         ServerConfig::of_pairs(pairs, Purpose::Test)
     }
 
-    /// A configuration for a broker inside another program: as [`ServerConfig::of`], but it listens
-    /// nowhere unless a pair says so.
+    /// Like [`ServerConfig::of`], but for an embedded broker, which has no listeners unless
+    /// `listeners` is set.
     ///
     /// # Errors
     /// As [`ServerConfig::of`].
@@ -326,12 +334,13 @@ impl ServerConfig {
             host_name: "localhost",
             ..Sources::default()
         };
-        ServerConfig::judge(sources, &ProcessSettings::default(), purpose)
+        ServerConfig::validate(sources, &ProcessSettings::default(), purpose)
     }
 }
 
 impl ServerConfig {
-    /// The tables and the values of the file, as `metadata` and `api` resolve and describe them.
+    /// Returns the key tables and static values with which `metadata` and `api` resolve and
+    /// describe configurations.
     pub fn tables(&self) -> ConfigTables {
         ConfigTables {
             topic: Arc::new(keys::topic_table()),
@@ -344,7 +353,7 @@ impl ServerConfig {
     }
 }
 
-fn listen_nowhere_unless_told(values: &mut StaticValues) {
+fn default_to_no_listeners(values: &mut StaticValues) {
     let table = Arc::clone(values.table());
     if let (Some(key), None) = (table.get("listeners"), values.get_set("listeners")) {
         values.set(key, String::new(), Place::Override);
@@ -361,7 +370,7 @@ fn log_dirs(values: &StaticValues) -> Result<LogDirsConfig, ConfigError> {
     let mut directories: Vec<PathBuf> = Vec::new();
     for name in &names {
         let directory = PathBuf::from(name);
-        // One that is named again is the same one, as in Kafka.
+        // As in Kafka, duplicates are ignored.
         if !directories.contains(&directory) {
             directories.push(directory);
         }

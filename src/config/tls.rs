@@ -1,7 +1,8 @@
-//! Which listeners are served with TLS, and how, and how other nodes of the cluster are reached.
+//! Resolves the TLS settings of each listener and of connections to other nodes.
 //!
-//! Called by `broker` at the start and whenever values of a listener change. Invariant: a configuration that was
-//! loaded has no setting of TLS that cannot be; only the files may turn out to be wrong.
+//! Called by `broker` at startup and when a listener's dynamic configuration changes. Invariant:
+//! the TLS settings of a loaded configuration are valid; only the files that they name can still
+//! fail to load.
 
 use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol, protocol};
@@ -11,17 +12,17 @@ use milena_metadata::ConfigValues;
 use milena_net::tls::{TlsError, TlsSettings};
 
 impl SecurityProtocol {
-    /// Whether its bytes are encrypted.
+    /// Whether the protocol uses TLS.
     pub const fn is_tls(self) -> bool {
         matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
     }
 }
 
 impl ServerConfig {
-    /// The settings of TLS of a listener, below what was set for this broker while it runs.
+    /// Returns a listener's TLS settings, with the dynamic values in `changed` taking precedence.
     ///
     /// # Errors
-    /// If what was set cannot be.
+    /// If a setting is invalid.
     pub(crate) fn tls_settings(
         &self,
         listener: &str,
@@ -30,27 +31,33 @@ impl ServerConfig {
         settings(&self.values, listener, changed)
     }
 
-    /// The protocol of the listener between brokers.
-    pub(crate) fn protocol_between_brokers(&self) -> SecurityProtocol {
-        let mut open = self.listeners.open.iter();
-        let between = open.find(|listener| listener.name == self.listeners.inter_broker);
-        between.map_or(SecurityProtocol::Plaintext, |listener| listener.protocol)
+    /// Returns the security protocol of the inter-broker listener.
+    pub(crate) fn inter_broker_protocol(&self) -> SecurityProtocol {
+        self.listeners
+            .open
+            .iter()
+            .find(|listener| listener.name == self.listeners.inter_broker)
+            .map_or(SecurityProtocol::Plaintext, |listener| listener.protocol)
     }
 
-    /// The name and the protocol of the listener at which controllers are reached: the first of
-    /// `controller.listener.names`, as in Kafka.
-    pub(crate) fn way_to_controllers(&self) -> (String, SecurityProtocol) {
-        way_to_controllers(&self.values, &self.listeners)
+    /// Returns the listener name and protocol for connections to controllers: as in Kafka, the
+    /// first of `controller.listener.names`.
+    pub(crate) fn controller_listener_protocol(&self) -> (String, SecurityProtocol) {
+        controller_listener_protocol(&self.values, &self.listeners)
     }
 }
 
-fn way_to_controllers(values: &StaticValues, listeners: &Listeners) -> (String, SecurityProtocol) {
+fn controller_listener_protocol(
+    values: &StaticValues,
+    listeners: &Listeners,
+) -> (String, SecurityProtocol) {
     if let Some(own) = listeners.controller.first() {
         return (own.name.clone(), own.protocol);
     }
-    let named = values.list("controller.listener.names").into_iter().next();
-    let name = named.unwrap_or_else(|| "CONTROLLER".to_owned());
-    let name = name.to_ascii_uppercase();
+    let name = values
+        .list("controller.listener.names")
+        .first()
+        .map_or_else(|| "CONTROLLER".to_owned(), |name| name.to_ascii_uppercase());
     let protocol = protocol(values, &name, true).unwrap_or(SecurityProtocol::Plaintext);
     (name, protocol)
 }
@@ -67,22 +74,26 @@ fn settings(
         if has_login && key == "ssl.principal.mapping.rules" {
             return None;
         }
-        let changed = changed.and_then(|changed| changed.get(&format!("{prefix}{key}")));
-        changed
-            .cloned()
-            .or_else(|| match has_login && key == "ssl.client.auth" {
-                // Who logs in shows a certificate only where that listener itself asks for one, as in Kafka.
-                true => Some(values.own_text(listener, key).unwrap_or("none".to_owned())),
-                false => values.text_for(listener, key),
-            })
+        if let Some(value) = changed.and_then(|changed| changed.get(&format!("{prefix}{key}"))) {
+            Some(value.clone())
+        } else if has_login && key == "ssl.client.auth" {
+            // As in Kafka, a SASL listener requests client certificates only through its prefixed
+            // key.
+            Some(values.own_text(listener, key).unwrap_or("none".to_owned()))
+        } else {
+            values.text_for(listener, key)
+        }
     })
 }
 
-/// Refuses settings with which a listener could not be served, or no other node be reached.
-pub(super) fn judge(values: &StaticValues, listeners: &Listeners) -> Result<(), ConfigError> {
-    let own = listeners.open.iter().chain(&listeners.controller);
-    let own = own.map(|listener| (listener.name.clone(), listener.protocol));
-    let all = own.chain([way_to_controllers(values, listeners)]);
+/// Validates the TLS settings of all listeners and of connections to controllers.
+pub(super) fn validate(values: &StaticValues, listeners: &Listeners) -> Result<(), ConfigError> {
+    let all = listeners
+        .open
+        .iter()
+        .chain(&listeners.controller)
+        .map(|listener| (listener.name.clone(), listener.protocol))
+        .chain([controller_listener_protocol(values, listeners)]);
     for (name, _) in all.filter(|(_, protocol)| protocol.is_tls()) {
         settings(values, &name, None)
             .map_err(|error| ConfigError::combination(format!("listener {name}: {error}")))?;
@@ -96,8 +107,8 @@ mod tests {
     use crate::config::ServerConfig;
 
     #[test]
-    fn who_logs_in_needs_a_certificate_only_where_the_listener_itself_asks_for_one() {
-        let asks = |listener: &str, own: &str| {
+    fn sasl_listener_uses_only_its_prefixed_client_auth() {
+        let settings_of = |listener: &str, own: &str| {
             let config = ServerConfig::of(&[
                 (
                     "listener.security.protocol.map",
@@ -109,8 +120,8 @@ mod tests {
             let settings = settings(&config.unwrap().values, listener, None);
             format!("{:?}", settings.unwrap())
         };
-        assert!(asks("A", "none").contains("client_auth: Required"));
-        assert!(asks("B", "none").contains("client_auth: None"));
-        assert!(asks("B", "requested").contains("client_auth: Requested"));
+        assert!(settings_of("A", "none").contains("client_auth: Required"));
+        assert!(settings_of("B", "none").contains("client_auth: None"));
+        assert!(settings_of("B", "requested").contains("client_auth: Requested"));
     }
 }

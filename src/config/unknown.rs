@@ -1,8 +1,8 @@
-//! What to say of a name in `server.properties` that is no key of it: what it was, where it belongs, or
-//! which key was meant.
+//! Builds the warning for an unknown key in `server.properties`: why it was removed, where it
+//! belongs, or which key was probably intended.
 //!
-//! Called by `reading`. Invariant: every sentence says that the line does nothing, and shows letters
-//! that nobody sees.
+//! Called by `reading`. Every warning states that the key is ignored, and escapes invisible
+//! characters in its name.
 
 use super::{keys, removed};
 use milena_wire::model::config_key::ConfigTable;
@@ -14,32 +14,30 @@ use milena_wire::properties::{HIDDEN_KEY, suggest};
 pub(super) fn explain(name: &str, may_show: bool, table: &ConfigTable) -> String {
     let shown = visible(name);
     if let Some(reason) = removed::reason(name) {
-        return format!("{shown} does nothing: {reason}");
+        return format!("{shown} is ignored: {reason}");
     }
     if name.starts_with("listener.name.") {
         return format!(
-            "{shown} does nothing: only ssl.*, sasl.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix"
+            "{shown} is ignored: only ssl.*, sasl.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix"
         );
     }
     if let Some(place) = belongs_elsewhere(name) {
-        return format!("{shown} does nothing here: {place}");
+        return format!("{shown} is ignored: {place}");
     }
     match nearest_of(name, table) {
-        Some(near) => format!("no key is called {shown}, and it does nothing; was {near} meant?"),
+        Some(near) => format!("unknown key {shown} is ignored; did you mean {near}?"),
         None if !may_show => format!(
             "{HIDDEN_KEY} is ignored; if it continues the previous line, end that line with a backslash"
         ),
-        None => format!(
-            "no key is called {shown}, and it does nothing; config/reference.md lists them all"
-        ),
+        None => format!("unknown key {shown} is ignored; config/reference.md lists all keys"),
     }
 }
 
-/// Where a key of topics, of groups or of a running broker is set.
+/// Returns where to set `name` if it is a topic key, a group key or a dynamic-only key.
 fn belongs_elsewhere(name: &str) -> Option<String> {
     if keys::dynamic_only_table().get(name).is_some() {
         return Some(
-            "set it while the broker runs, with kafka-configs --entity-type brokers".to_owned(),
+            "it is a dynamic-only key; set it with kafka-configs --entity-type brokers".to_owned(),
         );
     }
     let tables = [
@@ -48,16 +46,14 @@ fn belongs_elsewhere(name: &str) -> Option<String> {
     ];
     tables.into_iter().find_map(|(kind, table)| {
         Some(match table.get(name)?.broker_synonym {
-            Some(key) => format!("it is a key of one {kind}, and {key} is that of all"),
-            None => format!(
-                "it is a key of one {kind}; set it there, with kafka-configs --entity-type {kind}s"
-            ),
+            Some(key) => format!("it is a {kind} key; the broker-wide default is {key}"),
+            None => format!("it is a {kind} key; set it with kafka-configs --entity-type {kind}s"),
         })
     })
 }
 
-/// The nearest key, by its present name. What a topic key is with `log.` before it is the key of all
-/// topics, whatever that is called.
+/// Returns the closest broker key, excluding aliases. A topic key prefixed with `log.` maps to its
+/// broker default.
 fn nearest_of(name: &str, table: &ConfigTable) -> Option<&'static str> {
     let of_topics = name
         .strip_prefix("log.")
@@ -70,18 +66,22 @@ fn nearest_of(name: &str, table: &ConfigTable) -> Option<&'static str> {
     suggest::nearest(name, names.filter(|name| !is_older(name)))
 }
 
-/// Whether nobody sees this letter, or takes it for a blank.
+/// Whether a character is invisible or looks like a space.
 pub(super) fn is_invisible(letter: char) -> bool {
     is_hidden(letter) || (letter.is_whitespace() && letter != ' ')
 }
 
-/// The text with such letters written out.
+/// Escapes the invisible characters in `text`.
 pub(super) fn visible(text: &str) -> String {
-    let shown = text.chars().map(|letter| match is_invisible(letter) {
-        true => letter.escape_unicode().to_string(),
-        false => letter.to_string(),
-    });
-    shown.collect()
+    text.chars()
+        .map(|character| {
+            if is_invisible(character) {
+                character.escape_unicode().to_string()
+            } else {
+                character.to_string()
+            }
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_does_nothing_is_told_with_what_does_it() {
+    fn unknown_keys_are_explained() {
         let names = [
             "port",
             "host.name",
@@ -115,40 +115,43 @@ mod tests {
             "something.else",
         ];
         let table = keys::broker_table();
-        let told: String = names
+        let messages: String = names
             .map(|name| explain(name, true, &table) + "\n")
             .concat();
         expect![[r#"
-            port does nothing: where to listen stands in listeners, for example listeners=PLAINTEXT://127.0.0.1:9092, and what clients are told in advertised.listeners
-            host.name does nothing: where to listen stands in listeners, for example listeners=PLAINTEXT://127.0.0.1:9092, and what clients are told in advertised.listeners
-            advertised.host.name does nothing: what clients are told stands in advertised.listeners, for example advertised.listeners=PLAINTEXT://broker.example.org:9092
-            zookeeper.connect does nothing: Kafka 4 and Milena need no ZooKeeper
-            retention.ms does nothing here: it is a key of one topic, and log.retention.ms is that of all
-            cleanup.policy does nothing here: it is a key of one topic, and log.cleanup.policy is that of all
-            max.message.bytes does nothing here: it is a key of one topic, and message.max.bytes is that of all
-            remote.storage.enable does nothing here: it is a key of one topic; set it there, with kafka-configs --entity-type topics
-            share.session.timeout.ms does nothing here: it is a key of one group, and group.share.session.timeout.ms is that of all
-            no key is called topic.auto.create, and it does nothing; was auto.create.topics.enable meant?
-            no key is called auto.create.topics, and it does nothing; was auto.create.topics.enable meant?
-            no key is called log.dir.path, and it does nothing; was log.dirs meant?
-            data.dir does nothing: the directories for data stand in log.dirs
-            no key is called replication.factor, and it does nothing; was default.replication.factor meant?
-            no key is called log.retention.days, and it does nothing; was log.retention.ms meant?
-            no key is called log.segment.ms, and it does nothing; was log.roll.ms meant?
-            bootstrap.servers does nothing: it is a key of clients and belongs in theirs
-            unclean.leader.election.interval.ms does nothing: it tunes what only Kafka's own code has
-            no key is called num.part\u{200b}itions, and it does nothing; was num.partitions meant?
-            no key is called something.else, and it does nothing; config/reference.md lists them all
-        "#]].assert_eq(&told);
+            port is ignored: set the bind address in listeners, for example listeners=PLAINTEXT://127.0.0.1:9092, and the address for clients in advertised.listeners
+            host.name is ignored: set the bind address in listeners, for example listeners=PLAINTEXT://127.0.0.1:9092, and the address for clients in advertised.listeners
+            advertised.host.name is ignored: set the address for clients in advertised.listeners, for example advertised.listeners=PLAINTEXT://broker.example.org:9092
+            zookeeper.connect is ignored: Kafka 4 and Milena do not use ZooKeeper
+            retention.ms is ignored: it is a topic key; the broker-wide default is log.retention.ms
+            cleanup.policy is ignored: it is a topic key; the broker-wide default is log.cleanup.policy
+            max.message.bytes is ignored: it is a topic key; the broker-wide default is message.max.bytes
+            remote.storage.enable is ignored: it is a topic key; set it with kafka-configs --entity-type topics
+            share.session.timeout.ms is ignored: it is a group key; the broker-wide default is group.share.session.timeout.ms
+            unknown key topic.auto.create is ignored; did you mean auto.create.topics.enable?
+            unknown key auto.create.topics is ignored; did you mean auto.create.topics.enable?
+            unknown key log.dir.path is ignored; did you mean log.dirs?
+            data.dir is ignored: set the data directories in log.dirs
+            unknown key replication.factor is ignored; did you mean default.replication.factor?
+            unknown key log.retention.days is ignored; did you mean log.retention.ms?
+            unknown key log.segment.ms is ignored; did you mean log.roll.ms?
+            bootstrap.servers is ignored: it is a client key; set it in the client's configuration
+            unclean.leader.election.interval.ms is ignored: it is an internal Kafka key without an equivalent in Milena
+            unknown key num.part\u{200b}itions is ignored; did you mean num.partitions?
+            unknown key something.else is ignored; config/reference.md lists all keys
+        "#]].assert_eq(&messages);
     }
 
     #[test]
-    fn a_throttle_in_the_file_is_told_where_it_is_set() {
-        let told = explain(
+    fn dynamic_only_key_points_to_kafka_configs() {
+        let messages = explain(
             "leader.replication.throttled.rate",
             true,
             &keys::broker_table(),
         );
-        assert!(told.contains("set it while the broker runs"), "{told}");
+        assert!(
+            messages.contains("dynamic-only key; set it with kafka-configs"),
+            "{messages}"
+        );
     }
 }

@@ -1,7 +1,7 @@
-//! The values a configuration sets, with where each was set, and the defaults below them.
+//! The static configuration values, with their sources and the defaults of their keys.
 //!
-//! Made by `config::server_config`; DescribeConfigs and `metadata` get [`StaticValues::explicit`].
-//! Invariant: every value in here was judged against its key.
+//! Built by `config::server_config`. DescribeConfigs and `metadata` use [`StaticValues::explicit`].
+//! Invariant: every value has been validated against its key.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -12,14 +12,14 @@ use milena_metadata::config_layers::in_units;
 use milena_security::redaction::redact_url;
 use milena_wire::model::config_key::{ConfigKey, ConfigTable, ConfigType};
 
-/// Where a value was set.
+/// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// On this line of this file; with line 0, in the variable of this name.
+    /// A file name and line number. With line 0, the name is that of an environment variable.
     File(String, usize),
-    /// On the command line, or by the program Milena is embedded in.
+    /// The command line or the embedding program.
     Override,
-    /// Nowhere: it follows from another value.
+    /// Derived from the named key or variable.
     Derived(&'static str),
 }
 
@@ -34,12 +34,12 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// A value that was set; it may be a secret, and is not printed.
+/// An explicitly set value. `Debug` hides it, because it may be a secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StaticValue {
-    /// As it was written, without blanks around it.
+    /// The value, trimmed.
     pub text: String,
-    /// Where.
+    /// The source of the value.
     pub place: Place,
 }
 
@@ -49,14 +49,14 @@ impl std::fmt::Debug for StaticValue {
     }
 }
 
-/// Values by key, above the defaults of the table.
+/// The static broker configuration: explicit values on top of the key table's defaults.
 #[derive(Debug, Clone)]
 pub struct StaticValues {
     table: Arc<ConfigTable>,
     set: BTreeMap<&'static str, StaticValue>,
-    /// What [`StaticValues::shared`] gives, once somebody has asked.
+    /// The lazily created result of [`StaticValues::shared`].
     shared: OnceLock<FileValues>,
-    /// Those of one listener, by their whole names in small letters.
+    /// Per-listener values, by their full names in lower case.
     pub(super) of_listeners: BTreeMap<String, StaticValue>,
 }
 
@@ -79,27 +79,31 @@ impl StaticValues {
         &self.table
     }
 
-    /// What was set, by key: Kafka's static broker configuration.
+    /// Returns all explicitly set values by key: Kafka's static broker configuration.
     pub fn explicit(&self) -> BTreeMap<String, String> {
-        let general = self.set.iter();
-        let general = general.map(|(name, value)| ((*name).to_owned(), value.text.clone()));
-        let of_listeners = self.of_listeners.iter();
-        let of_listeners = of_listeners.map(|(name, value)| (name.clone(), value.text.clone()));
+        let general = self
+            .set
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), value.text.clone()));
+        let of_listeners = self
+            .of_listeners
+            .iter()
+            .map(|(name, value)| (name.clone(), value.text.clone()));
         general.chain(of_listeners).collect()
     }
 
-    /// The same for whoever reads it while a broker runs with these values, and reloads them.
+    /// Returns a shared handle to the explicit values, which a running broker can reload.
     pub(super) fn shared(&self) -> FileValues {
         self.shared.get_or_init(|| self.explicit().into()).clone()
     }
 
-    /// What was set for this key.
+    /// Returns the explicitly set value of a key, ignoring aliases and defaults.
     pub fn get_set(&self, name: &str) -> Option<&StaticValue> {
         self.set.get(name)
     }
 
-    /// The value that counts: what was set for the key, else for its strongest alias, else its
-    /// default, else that of an alias. In the key's own unit; `None` is Kafka's null.
+    /// Returns the effective value in the key's unit: the first explicit value of the key and its
+    /// aliases, or else their first default. `None` is Kafka's null.
     pub fn text(&self, name: &str) -> Option<String> {
         let key = self.table.get(name)?;
         let names = || std::iter::once((key.name, 1)).chain(key.aliases.iter().copied());
@@ -116,7 +120,7 @@ impl StaticValues {
         set.or_else(default)
     }
 
-    /// The value as it may be shown: secrets are hidden, null is `null`.
+    /// Returns the value for display: secrets are hidden, and null is `null`.
     pub fn shown(&self, key: &ConfigKey) -> String {
         match self.text(key.name) {
             None => "null".to_owned(),
@@ -126,14 +130,14 @@ impl StaticValues {
         }
     }
 
-    /// Every key with its value, in order of name: `key = value`.
+    /// Returns `key = value` for every key, in order of name.
     pub fn listing(&self) -> impl Iterator<Item = String> + '_ {
         self.table
             .iter()
             .map(|key| format!("{} = {}", key.name, self.shown(key)))
     }
 
-    /// The texts of a list, without blanks and empty ones.
+    /// Returns the entries of a list, trimmed and without empty ones.
     pub(super) fn list(&self, name: &str) -> Vec<String> {
         let text = self.text(name).unwrap_or_default();
         text.split(',')
@@ -143,16 +147,17 @@ impl StaticValues {
             .collect()
     }
 
-    /// A whole number of any type.
+    /// Parses an integer value.
     pub(super) fn number<T: TryFrom<i64>>(&self, name: &str) -> Result<T, ConfigError> {
         let text = self.text(name).unwrap_or_default();
-        let number = text.trim().parse::<i64>().ok();
-        number
+        text.trim()
+            .parse::<i64>()
+            .ok()
             .and_then(|number| T::try_from(number).ok())
-            .ok_or_else(|| self.unfit(name, &text, "a whole number that fits its use"))
+            .ok_or_else(|| self.invalid(name, &text, "an integer in the valid range"))
     }
 
-    /// A whole number whose negative values mean "none".
+    /// Parses an integer limit, where a negative value means no limit.
     pub(super) fn limit<T: TryFrom<i64>>(&self, name: &str) -> Result<Option<T>, ConfigError> {
         match self.number::<i64>(name)? {
             number if number < 0 => Ok(None),
@@ -160,26 +165,26 @@ impl StaticValues {
         }
     }
 
-    /// `true` or `false`.
+    /// Parses a boolean value.
     pub(super) fn boolean(&self, name: &str) -> Result<bool, ConfigError> {
         let text = self.text(name).unwrap_or_default();
         match text.trim().to_ascii_lowercase().as_str() {
             "true" => Ok(true),
             "false" => Ok(false),
-            _ => Err(self.unfit(name, &text, "true or false")),
+            _ => Err(self.invalid(name, &text, "true or false")),
         }
     }
 
-    /// How a value is named in a sentence: `key=value`.
+    /// Returns `key=value` for an error message.
     pub(super) fn named(&self, name: &str) -> String {
         format!("{name}={}", self.text(name).unwrap_or_default())
     }
 
-    fn unfit(&self, name: &str, text: &str, wanted: &str) -> ConfigError {
+    fn invalid(&self, name: &str, text: &str, wanted: &str) -> ConfigError {
         let place = self.set.get(name).map(|value| value.place.to_string());
         ConfigError::Value {
             place: place.unwrap_or_else(|| "default".to_owned()),
-            problem: format!("{name}={text} is not {wanted}; correct it or leave it out"),
+            problem: format!("{name}={text} is not {wanted}; correct or remove it"),
         }
     }
 }

@@ -1,24 +1,24 @@
-//! Variables of the environment, as container images of Kafka turn them into keys:
-//! `KAFKA_ADVERTISED_LISTENERS` is `advertised.listeners`.
+//! Maps environment variables to keys as Kafka's container images do: `KAFKA_ADVERTISED_LISTENERS`
+//! is `advertised.listeners`.
 //!
-//! Called by `cli`, which has the environment, and by `reading`. Invariant: a variable that images give to
-//! Java or to their own scripts, or that Kubernetes sets for a service, is taken for no key.
+//! Called by `cli` and `reading`. Variables that images use for Java or their own scripts, and
+//! Kubernetes service variables, are not treated as keys.
 
 use super::keys;
 use super::notice::Notice;
 
-/// A variable that names a key.
+/// An environment variable that sets a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Variable {
-    /// Its name in the environment.
+    /// The variable's name.
     pub name: String,
-    /// The key it stands for.
+    /// The key that it sets.
     pub key: String,
     /// The value.
     pub value: String,
 }
 
-/// Those of `environment` that stand for a key of `server.properties`, known or not, in order of name.
+/// Returns the variables of `environment` that map to a broker key, known or not, sorted by name.
 pub fn variables(environment: impl IntoIterator<Item = (String, String)>) -> Vec<Variable> {
     let mut found: Vec<Variable> = environment
         .into_iter()
@@ -44,7 +44,7 @@ pub(crate) fn defaults(environment: impl IntoIterator<Item = (String, String)>) 
         .collect()
 }
 
-/// What to say when these variables are there and are not read.
+/// Returns a warning that these variables are ignored, if any of them sets a known key.
 pub fn unread(variables: &[Variable]) -> Option<Notice> {
     let table = keys::broker_table();
     let known = |variable: &&Variable| table.get(&variable.key).is_some();
@@ -60,11 +60,11 @@ pub fn unread(variables: &[Variable]) -> Option<Notice> {
         count => format!(" and {count} more variables set keys and are"),
     };
     Some(Notice::Warned(format!(
-        "{first}{more} not read; start with --env to have it done"
+        "{first}{more} not read; start with --env to apply environment variables"
     )))
 }
 
-/// A dot for one underscore, an underscore for two, a hyphen for three.
+/// Converts one underscore to a dot, two to an underscore and three to a hyphen.
 fn key_of(rest: &str) -> String {
     let lower = rest.to_ascii_lowercase();
     lower
@@ -74,7 +74,7 @@ fn key_of(rest: &str) -> String {
         .replace('\0', "_")
 }
 
-/// What images hand to the Java process, or use themselves.
+/// Whether images pass this variable to Java or use it in their own scripts.
 fn is_for_scripts(rest: &str) -> bool {
     const NAMES: &[&str] = &[
         "CLUSTER_ID",
@@ -95,7 +95,7 @@ fn is_for_scripts(rest: &str) -> bool {
         || ENDS.iter().any(|end| rest.ends_with(end))
 }
 
-/// What Kubernetes sets in every container beside a service called `kafka` or `kafka-…`.
+/// Whether Kubernetes sets this variable for a service named `kafka` or `kafka-…`.
 fn is_service(rest: &str, value: &str) -> bool {
     let parts = ["SERVICE_HOST", "SERVICE_PORT", "_TCP_", "_UDP_"];
     parts.iter().any(|part| rest.contains(part))
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn underscores_are_dots_underscores_and_hyphens() {
+    fn underscores_map_to_dots_underscores_and_hyphens() {
         assert_eq!(
             keys_of(&[
                 "KAFKA_ABC_DEF",
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_java_scripts_and_services_is_no_key() {
+    fn java_script_and_service_variables_are_not_keys() {
         let none: [&str; 0] = [];
         let others = [
             "PATH",
@@ -151,19 +151,19 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_are_not_read_are_pointed_out_when_they_are_keys() {
+    fn ignored_variables_cause_a_warning_only_for_known_keys() {
         let of = |names: &[&str]| {
             let pairs = names.iter().map(|name| ((*name).to_owned(), String::new()));
             unread(&variables(pairs))
         };
         assert_eq!(of(&["KAFKA_BOOTSTRAP_SERVERS", "KAFKA_HEAP_OPTS"]), None);
-        let Some(Notice::Warned(told)) = of(&["KAFKA_LOG_DIRS", "KAFKA_LISTENERS"]) else {
-            panic!("nothing is said");
+        let Some(Notice::Warned(messages)) = of(&["KAFKA_LOG_DIRS", "KAFKA_LISTENERS"]) else {
+            panic!("expected a warning");
         };
         assert!(
-            told.starts_with("KAFKA_LISTENERS and KAFKA_LOG_DIRS set keys and are not read"),
-            "{told}"
+            messages.starts_with("KAFKA_LISTENERS and KAFKA_LOG_DIRS set keys and are not read"),
+            "{messages}"
         );
-        assert!(told.contains("--env"), "{told}");
+        assert!(messages.contains("--env"), "{messages}");
     }
 }

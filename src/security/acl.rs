@@ -1,10 +1,10 @@
-//! One ACL: who may, or may not, do what to which resources (`AclBinding`), and what it is asked about.
+//! ACL bindings, the filters that select them, and the actions that are authorized against them.
 
 use serde::{Deserialize, Serialize};
 
 use super::principal::Principal;
 
-/// What can be allowed (`ResourceType`); the number is Kafka's.
+/// The type of a protected resource. The discriminants are those of Kafka's `ResourceType`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum ResourceType {
@@ -18,46 +18,47 @@ pub enum ResourceType {
     TransactionalId = 5,
     /// A delegation token.
     DelegationToken = 6,
-    /// A user, for whom tokens are made.
+    /// A user, as the owner of delegation tokens.
     User = 7,
 }
 
-/// What somebody wants to do (`AclOperation`); the number is Kafka's, and its bit in authorized operations.
+/// An operation on a resource. The discriminants are those of Kafka's `AclOperation`, and also the
+/// bit positions in authorized operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum AclOperation {
-    /// Everything, in an ACL.
+    /// Any operation. Used only in ACLs.
     All = 2,
     /// Read records, or a group's offsets.
     Read = 3,
     /// Write records.
     Write = 4,
-    /// Create.
+    /// Create the resource.
     Create = 5,
-    /// Delete.
+    /// Delete the resource or its records.
     Delete = 6,
-    /// Change.
+    /// Alter the resource.
     Alter = 7,
-    /// See that it exists.
+    /// Describe the resource.
     Describe = 8,
-    /// What brokers do among themselves.
+    /// Send inter-broker requests.
     ClusterAction = 9,
-    /// See its configuration.
+    /// Read the resource's configuration.
     DescribeConfigs = 10,
-    /// Change its configuration.
+    /// Change the resource's configuration.
     AlterConfigs = 11,
     /// Get a producer id.
     IdempotentWrite = 12,
-    /// Make tokens for a user.
+    /// Create delegation tokens for a user.
     CreateTokens = 13,
-    /// See the tokens of a user.
+    /// Describe a user's delegation tokens.
     DescribeTokens = 14,
-    /// Commit in two phases (KIP-939).
+    /// Take part in a two-phase commit (KIP-939).
     TwoPhaseCommit = 15,
 }
 
 impl ResourceType {
-    /// Each kind, with the name that Kafka's tools and logs have for it.
+    /// All resource types, with their names in Kafka's tools and logs.
     pub const ALL: [(ResourceType, &str); 6] = [
         (ResourceType::Topic, "Topic"),
         (ResourceType::Group, "Group"),
@@ -67,21 +68,25 @@ impl ResourceType {
         (ResourceType::User, "User"),
     ];
 
-    /// The kind of this number.
+    /// Returns the resource type with this wire code.
     pub fn of_code(code: i8) -> Option<ResourceType> {
-        let mut all = ResourceType::ALL.into_iter().map(|(kind, _)| kind);
-        all.find(|kind| *kind as i8 == code)
+        ResourceType::ALL
+            .into_iter()
+            .map(|(kind, _)| kind)
+            .find(|kind| *kind as i8 == code)
     }
 
-    /// Its name.
+    /// Returns Kafka's name for the resource type.
     pub fn name(self) -> &'static str {
-        let mut all = ResourceType::ALL.into_iter();
-        all.find(|(kind, _)| *kind == self).map_or("", |it| it.1)
+        ResourceType::ALL
+            .into_iter()
+            .find(|(kind, _)| *kind == self)
+            .map_or("", |(_, name)| name)
     }
 }
 
 impl AclOperation {
-    /// Each operation, with the name that Kafka has for it.
+    /// All operations, with their names in Kafka.
     pub const ALL: [(AclOperation, &str); 14] = [
         (AclOperation::All, "ALL"),
         (AclOperation::Read, "READ"),
@@ -99,112 +104,113 @@ impl AclOperation {
         (AclOperation::TwoPhaseCommit, "TWO_PHASE_COMMIT"),
     ];
 
-    /// The operation of this number.
+    /// Returns the operation with this wire code.
     pub fn of_code(code: i8) -> Option<AclOperation> {
-        let mut all = AclOperation::ALL
+        AclOperation::ALL
             .into_iter()
-            .map(|(operation, _)| operation);
-        all.find(|operation| *operation as i8 == code)
+            .map(|(operation, _)| operation)
+            .find(|operation| *operation as i8 == code)
     }
 
-    /// Its name.
+    /// Returns Kafka's name for the operation.
     pub fn name(self) -> &'static str {
-        let mut all = AclOperation::ALL.into_iter();
-        all.find(|(operation, _)| *operation == self)
-            .map_or("", |it| it.1)
+        AclOperation::ALL
+            .into_iter()
+            .find(|(operation, _)| *operation == self)
+            .map_or("", |(_, name)| name)
     }
 }
 
-/// The name of the one resource of the kind [`ResourceType::Cluster`].
+/// The name of the single [`ResourceType::Cluster`] resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// What somebody wants to do (`AuthorizableRequestContext` and `Action`).
+/// An action to authorize (Kafka's `AuthorizableRequestContext` and `Action`).
 #[derive(Debug, Clone, Copy)]
 pub struct Action<'a> {
-    /// Who.
+    /// The principal of the connection.
     pub principal: &'a Principal,
-    /// From which address.
+    /// The client's IP address.
     pub host: &'a str,
-    /// What.
+    /// The requested operation.
     pub operation: AclOperation,
-    /// To which kind of resource.
+    /// The resource type.
     pub resource: ResourceType,
-    /// To which one of them; the cluster's name is [`CLUSTER_NAME`].
+    /// The resource name; [`CLUSTER_NAME`] for the cluster.
     pub name: &'a str,
 }
 
-/// Which names an ACL is about.
+/// The resource names to which an ACL applies.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AclPattern {
-    /// This one; `*` is all of them.
+    /// Exactly this name; `*` matches all names.
     Literal(String),
-    /// Those that begin so.
+    /// All names with this prefix.
     Prefixed(String),
 }
 
-/// What an ACL says.
+/// Whether an ACL allows or denies its operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Permission {
-    /// No, whatever other ACLs say.
+    /// Denies the operation, overriding any ACL that allows it.
     Deny = 2,
-    /// Yes.
+    /// Allows the operation.
     Allow = 3,
 }
 
-/// See the module. Two that are equal are one.
+/// An ACL binding (Kafka's `AclBinding`). It has no id, so equal bindings are the same ACL.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Acl {
-    /// The kind of resource.
+    /// The resource type.
     pub resource: ResourceType,
-    /// Which of them.
+    /// The resource names.
     pub pattern: AclPattern,
-    /// Who, as `User:alice`; `User:*` is everybody.
+    /// The principal, such as `User:alice`; `User:*` matches all principals.
     pub principal: String,
-    /// From which address; `*` is all of them.
+    /// The client's IP address; `*` matches all addresses.
     pub host: String,
-    /// What.
+    /// The operation.
     pub operation: AclOperation,
-    /// Whether.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 
-/// Which names a filter takes (`PatternType`).
+/// The resource pattern part of an ACL filter (Kafka's `PatternType` and a name).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NameFilter {
     /// Every ACL.
     Any,
-    /// ACLs whose pattern is this one.
+    /// ACLs with exactly this pattern.
     Is(AclPattern),
-    /// ACLs whose pattern has this name, of either kind.
+    /// Literal and prefixed ACLs with this name.
     Named(String),
-    /// ACLs that concern the resource of this name (`PatternType.MATCH`).
+    /// ACLs that apply to the resource with this name (`PatternType.MATCH`).
     Concerns(String),
-    /// Every literal one.
+    /// All literal ACLs.
     AnyLiteral,
-    /// Every prefixed one.
+    /// All prefixed ACLs.
     AnyPrefixed,
 }
 
-/// Which ACLs are meant (`AclBindingFilter`); what is `None` may be anything.
+/// A filter for ACLs (Kafka's `AclBindingFilter`). A field that is `None` matches any value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclFilter {
-    /// The kind of resource.
+    /// The resource type.
     pub resource: Option<ResourceType>,
-    /// The names.
+    /// The resource pattern.
     pub name: NameFilter,
-    /// The principal, letter for letter.
+    /// The principal, compared exactly.
     pub principal: Option<String>,
-    /// The host, letter for letter.
+    /// The host, compared exactly.
     pub host: Option<String>,
-    /// The operation; `All` is only itself.
+    /// The operation. `All` matches only ACLs for `All`.
     pub operation: Option<AclOperation>,
-    /// Whether they allow or deny.
+    /// The permission type.
     pub permission: Option<Permission>,
 }
 
 impl Permission {
-    /// The permission of this number.
+    /// Returns the permission with this wire code.
     pub fn of_code(code: i8) -> Option<Permission> {
         [Permission::Deny, Permission::Allow]
             .into_iter()
@@ -213,7 +219,7 @@ impl Permission {
 }
 
 impl AclPattern {
-    /// The pattern of this number and name.
+    /// Creates a pattern from a `PatternType` code and a name.
     pub fn of_code(code: i8, name: String) -> Option<AclPattern> {
         match code {
             LITERAL => Some(AclPattern::Literal(name)),
@@ -222,7 +228,7 @@ impl AclPattern {
         }
     }
 
-    /// Its number.
+    /// Returns the `PatternType` code.
     pub fn code(&self) -> i8 {
         match self {
             AclPattern::Literal(_) => LITERAL,
@@ -230,14 +236,14 @@ impl AclPattern {
         }
     }
 
-    /// The name, or its beginning.
+    /// Returns the name or prefix.
     pub fn name(&self) -> &str {
         match self {
             AclPattern::Literal(name) | AclPattern::Prefixed(name) => name,
         }
     }
 
-    /// Whether the resource of this name is meant.
+    /// Whether the pattern matches the resource with this name.
     pub fn concerns(&self, resource: &str) -> bool {
         match self {
             AclPattern::Literal(name) => name == WILDCARD || name == resource,
@@ -246,17 +252,17 @@ impl AclPattern {
     }
 }
 
-/// Every name, every host; as a principal's name everybody.
+/// The wildcard for resource names, hosts and principal names.
 pub const WILDCARD: &str = "*";
 
-/// The numbers of patterns and of filters for them (`PatternType`).
+/// The codes of Kafka's `PatternType`.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 
 impl NameFilter {
-    /// The filter of this number and name.
+    /// Creates a filter from a `PatternType` code and an optional name.
     pub fn of_code(code: i8, name: Option<String>) -> Option<NameFilter> {
         Some(match (code, name) {
             (ANY | MATCH, None) => NameFilter::Any,
@@ -269,7 +275,7 @@ impl NameFilter {
         })
     }
 
-    /// Its number, and the name.
+    /// Returns the `PatternType` code and the name.
     pub fn code(&self) -> (i8, Option<&str>) {
         match self {
             NameFilter::Any => (ANY, None),
@@ -294,7 +300,7 @@ impl NameFilter {
 }
 
 impl AclFilter {
-    /// Every ACL.
+    /// The filter that matches every ACL.
     pub const ANY: AclFilter = AclFilter {
         resource: None,
         name: NameFilter::Any,
@@ -304,7 +310,7 @@ impl AclFilter {
         permission: None,
     };
 
-    /// Whether this ACL is meant.
+    /// Whether the filter matches this ACL.
     pub fn matches(&self, acl: &Acl) -> bool {
         fn is<T: PartialEq>(wanted: Option<&T>, found: &T) -> bool {
             wanted.is_none_or(|wanted| wanted == found)

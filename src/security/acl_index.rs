@@ -1,9 +1,9 @@
-//! Every ACL, found by the resource and the principal that it is about: what an authorizer looks into.
+//! An index of all ACLs by resource name and principal.
 //!
-//! `metadata` keeps one in its image, [`authorizer`](super::authorizer) asks it. The names of resources
-//! lie in a tree in which each node adds some letters, so that one walk along a name meets every ACL that
-//! concerns it, however many others there are. A copy shares all that stays the same. Invariant: what is in
-//! here follows from the ACLs that were added and not removed, in whatever order.
+//! The metadata image contains one, and the [`authorizer`](super::authorizer) queries it. Resource
+//! names form a radix tree, so one walk along a name visits every ACL that applies to it,
+//! regardless of how many others exist. Clones share their unchanged nodes. Invariant: lookups
+//! depend only on the current set of ACLs, not on the order of insertions and removals.
 
 use core::net::IpAddr;
 use std::sync::Arc;
@@ -11,28 +11,28 @@ use std::sync::Arc;
 use super::acl::{Acl, AclOperation, AclPattern, Action, Permission, ResourceType, WILDCARD};
 use super::principal::{Principal, USER};
 
-/// What the ACLs say of an action.
+/// The result of evaluating an action against the ACLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AclAnswer {
-    /// One denies it.
+    /// An ACL denies the action.
     Denied,
-    /// One allows it, and none denies it.
+    /// An ACL allows the action, and none denies it.
     Allowed,
-    /// Neither, though there are ACLs for the resource.
+    /// The resource has ACLs, but none of them matches the action.
     Neither,
     /// There is no ACL for the resource.
     NoAcl,
 }
 
-/// See the module.
+/// A persistent index of ACLs that is cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct AclIndex {
-    /// By kind of resource.
+    /// One tree per resource type.
     names: [Arc<Node>; ResourceType::ALL.len()],
 }
 
 impl PartialEq for AclIndex {
-    /// Who compares indexes has compared the ACLs that they follow from.
+    /// Always true: the index is derived from ACLs that the caller compares separately.
     fn eq(&self, _: &AclIndex) -> bool {
         true
     }
@@ -40,24 +40,24 @@ impl PartialEq for AclIndex {
 
 impl Eq for AclIndex {}
 
-/// A name, or the beginning of names.
+/// A node of the radix tree, which represents a resource name or a prefix.
 #[derive(Debug, Clone, Default)]
 struct Node {
-    /// What it adds to the node above.
-    letters: Box<[u8]>,
-    /// ACLs for all names that begin so.
+    /// The bytes that this node adds to its parent's name.
+    label: Box<[u8]>,
+    /// ACLs for all names with this prefix.
     prefixed: Grantees,
     /// ACLs for this name alone.
     literal: Grantees,
     children: Children,
 }
 
-/// By the first of their letters.
+/// Child nodes, sorted by the first byte of their label.
 #[derive(Debug, Clone, Default)]
 struct Children(Vec<(u8, Arc<Node>)>);
 
 impl Drop for Children {
-    /// One after the other: names may be so long that a call for each letter would be too deep.
+    /// Drops iteratively, because long names could overflow the stack with recursion.
     fn drop(&mut self) {
         while let Some((_, child)) = self.0.pop() {
             if let Some(mut child) = Arc::into_inner(child) {
@@ -67,7 +67,7 @@ impl Drop for Children {
     }
 }
 
-/// Whom the ACLs of one pattern are about, in order of the hashes of their names.
+/// The principals in the ACLs of one pattern, sorted by the hash of their names.
 #[derive(Debug, Clone, Default)]
 struct Grantees(Vec<Grantee>);
 
@@ -75,17 +75,17 @@ struct Grantees(Vec<Grantee>);
 struct Grantee {
     hash: u64,
     principal: Principal,
-    /// What they say for every host.
+    /// The grants for all hosts.
     anywhere: Grants,
-    /// What they say for some.
+    /// The grants for specific hosts.
     hosts: Vec<Host>,
 }
 
 #[derive(Debug, Clone)]
 struct Host {
-    /// As it stands in the ACLs.
+    /// The host as written in the ACLs.
     text: Box<str>,
-    /// As connections have it: Java writes some addresses in another way.
+    /// The canonical form, as connections report it. Java formats some addresses differently.
     address: Box<str>,
     grants: Grants,
 }
@@ -97,18 +97,20 @@ struct Grants {
     denied: u16,
 }
 
-/// An action, and what need be known of it once.
-struct Question<'a> {
+/// An action with precomputed lookup data.
+struct Query<'a> {
     action: &'a Action<'a>,
-    /// Of the principal's name.
+    /// The hash of the principal's name.
     hash: u64,
 }
 
-const EVERYBODY: u64 = hash(WILDCARD.as_bytes());
+const WILDCARD_HASH: u64 = hash(WILDCARD.as_bytes());
 
-/// FNV-1a. Names that collide cost a comparison each, and only who writes ACLs could look for some.
+/// FNV-1a. A collision costs one comparison, and only a principal that can create ACLs could
+/// provoke one.
 const fn hash(name: &[u8]) -> u64 {
-    let (mut hash, mut at) = (0xcbf2_9ce4_8422_2325_u64, 0);
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    let mut at = 0;
     while at < name.len() {
         hash = (hash ^ name[at] as u64).wrapping_mul(0x0100_0000_01b3);
         at += 1;
@@ -120,12 +122,13 @@ const fn bit(operation: AclOperation) -> u16 {
     1 << operation as u16
 }
 
-/// The ACLs that deny an operation: for itself, and for all.
+/// Returns the operations whose Deny ACLs deny `operation`: itself and `All`.
 const fn denying(operation: AclOperation) -> u16 {
     bit(operation) | bit(AclOperation::All)
 }
 
-/// The ACLs that allow an operation: also those of which it is a part (`StandardAuthorizerData`).
+/// Returns the operations whose Allow ACLs allow `operation`, including those that imply it
+/// (`StandardAuthorizerData`).
 const fn allowing(operation: AclOperation) -> u16 {
     use AclOperation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let implying = match operation {
@@ -150,39 +153,40 @@ impl Grants {
         self.denied & denying(operation) != 0
     }
 
-    fn set(&mut self, acl: &Acl, is_there: bool) {
+    fn set(&mut self, acl: &Acl, is_present: bool) {
         let bits = match acl.permission {
             Permission::Allow => &mut self.allowed,
             Permission::Deny => &mut self.denied,
         };
-        match is_there {
-            true => *bits |= bit(acl.operation),
-            false => *bits &= !bit(acl.operation),
+        if is_present {
+            *bits |= bit(acl.operation);
+        } else {
+            *bits &= !bit(acl.operation);
         }
     }
 }
 
-impl<'a> Question<'a> {
-    fn new(action: &'a Action<'a>) -> Question<'a> {
+impl<'a> Query<'a> {
+    fn new(action: &'a Action<'a>) -> Query<'a> {
         let hash = hash(action.principal.name.as_bytes());
-        Question { action, hash }
+        Query { action, hash }
     }
 }
 
 impl Grantees {
-    /// What the ACLs here say to whoever asks.
-    fn grants(&self, question: &Question<'_>) -> Grants {
-        let Principal { kind, name } = question.action.principal;
+    /// Returns the grants for the query's principal and host, including wildcard ones.
+    fn grants(&self, query: &Query<'_>) -> Grants {
+        let Principal { kind, name } = query.action.principal;
         let mut grants = Grants::default();
         if self.0.is_empty() {
             return grants;
         }
         for (hash, kind, name) in [
-            (question.hash, &**kind, &**name),
-            (EVERYBODY, USER, WILDCARD),
+            (query.hash, &**kind, &**name),
+            (WILDCARD_HASH, USER, WILDCARD),
         ] {
             if let Some(at) = self.find(hash, kind, name) {
-                grants.add(self.0[at].grants(question.action.host));
+                grants.add(self.0[at].grants(query.action.host));
             }
         }
         grants
@@ -190,15 +194,16 @@ impl Grantees {
 
     fn find(&self, hash: u64, kind: &str, name: &str) -> Option<usize> {
         let first = self.0.partition_point(|one| one.hash < hash);
-        let same = self.0[first..].iter().take_while(|one| one.hash == hash);
-        let mut same = same.zip(first..);
-        let is = |one: &Grantee| *one.principal.name == *name && *one.principal.kind == *kind;
-        same.find(|(one, _)| is(one)).map(|(_, at)| at)
+        self.0[first..]
+            .iter()
+            .take_while(|one| one.hash == hash)
+            .position(|one| *one.principal.name == *name && *one.principal.kind == *kind)
+            .map(|offset| first + offset)
     }
 
-    /// Notes an ACL that is there now, or is not any more.
-    fn set(&mut self, acl: &Acl, is_there: bool) {
-        // Without a kind nobody is meant; Kafka takes no such ACL either.
+    /// Adds or removes an ACL.
+    fn set(&mut self, acl: &Acl, is_present: bool) {
+        // A principal without a type never matches. Kafka rejects such ACLs too.
         let (kind, name) = acl
             .principal
             .split_once(':')
@@ -220,7 +225,7 @@ impl Grantees {
             at
         });
         let grantee = &mut self.0[at];
-        grantee.set(acl, is_there);
+        grantee.set(acl, is_present);
         if grantee.hosts.is_empty() && grantee.anywhere == Grants::default() {
             self.0.remove(at);
         }
@@ -230,19 +235,22 @@ impl Grantees {
 impl Grantee {
     fn grants(&self, host: &str) -> Grants {
         let mut grants = self.anywhere;
-        let hosts = self.hosts.iter().filter(|one| *one.address == *host);
-        hosts.for_each(|one| grants.add(one.grants));
+        for matching in self.hosts.iter().filter(|one| *one.address == *host) {
+            grants.add(matching.grants);
+        }
         grants
     }
 
-    fn set(&mut self, acl: &Acl, is_there: bool) {
+    fn set(&mut self, acl: &Acl, is_present: bool) {
         if acl.host == WILDCARD {
-            return self.anywhere.set(acl, is_there);
+            return self.anywhere.set(acl, is_present);
         }
         let known = self.hosts.iter().position(|host| *host.text == *acl.host);
         let at = known.unwrap_or_else(|| {
-            let address = acl.host.parse::<IpAddr>();
-            let address = address.map(|address| address.to_canonical().to_string());
+            let address = acl
+                .host
+                .parse::<IpAddr>()
+                .map(|address| address.to_canonical().to_string());
             self.hosts.push(Host {
                 text: acl.host.as_str().into(),
                 address: address.unwrap_or_else(|_| acl.host.clone()).into(),
@@ -250,7 +258,7 @@ impl Grantee {
             });
             self.hosts.len() - 1
         });
-        self.hosts[at].grants.set(acl, is_there);
+        self.hosts[at].grants.set(acl, is_present);
         if self.hosts[at].grants == Grants::default() {
             self.hosts.swap_remove(at);
         }
@@ -258,62 +266,71 @@ impl Grantee {
 }
 
 impl Node {
-    /// The node below that a name goes on to, and what is left of the name there.
+    /// Returns the child whose label is a prefix of `name`, and the rest of the name.
     fn next<'a, 'n>(&'a self, name: &'n [u8]) -> Option<(&'a Node, &'n [u8])> {
         let at = self.children.find(*name.first()?).ok()?;
         let child = &*self.children.0[at].1;
-        Some((child, name.strip_prefix(&*child.letters)?))
+        Some((child, name.strip_prefix(&*child.label)?))
     }
 
     fn has_acls(&self) -> bool {
         !self.prefixed.0.is_empty() || !self.literal.0.is_empty()
     }
 
-    /// Keeps so many letters, and leaves the rest with everything it has to a node below.
-    fn split(&mut self, letters: usize) {
-        if letters == self.letters.len() {
+    /// Shortens the label to `length` bytes, and moves the rest of it and the node's contents into
+    /// a new child.
+    fn split(&mut self, length: usize) {
+        if length == self.label.len() {
             return;
         }
         let lower = Node {
-            letters: self.letters[letters..].into(),
+            label: self.label[length..].into(),
             prefixed: std::mem::take(&mut self.prefixed),
             literal: std::mem::take(&mut self.literal),
             children: std::mem::take(&mut self.children),
         };
-        self.letters = self.letters[..letters].into();
-        self.children.0.push((lower.letters[0], Arc::new(lower)));
+        self.label = self.label[..length].into();
+        self.children.0.push((lower.label[0], Arc::new(lower)));
     }
 
-    /// The node of a name, made if there is none.
+    /// Returns the node for a name, creating it if necessary.
     fn at<'a>(root: &'a mut Arc<Node>, name: &[u8]) -> &'a mut Node {
-        let (mut node, mut left) = (Arc::make_mut(root), name);
+        let mut node = Arc::make_mut(root);
+        let mut left = name;
         while let Some(first) = left.first() {
             let at = node.children.find(*first).unwrap_or_else(|at| {
                 let child = Node {
-                    letters: left.into(),
+                    label: left.into(),
                     ..Node::default()
                 };
                 node.children.0.insert(at, (*first, Arc::new(child)));
                 at
             });
             node = Arc::make_mut(&mut node.children.0[at].1);
-            let common = node.letters.iter().zip(left);
-            let common = common.take_while(|(one, other)| one == other).count();
+            let common = node
+                .label
+                .iter()
+                .zip(left)
+                .take_while(|(one, other)| one == other)
+                .count();
             node.split(common);
             left = &left[common..];
         }
         node
     }
 
-    /// Takes away the branch that ends at a name, as far as nothing else is on it.
+    /// Removes the branch that ends at `name`, as far as it has no ACLs and no other children.
     fn prune(root: &mut Arc<Node>, name: &[u8]) {
-        // So many letters lead to the last node before the end that has something else.
-        let (mut kept, mut node, mut left) = (0, &**root, name);
+        // The length of the name of the deepest ancestor that must stay.
+        let mut kept = 0;
+        let mut node = &**root;
+        let mut left = name;
         while let Some((child, rest)) = node.next(left) {
             if node.has_acls() || node.children.0.len() > 1 {
                 kept = name.len() - left.len();
             }
-            (node, left) = (child, rest);
+            node = child;
+            left = rest;
         }
         if node.has_acls() || !node.children.0.is_empty() {
             return;
@@ -332,53 +349,56 @@ impl Children {
 }
 
 impl AclIndex {
-    fn place(kind: ResourceType) -> usize {
+    fn slot(kind: ResourceType) -> usize {
         kind as usize - ResourceType::Topic as usize
     }
 
-    /// Adds one; twice is once.
+    /// Adds an ACL. Adding it again has no effect.
     pub fn insert(&mut self, acl: &Acl) {
         self.set(acl, true);
     }
 
-    /// Removes one.
+    /// Removes an ACL, if it is present.
     pub fn remove(&mut self, acl: &Acl) {
         self.set(acl, false);
     }
 
-    fn set(&mut self, acl: &Acl, is_there: bool) {
-        let root = &mut self.names[AclIndex::place(acl.resource)];
+    fn set(&mut self, acl: &Acl, is_present: bool) {
+        let root = &mut self.names[AclIndex::slot(acl.resource)];
         match &acl.pattern {
-            // Every name begins with nothing.
+            // The wildcard is equivalent to the empty prefix.
             AclPattern::Literal(name) if name == WILDCARD => {
-                Node::at(root, b"").prefixed.set(acl, is_there);
+                Node::at(root, b"").prefixed.set(acl, is_present);
             }
             AclPattern::Literal(name) => {
-                Node::at(root, name.as_bytes()).literal.set(acl, is_there);
+                Node::at(root, name.as_bytes()).literal.set(acl, is_present);
             }
             AclPattern::Prefixed(name) => {
-                Node::at(root, name.as_bytes()).prefixed.set(acl, is_there);
+                Node::at(root, name.as_bytes())
+                    .prefixed
+                    .set(acl, is_present);
             }
         }
-        if !is_there {
+        if !is_present {
             Node::prune(root, acl.pattern.name().as_bytes());
         }
     }
 
-    /// What the ACLs say of an action.
+    /// Evaluates an action against the ACLs.
     pub fn judge(&self, action: &Action<'_>) -> AclAnswer {
-        let question = Question::new(action);
-        let (mut grants, mut is_named) = (Grants::default(), false);
-        let mut see = |grantees: &Grantees| {
-            is_named |= !grantees.0.is_empty();
-            grants.add(grantees.grants(&question));
+        let query = Query::new(action);
+        let mut grants = Grants::default();
+        let mut has_acls = false;
+        let mut visit = |grantees: &Grantees| {
+            has_acls |= !grantees.0.is_empty();
+            grants.add(grantees.grants(&query));
         };
-        let mut node = &*self.names[AclIndex::place(action.resource)];
+        let mut node = &*self.names[AclIndex::slot(action.resource)];
         let mut left = action.name.as_bytes();
         loop {
-            see(&node.prefixed);
+            visit(&node.prefixed);
             if left.is_empty() {
-                see(&node.literal);
+                visit(&node.literal);
                 break;
             }
             match node.next(left) {
@@ -386,25 +406,28 @@ impl AclIndex {
                 None => break,
             }
         }
-        match is_named {
-            _ if grants.deny(action.operation) => AclAnswer::Denied,
-            _ if grants.allow(action.operation) => AclAnswer::Allowed,
-            true => AclAnswer::Neither,
-            false => AclAnswer::NoAcl,
+        if grants.deny(action.operation) {
+            AclAnswer::Denied
+        } else if grants.allow(action.operation) {
+            AclAnswer::Allowed
+        } else if has_acls {
+            AclAnswer::Neither
+        } else {
+            AclAnswer::NoAcl
         }
     }
 
-    /// Whether some resource of the kind may exist for which the action is allowed, whatever name the
-    /// action has (`Authorizer.authorizeByResourceType`). Takes the longer the more ACLs there are.
+    /// Whether the action is allowed on at least one possible resource of its type, ignoring the
+    /// action's name (`Authorizer.authorizeByResourceType`). Linear in the number of ACLs.
     pub fn allows_somewhere(&self, action: &Action<'_>) -> bool {
-        let question = Question::new(action);
-        let mut open = vec![&*self.names[AclIndex::place(action.resource)]];
+        let query = Query::new(action);
+        let mut open = vec![&*self.names[AclIndex::slot(action.resource)]];
         while let Some(node) = open.pop() {
-            let prefixed = node.prefixed.grants(&question);
+            let prefixed = node.prefixed.grants(&query);
             if prefixed.deny(action.operation) {
                 continue;
             }
-            let literal = node.literal.grants(&question);
+            let literal = node.literal.grants(&query);
             let allows = |grants: Grants| grants.allow(action.operation);
             if allows(prefixed) || allows(literal) && !literal.deny(action.operation) {
                 return true;

@@ -1,4 +1,5 @@
-//! The index against the rules as `StandardAuthorizerData` has them, said once more without an index.
+//! Compares the index with a direct implementation of the rules in Kafka's
+//! `StandardAuthorizerData`.
 
 use std::collections::BTreeSet;
 
@@ -39,9 +40,14 @@ fn index(acls: &[Acl]) -> AclIndex {
     index
 }
 
-/// What the ACLs say of `operation` on a topic.
-fn ask(acls: &AclIndex, who: &str, operation: AclOperation, topic: &str) -> AclAnswer {
-    let principal: Principal = who.parse().unwrap();
+/// Evaluates `operation` on a topic.
+fn evaluate(
+    acls: &AclIndex,
+    name_of_principal: &str,
+    operation: AclOperation,
+    topic: &str,
+) -> AclAnswer {
+    let principal: Principal = name_of_principal.parse().unwrap();
     acls.judge(&Action {
         principal: &principal,
         host: "10.0.0.1",
@@ -52,7 +58,7 @@ fn ask(acls: &AclIndex, who: &str, operation: AclOperation, topic: &str) -> AclA
 }
 
 #[test]
-fn a_name_is_met_by_itself_by_its_beginnings_and_by_the_wildcard() {
+fn literal_prefixed_and_wildcard_patterns_match() {
     use AclAnswer::{Allowed, Neither, NoAcl};
     use AclOperation::Read;
     let acls = index(&[
@@ -60,20 +66,20 @@ fn a_name_is_met_by_itself_by_its_beginnings_and_by_the_wildcard() {
         acl("User:b", Read, prefixed("let")),
         acl("User:c", Read, prefixed("letters-")),
     ]);
-    let asked = |who, topic| ask(&acls, who, Read, topic);
-    assert_eq!(asked("User:a", "letters"), Allowed);
-    assert_eq!(asked("User:a", "letters-2"), Neither);
-    assert_eq!(asked("User:b", "letters-2"), Allowed);
-    assert_eq!(asked("User:b", "let"), Allowed);
-    assert_eq!(asked("User:c", "letters"), Neither);
-    assert_eq!(asked("User:a", "le"), NoAcl);
+    let result = |name_of_principal, topic| evaluate(&acls, name_of_principal, Read, topic);
+    assert_eq!(result("User:a", "letters"), Allowed);
+    assert_eq!(result("User:a", "letters-2"), Neither);
+    assert_eq!(result("User:b", "letters-2"), Allowed);
+    assert_eq!(result("User:b", "let"), Allowed);
+    assert_eq!(result("User:c", "letters"), Neither);
+    assert_eq!(result("User:a", "le"), NoAcl);
     let mut acls = acls;
     acls.insert(&acl("User:*", Read, literal(WILDCARD)));
-    assert_eq!(ask(&acls, "Group:x", Read, "le"), Allowed);
+    assert_eq!(evaluate(&acls, "Group:x", Read, "le"), Allowed);
 }
 
 #[test]
-fn a_denial_counts_more_than_any_permission_and_implies_nothing() {
+fn deny_overrides_allow_and_implies_no_other_operation() {
     use AclAnswer::{Allowed, Denied};
     use AclOperation::{All, Describe, Read, Write};
     let acls = index(&[
@@ -82,32 +88,32 @@ fn a_denial_counts_more_than_any_permission_and_implies_nothing() {
         deny(acl("User:*", All, literal("secret"))),
         acl("User:a", Read, literal("secret")),
     ]);
-    assert_eq!(ask(&acls, "User:a", Read, "t"), Allowed);
-    assert_eq!(ask(&acls, "User:a", Write, "t"), Denied);
-    assert_eq!(ask(&acls, "User:a", Describe, "t"), Allowed);
-    assert_eq!(ask(&acls, "User:a", Read, "secret"), Denied);
+    assert_eq!(evaluate(&acls, "User:a", Read, "t"), Allowed);
+    assert_eq!(evaluate(&acls, "User:a", Write, "t"), Denied);
+    assert_eq!(evaluate(&acls, "User:a", Describe, "t"), Allowed);
+    assert_eq!(evaluate(&acls, "User:a", Read, "secret"), Denied);
 }
 
 #[test]
-fn who_may_change_or_read_may_also_look() {
+fn describe_operations_are_implied_as_in_kafka() {
     use AclOperation::*;
     for operation in [Read, Write, Delete, Alter, Describe, All] {
         let acls = index(&[acl("User:a", operation, literal("t"))]);
-        assert_eq!(ask(&acls, "User:a", Describe, "t"), AclAnswer::Allowed);
-        let seen = ask(&acls, "User:a", DescribeConfigs, "t") == AclAnswer::Allowed;
+        assert_eq!(evaluate(&acls, "User:a", Describe, "t"), AclAnswer::Allowed);
+        let seen = evaluate(&acls, "User:a", DescribeConfigs, "t") == AclAnswer::Allowed;
         assert_eq!(seen, operation == All, "{operation:?}");
     }
     for operation in [Create, AlterConfigs, DescribeConfigs, ClusterAction] {
         let acls = index(&[acl("User:a", operation, literal("t"))]);
-        assert_eq!(ask(&acls, "User:a", Describe, "t"), AclAnswer::Neither);
+        assert_eq!(evaluate(&acls, "User:a", Describe, "t"), AclAnswer::Neither);
     }
     let acls = index(&[acl("User:a", AlterConfigs, literal("t"))]);
-    let seen = ask(&acls, "User:a", DescribeConfigs, "t");
+    let seen = evaluate(&acls, "User:a", DescribeConfigs, "t");
     assert_eq!(seen, AclAnswer::Allowed);
 }
 
 #[test]
-fn a_producer_may_write_somewhere_unless_all_of_it_is_denied() {
+fn authorization_by_resource_type_respects_covering_denials() {
     let write = |pattern| acl("User:a", AclOperation::Write, pattern);
     let allowed = |acls: &[Acl]| {
         let principal = Principal::user("a");
@@ -138,14 +144,14 @@ fn a_producer_may_write_somewhere_unless_all_of_it_is_denied() {
 }
 
 #[test]
-fn a_super_user_may_do_everything_and_others_only_what_an_acl_says() {
+fn super_users_bypass_acls_and_the_default_applies_without_acls() {
     let acls = index(&[deny(acl("User:*", AclOperation::All, literal("t")))]);
-    let may = |who: &str, topic, allows_without_acl| {
+    let may = |name_of_principal: &str, topic, allows_without_acl| {
         let authorizer = StandardAuthorizer {
             super_users: vec![Principal::user("root")],
             allows_without_acl,
         };
-        let principal: Principal = who.parse().unwrap();
+        let principal: Principal = name_of_principal.parse().unwrap();
         authorizer.judge(
             &acls,
             &Action {
@@ -164,29 +170,29 @@ fn a_super_user_may_do_everything_and_others_only_what_an_acl_says() {
 }
 
 #[test]
-fn a_branch_of_any_depth_is_forgotten_again() {
-    let acls = (1..5_000).map(|letters| {
-        let pattern = prefixed(&"a".repeat(letters));
+fn deep_branches_are_pruned_without_affecting_clones() {
+    let acls = (1..5_000).map(|length| {
+        let pattern = prefixed(&"a".repeat(length));
         acl("User:a", AclOperation::Read, pattern)
     });
     let acls: Vec<Acl> = acls.collect();
     let mut index = index(&acls);
     let copy = index.clone();
     acls.iter().rev().for_each(|acl| index.remove(acl));
-    let root = &index.names[AclIndex::place(ResourceType::Topic)];
+    let root = &index.names[AclIndex::slot(ResourceType::Topic)];
     assert!(root.children.0.is_empty() && !root.has_acls());
-    let asked = ask(&copy, "User:a", AclOperation::Read, "aa");
-    assert_eq!(asked, AclAnswer::Allowed);
+    let result = evaluate(&copy, "User:a", AclOperation::Read, "aa");
+    assert_eq!(result, AclAnswer::Allowed);
 }
 
-/// The rules without an index: every ACL is looked at.
-fn by_the_book(acls: &BTreeSet<Acl>, action: &Action<'_>) -> AclAnswer {
-    let concerned: Vec<&Acl> = acls
+/// The reference implementation, which scans all ACLs.
+fn linear_scan(acls: &BTreeSet<Acl>, action: &Action<'_>) -> AclAnswer {
+    let applicable: Vec<&Acl> = acls
         .iter()
         .filter(|acl| acl.resource == action.resource && acl.pattern.concerns(action.name))
         .collect();
-    let says = |permission, operations: &[AclOperation]| {
-        concerned.iter().any(|acl| {
+    let has_acl = |permission, operations: &[AclOperation]| {
+        applicable.iter().any(|acl| {
             acl.permission == permission
                 && (acl.principal == "User:*" || acl.principal == action.principal.to_string())
                 && (acl.host == WILDCARD || acl.host == action.host)
@@ -206,11 +212,14 @@ fn by_the_book(acls: &BTreeSet<Acl>, action: &Action<'_>) -> AclAnswer {
         }
         _ => std::slice::from_ref(&action.operation),
     };
-    match concerned.is_empty() {
-        true => AclAnswer::NoAcl,
-        _ if says(Permission::Deny, &[action.operation]) => AclAnswer::Denied,
-        _ if says(Permission::Allow, implying) => AclAnswer::Allowed,
-        _ => AclAnswer::Neither,
+    if applicable.is_empty() {
+        AclAnswer::NoAcl
+    } else if has_acl(Permission::Deny, &[action.operation]) {
+        AclAnswer::Denied
+    } else if has_acl(Permission::Allow, implying) {
+        AclAnswer::Allowed
+    } else {
+        AclAnswer::Neither
     }
 }
 
@@ -251,11 +260,12 @@ fn some_acl() -> impl Strategy<Value = Acl> {
 
 proptest! {
     #[test]
-    fn the_index_answers_as_whoever_looks_at_every_acl(
+    fn index_agrees_with_a_linear_scan(
         changes in prop::collection::vec((some_acl(), prop::bool::weighted(0.7)), 0..40),
-        asked in prop::collection::vec((some_acl(), "[ab]{0,5}"), 1..20),
+        result in prop::collection::vec((some_acl(), "[ab]{0,5}"), 1..20),
     ) {
-        let (mut index, mut acls) = (AclIndex::default(), BTreeSet::new());
+        let mut index = AclIndex::default();
+        let mut acls = BTreeSet::new();
         for (acl, is_added) in changes {
             if is_added {
                 index.insert(&acl);
@@ -265,7 +275,7 @@ proptest! {
                 acls.remove(&acl);
             }
         }
-        for (about, name) in asked {
+        for (about, name) in result {
             let principal: Principal = about.principal.parse().unwrap();
             let action = Action {
                 principal: &principal,
@@ -274,7 +284,7 @@ proptest! {
                 resource: about.resource,
                 name: &name,
             };
-            prop_assert_eq!(index.judge(&action), by_the_book(&acls, &action));
+            prop_assert_eq!(index.judge(&action), linear_scan(&acls, &action));
         }
     }
 }

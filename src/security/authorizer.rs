@@ -1,45 +1,46 @@
-//! Who may do what, deciding only: Kafka's StandardAuthorizer, and what a host program brings instead.
+//! Authorization decisions: Kafka's `StandardAuthorizer` (KIP-801), and the trait for custom
+//! authorizers.
 //!
-//! Asked by `api` for every request and every resource in it. Sources: `StandardAuthorizerData`, KIP-801.
-//! Invariant: whoever is in `super.users` may do everything, whatever the ACLs say.
+//! `api` calls an authorizer for every resource of every request. Invariant: the standard
+//! authorizer allows every action of a principal in `super.users`, regardless of ACLs.
 
 use super::acl::Action;
 use super::acl_index::{AclAnswer, AclIndex};
 use super::principal::Principal;
 
-/// Decides who may do what, in the place of ACLs. Asked on the threads of connections for each resource of
-/// each request, so it must answer at once.
+/// A custom authorizer, used instead of ACLs. It is called on the connection threads for each
+/// resource of each request, so it must not block.
 pub trait Authorizer: Send + Sync {
-    /// Whether the action may be done.
+    /// Whether the action is allowed.
     fn authorize(&self, action: &Action<'_>) -> bool;
 
-    /// Whether it may be done to some resource of its kind; the action's name is empty. Who may write to
-    /// some topic gets the producer id that idempotent producers begin with.
+    /// Whether the action is allowed on at least one resource of its type; the action's name is
+    /// empty. InitProducerId uses this to admit idempotent producers that may write to any topic.
     fn authorize_by_resource_type(&self, action: &Action<'_>) -> bool;
 }
 
-/// Why somebody may do something, or not.
+/// The rule that decided an authorization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// He may do everything.
+    /// The principal is a super user.
     SuperUser,
-    /// An ACL says so.
+    /// An ACL matched.
     MatchingAcl,
-    /// No ACL says anything about it.
+    /// No ACL matched, so the default applied.
     Default,
 }
 
-/// See the module. The ACLs are handed in with each question.
+/// The ACL-based authorizer. The caller passes the current ACLs to each call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StandardAuthorizer {
     /// `super.users`.
     pub super_users: Vec<Principal>,
-    /// `allow.everyone.if.no.acl.found`: everybody may do everything to a resource without ACLs.
+    /// `allow.everyone.if.no.acl.found`: whether a resource without ACLs is open to all principals.
     pub allows_without_acl: bool,
 }
 
 impl StandardAuthorizer {
-    /// Whether the action may be done, and by which rule.
+    /// Returns whether the action is allowed, and the rule that decided it.
     pub fn judge(&self, acls: &AclIndex, action: &Action<'_>) -> (bool, Rule) {
         if self.super_users.contains(action.principal) {
             return (true, Rule::SuperUser);
@@ -52,9 +53,10 @@ impl StandardAuthorizer {
         }
     }
 
-    /// Whether it may be done to some resource of its kind, whatever the action's name.
+    /// Returns whether the action is allowed on at least one resource of its type, ignoring its
+    /// name.
     pub fn judge_by_resource_type(&self, acls: &AclIndex, action: &Action<'_>) -> (bool, Rule) {
-        // Only what is said of all resources concerns one without a name.
+        // The empty name matches only wildcard ACLs.
         let (allowed, rule) = self.judge(
             acls,
             &Action {
@@ -62,9 +64,10 @@ impl StandardAuthorizer {
                 ..*action
             },
         );
-        match allowed {
-            true => (true, rule),
-            false => (acls.allows_somewhere(action), Rule::MatchingAcl),
+        if allowed {
+            (true, rule)
+        } else {
+            (acls.allows_somewhere(action), Rule::MatchingAcl)
         }
     }
 }

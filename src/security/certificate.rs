@@ -34,15 +34,15 @@ pub struct Certificate<'a> {
     names: Option<Element<'a>>,
 }
 
-/// The tags of names that machines have, among the alternative ones.
+/// The tags of the subject alternative names that identify hosts.
 const DNS_NAME: u8 = tag::implicit(2);
 const IP_ADDRESS: u8 = tag::implicit(7);
 
 impl<'a> Certificate<'a> {
-    /// Reads one.
+    /// Parses a DER-encoded certificate.
     ///
     /// # Errors
-    /// If the bytes are none.
+    /// If the bytes are not a certificate.
     pub fn read(bytes: &'a [u8]) -> Result<Certificate<'a>, NoDer> {
         let whole = Der::new(bytes).expect(tag::SEQUENCE)?;
         let signed = whole.elements().expect(tag::SEQUENCE)?;
@@ -150,15 +150,16 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Whom it belongs to, as Java writes it: `CN=alice,OU=x,O=y`.
+    /// Returns the subject's distinguished name in Java's format: `CN=alice,OU=x,O=y`.
     ///
     /// # Errors
-    /// If that is no name.
+    /// If the subject is malformed.
     pub fn subject(&self) -> Result<String, NoDer> {
         distinguished_name::write(self.subject)
     }
 
-    /// Whether `issuer` may have signed it, by its name.
+    /// Whether the certificate's issuer name equals the subject of `issuer`. The signature is not
+    /// checked.
     pub fn is_issued_by(&self, issuer: &Certificate<'_>) -> bool {
         self.issuer == issuer.subject.whole
     }
@@ -168,30 +169,32 @@ impl<'a> Certificate<'a> {
         self.is_issued_by(self)
     }
 
-    /// The public key with its algorithm, in DER.
+    /// Returns the DER-encoded `SubjectPublicKeyInfo`.
     pub fn public_key(&self) -> &'a [u8] {
         self.public_key
     }
 
-    /// The name of a machine in the subject, which counts only where no alternative name is one's.
+    /// Returns the subject's common name as a host name, unless the certificate has a DNS or IP
+    /// alternative name.
     pub fn common_name_of_host(&self) -> Option<String> {
         let is_named = self.alternative_names().any(|name| {
             let tag = name.first().copied();
             tag == Some(DNS_NAME) || tag == Some(IP_ADDRESS)
         });
-        match is_named {
-            true => None,
-            false => distinguished_name::common_name(self.subject),
+        if is_named {
+            None
+        } else {
+            distinguished_name::common_name(self.subject)
         }
     }
 
-    /// The other names of the subject, as they are written.
+    /// Returns the DER-encoded subject alternative names.
     pub fn alternative_names(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut names = self.names.map(|names| names.elements());
         std::iter::from_fn(move || Some(names.as_mut()?.read().ok()?.whole))
     }
 
-    /// Whether it holds at this time, in seconds since 1970.
+    /// Whether the certificate is valid at this time, in seconds since the Unix epoch.
     pub fn is_valid_at(&self, seconds: i64) -> bool {
         self.validity()
             .is_some_and(|validity| validity.contains(&seconds))
@@ -217,7 +220,7 @@ pub(super) fn find_extension<'a>(
         let id = extension.expect(tag::OBJECT_IDENTIFIER)?;
         let mut value = extension.read()?;
         if value.tag != tag::OCTET_STRING {
-            // It was whether the extension is critical.
+            // The previous element was the optional `critical` flag.
             value = extension.expect(tag::OCTET_STRING)?;
         }
         if id.content == wanted {
@@ -227,7 +230,7 @@ pub(super) fn find_extension<'a>(
     Ok(None)
 }
 
-/// The seconds since 1970 of a time, which certificates give in UTC.
+/// Converts a certificate's UTC time to seconds since the Unix epoch.
 fn seconds_of(time: Element<'_>) -> Option<i64> {
     let text = std::str::from_utf8(time.content).ok()?.strip_suffix('Z')?;
     let (year, rest) = match time.tag {
@@ -251,7 +254,7 @@ mod tests {
     use crate::keystore::{Keystore, Passwords};
 
     #[test]
-    fn a_certificate_says_whose_it_is_and_since_when() {
+    fn subject_names_and_validity_are_parsed() {
         let file = include_bytes!("../../tests/fixtures/keystores/certificate.pem");
         let bytes = Keystore::open(file, Passwords::default())
             .expect("PEM")
@@ -260,13 +263,13 @@ mod tests {
         let certificate = Certificate::read(&bytes).expect("a certificate");
         assert_eq!(certificate.subject().as_deref(), Ok("CN=alice,OU=x,O=y"));
         assert!(certificate.is_root());
-        // It has alternative names, so its common name is no machine's.
+        // It has alternative names, so the common name is not used as a host name.
         assert_eq!(certificate.common_name_of_host(), None);
         assert_eq!(certificate.alternative_names().count(), 2);
         let year = 365 * 24 * 60 * 60;
         let valid = [2030, 2100, 2200].map(|at| certificate.is_valid_at((at - 1970) * year + year));
         assert_eq!(valid, [true, true, false]);
         let cut = (0..bytes.len()).all(|end| Certificate::read(&bytes[..end]).is_err());
-        assert!(cut, "half a certificate is none");
+        assert!(cut, "a truncated certificate must be rejected");
     }
 }

@@ -1,4 +1,4 @@
-//! A delegation token (KIP-48): the right to speak for a user for a while, without his password.
+//! Delegation tokens (KIP-48): time-limited credentials that authenticate as their owner.
 
 use std::fmt;
 
@@ -7,47 +7,47 @@ use serde::{Deserialize, Serialize};
 
 use super::sasl::encode_base64;
 
-/// What the cluster knows of one. Its secret is not in here: it is made of the id and
+/// The metadata of a delegation token. Its HMAC is not stored, but derived from the id and
 /// `delegation.token.secret.key`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelegationToken {
-    /// Its id, which is also its user name in SCRAM.
+    /// The token id, which is also the user name for SCRAM.
     pub id: String,
-    /// For whom it speaks, as `User:alice`.
+    /// The principal that the token authenticates as, such as `User:alice`.
     pub owner: String,
-    /// Who asked for it.
+    /// The principal that created the token.
     pub requester: String,
-    /// Who may renew it, besides its owner.
+    /// The principals other than the owner that may renew the token.
     pub renewers: Vec<String>,
-    /// When it was made, in milliseconds since 1970.
+    /// The issue time, in milliseconds since the Unix epoch.
     pub issued_ms: i64,
-    /// When it ends unless somebody renews it.
+    /// The expiry time, which a renewal extends.
     pub expires_ms: i64,
-    /// When it ends whatever anybody does.
+    /// The end of the maximum lifetime, beyond which the token cannot be renewed.
     pub ends_ms: i64,
 }
 
-/// `delegation.token.secret.key`, which all brokers have. Never printed.
+/// The `delegation.token.secret.key` that all brokers share. `Debug` does not show it.
 #[derive(Clone)]
 pub struct TokenSecret(hmac::Key);
 
 impl TokenSecret {
-    /// The key as it is configured.
+    /// Creates the secret from the configured value.
     pub fn new(key: &str) -> TokenSecret {
         TokenSecret(hmac::Key::new(hmac::HMAC_SHA512, key.as_bytes()))
     }
 
-    /// What proves that somebody was given the token with this id.
+    /// Returns the HMAC of the token with this id, which proves possession of the token.
     pub fn hmac(&self, id: &str) -> Vec<u8> {
         hmac::sign(&self.0, id.as_bytes()).as_ref().to_vec()
     }
 
-    /// Whether this is the token's HMAC, in a time that does not tell how far it is.
+    /// Verifies a token's HMAC in constant time.
     pub fn is_hmac_of(&self, id: &str, hmac: &[u8]) -> bool {
         hmac::verify(&self.0, id.as_bytes(), hmac).is_ok()
     }
 
-    /// The same as the password with which its owner logs in.
+    /// Returns the token's SCRAM password: its HMAC in Base64.
     pub fn password(&self, id: &str) -> String {
         encode_base64(&self.hmac(id))
     }

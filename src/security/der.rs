@@ -1,20 +1,20 @@
-//! Reading DER, as far as certificates and keystores need it.
+//! A minimal DER parser for certificates and keystores.
 //!
-//! Invariant: a length is believed only as far as there are bytes, and nothing is copied.
+//! Invariant: every length is checked against the input, and elements borrow from the input.
 
 /// Tags by their names in X.690.
 pub mod tag {
     /// A boolean.
     pub const BOOLEAN: u8 = 0x01;
-    /// A whole number.
+    /// An integer.
     pub const INTEGER: u8 = 0x02;
     /// A bit string; its first byte is the number of unused bits.
     pub const BIT_STRING: u8 = 0x03;
-    /// Bytes.
+    /// An octet string.
     pub const OCTET_STRING: u8 = 0x04;
-    /// The name of a thing.
+    /// An object identifier (OID).
     pub const OBJECT_IDENTIFIER: u8 = 0x06;
-    /// A list.
+    /// A sequence.
     pub const SEQUENCE: u8 = 0x30;
     /// A set.
     pub const SET: u8 = 0x31;
@@ -23,40 +23,40 @@ pub mod tag {
     /// A time with a year of four digits.
     pub const GENERALIZED_TIME: u8 = 0x18;
 
-    /// What stands behind `[number]`, with something in it.
+    /// Returns the constructed context-specific tag `[number]`.
     pub const fn context(number: u8) -> u8 {
         0xa0 | number
     }
 
-    /// What stands behind `[number]` and is bytes itself.
+    /// Returns the primitive context-specific tag `[number]`.
     pub const fn implicit(number: u8) -> u8 {
         0x80 | number
     }
 }
 
-/// The bytes are no DER, or something else than was to be there.
+/// The input is not valid DER, or does not have the expected structure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("it is damaged, or no DER")]
+#[error("the data is corrupt or not in DER format")]
 pub struct NoDer;
 
-/// One element.
+/// A DER element: a tag, a length and contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Element<'a> {
-    /// What it is, see [`tag`].
+    /// The element's [`tag`].
     pub tag: u8,
-    /// What is in it.
+    /// The contents, without tag and length.
     pub content: &'a [u8],
-    /// All of it, with tag and length.
+    /// The complete encoding, including tag and length.
     pub whole: &'a [u8],
 }
 
 impl<'a> Element<'a> {
-    /// The elements in it.
+    /// Returns a reader over the nested elements.
     pub fn elements(&self) -> Der<'a> {
         Der::new(self.content)
     }
 
-    /// It, if it has this tag.
+    /// Returns the element if it has this tag.
     pub fn is(self, tag: u8) -> Result<Element<'a>, NoDer> {
         if self.tag == tag {
             Ok(self)
@@ -65,42 +65,43 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// The value of a whole number that is not negative and not large.
+    /// Returns the value of a non-negative integer that fits into 32 bits.
     pub fn number(&self) -> Result<u32, NoDer> {
         let digits = self.is(tag::INTEGER)?.content;
         let digits = digits.strip_prefix(&[0]).unwrap_or(digits);
         if digits.len() > 4 {
             return Err(NoDer);
         }
-        let number = digits.iter();
-        Ok(number.fold(0, |number, digit| number << 8 | u32::from(*digit)))
+        Ok(digits
+            .iter()
+            .fold(0, |number, digit| number << 8 | u32::from(*digit)))
     }
 }
 
-/// Elements one after the other.
+/// A reader over consecutive DER elements.
 #[derive(Debug, Clone, Copy)]
 pub struct Der<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Der<'a> {
-    /// The elements of these bytes.
+    /// Creates a reader over `bytes`.
     pub fn new(bytes: &'a [u8]) -> Der<'a> {
         Der { rest: bytes }
     }
 
-    /// Whether there is none left.
+    /// Whether all elements have been read.
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// The next element.
+    /// Reads the next element.
     pub fn read(&mut self) -> Result<Element<'a>, NoDer> {
         let bytes = self.rest;
         let [tag, first, ..] = *bytes else {
             return Err(NoDer);
         };
-        // Tags of several bytes are in nothing that is read here.
+        // Multi-byte tags do not occur in the supported structures.
         if tag & 0x1f == 0x1f {
             return Err(NoDer);
         }
@@ -109,8 +110,9 @@ impl<'a> Der<'a> {
             0x81..=0x84 => {
                 let digits = usize::from(first & 0x7f);
                 let digits = bytes.get(2..2 + digits).ok_or(NoDer)?;
-                let length = digits.iter();
-                let length = length.fold(0, |length, digit| length << 8 | usize::from(*digit));
+                let length = digits
+                    .iter()
+                    .fold(0, |length, digit| length << 8 | usize::from(*digit));
                 (2 + digits.len(), length)
             }
             _ => return Err(NoDer),
@@ -125,12 +127,12 @@ impl<'a> Der<'a> {
         })
     }
 
-    /// The next element, which must have this tag.
+    /// Reads the next element, which must have this tag.
     pub fn expect(&mut self, tag: u8) -> Result<Element<'a>, NoDer> {
         self.read()?.is(tag)
     }
 
-    /// The next element, if there is one and it has this tag.
+    /// Reads the next element only if it has this tag.
     pub fn optional(&mut self, tag: u8) -> Result<Option<Element<'a>>, NoDer> {
         match self.rest.first() {
             Some(first) if *first == tag => self.read().map(Some),
@@ -161,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_beyond_the_bytes_is_refused() {
+    fn invalid_lengths_and_tags_are_rejected() {
         let mut two = Der::new(&[0x02, 0x01, 0x07, 0x04, 0x81, 0x01, 0xff]);
         assert_eq!(two.read().unwrap().number(), Ok(7));
         assert_eq!(two.expect(tag::OCTET_STRING).unwrap().content, [0xff]);

@@ -1,14 +1,14 @@
-//! Distinguished names of certificates as text, the way Java writes them (`X500Principal.getName`, RFC 2253).
+//! Formats distinguished names as Java does (`X500Principal.getName`, RFC 2253).
 //!
-//! Kafka's users are called by it, so ACLs name them letter for letter as here: the most specific part first,
-//! without blanks, with a backslash before letters that mean something, and with numbers for kinds of parts
-//! that RFC 2253 has no letters for.
+//! The result becomes the principal name, so it must match Kafka's exactly for ACLs to apply: the
+//! most specific RDN first, no spaces, special characters escaped with a backslash, and dotted OIDs
+//! for attribute types without an RFC 2253 keyword.
 
 use std::fmt::Write as _;
 
 use super::der::{Element, NoDer, tag};
 
-/// The kinds of parts that have letters.
+/// The attribute types that have a keyword.
 const KEYWORDS: &[(&[u8], &str)] = &[
     (COMMON_NAME, "CN"),
     (&[0x55, 4, 6], "C"),
@@ -22,16 +22,16 @@ const KEYWORDS: &[(&[u8], &str)] = &[
 ];
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
-/// Tags of texts: UTF8String, PrintableString, TeletexString, IA5String, GeneralString, UniversalString and
-/// BMPString.
+/// The string tags: UTF8String, PrintableString, TeletexString, IA5String, GeneralString,
+/// UniversalString and BMPString.
 const TEXTS: [u8; 7] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1c, 0x1e];
-/// They mean something in such a name.
+/// The characters that must be escaped in a value.
 const SPECIAL: &str = ",=+<>#;\"\\";
 
-/// The text of a name.
+/// Formats a DER-encoded name.
 ///
 /// # Errors
-/// If the element is none.
+/// If the element is not a valid name.
 pub fn write(name: Element<'_>) -> Result<String, NoDer> {
     let mut parts = Vec::new();
     let mut sets = name.elements();
@@ -47,14 +47,16 @@ pub fn write(name: Element<'_>) -> Result<String, NoDer> {
     Ok(parts.join(","))
 }
 
-/// The last common name in it, as it is.
+/// Returns the last common name (CN) in a name, without escaping.
 pub fn common_name(name: Element<'_>) -> Option<String> {
-    let (mut sets, mut found) = (name.elements(), None);
+    let mut sets = name.elements();
+    let mut found = None;
     while let Ok(set) = sets.expect(tag::SET) {
         let mut set = set.elements();
         while let Ok(part) = set.expect(tag::SEQUENCE) {
             let mut part = part.elements();
-            let (kind, value) = (part.read().ok()?, part.read().ok()?);
+            let kind = part.read().ok()?;
+            let value = part.read().ok()?;
             if kind.content == COMMON_NAME {
                 found = Some(String::from_utf8_lossy(value.content).into_owned());
             }
@@ -65,7 +67,8 @@ pub fn common_name(name: Element<'_>) -> Option<String> {
 
 fn part(part: Element<'_>) -> Result<String, NoDer> {
     let mut part = part.elements();
-    let (kind, value) = (part.expect(tag::OBJECT_IDENTIFIER)?, part.read()?);
+    let kind = part.expect(tag::OBJECT_IDENTIFIER)?;
+    let value = part.read()?;
     let keyword = KEYWORDS.iter().find(|(id, _)| *id == kind.content);
     Ok(match keyword {
         Some((_, keyword)) if TEXTS.contains(&value.tag) => {
@@ -102,13 +105,14 @@ fn hexadecimal(bytes: &[u8]) -> String {
     })
 }
 
-/// An object identifier with dots between its numbers.
+/// Formats an object identifier in dotted notation.
 fn dotted(id: &[u8]) -> Result<String, NoDer> {
-    let (mut numbers, mut number) = (Vec::new(), 0_u64);
+    let mut numbers = Vec::new();
+    let mut number = 0_u64;
     for byte in id {
         number = number.checked_mul(128).ok_or(NoDer)? | u64::from(byte & 0x7f);
         if byte & 0x80 == 0 {
-            // The first two numbers are written as one.
+            // The first two arcs are encoded as one number.
             if numbers.is_empty() {
                 let first = (number / 40).min(2);
                 numbers.push(first.to_string());

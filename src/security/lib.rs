@@ -1,8 +1,9 @@
-//! Who somebody is and what he may do, deciding only.
+//! Authentication and authorization logic, without I/O: principals, SASL mechanisms, certificates
+//! and keystores, ACLs, quotas and delegation tokens.
 //!
-//! The cluster's metadata holds the types in here, so they are stored as they are: a change of one is a new
-//! version of the records that have it. Listeners, request handlers and clients ask the rest. Invariant:
-//! secrets are compared in constant time and never shown, whatever prints them.
+//! Used by listeners, request handlers and clients. The serializable types are stored in the
+//! metadata log, so changing one requires a new version of the records that contain it. Invariant:
+//! secrets are compared in constant time and never appear in errors or `Debug` output.
 
 #![warn(missing_docs)]
 

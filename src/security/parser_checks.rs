@@ -1,4 +1,5 @@
-//! Properties that the security parsers have for any input: they do not panic, and they authenticate nobody.
+//! Properties of the security parsers for any input: they do not panic, and they never authenticate
+//! a client.
 //!
 //! The property tests next to this file and the fuzz targets in `fuzz/security` both call these functions. Their seed
 //! inputs are in `tests/fixtures/parsers`, in a directory named after the function.

@@ -1,28 +1,28 @@
-//! Somebody, as Kafka writes it: `User:alice` (`KafkaPrincipal`).
+//! The identity of a client, such as `User:alice` (Kafka's `KafkaPrincipal`).
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The kind of everybody who connects.
+/// The principal type of all clients.
 pub const USER: &str = "User";
 
-/// See the module.
+/// A principal: a type and a name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Principal {
-    /// The kind, `User` for everybody who connects.
+    /// The principal type, which is `User` for all clients.
     pub kind: Arc<str>,
     /// The name.
     pub name: Arc<str>,
 }
 
-/// A text that names nobody.
+/// The error for a string that does not have the form `TYPE:NAME`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no principal; write it as User:NAME")]
+#[error("{0:?} is not a valid principal; write it as User:NAME")]
 pub struct NoPrincipal(String);
 
 impl Principal {
-    /// A user.
+    /// Creates a principal of type `User`.
     pub fn user(name: impl Into<Arc<str>>) -> Principal {
         Principal {
             kind: Arc::from(USER),
@@ -30,7 +30,7 @@ impl Principal {
         }
     }
 
-    /// Who has not authenticated, on listeners that do not ask for it.
+    /// Returns the principal of unauthenticated connections, `User:ANONYMOUS`.
     pub fn anonymous() -> Principal {
         Principal::user("ANONYMOUS")
     }
@@ -45,7 +45,7 @@ impl fmt::Display for Principal {
 impl FromStr for Principal {
     type Err = NoPrincipal;
 
-    /// The kind ends at the first colon; a name may have more of them.
+    /// Splits at the first colon; the name may contain further colons.
     fn from_str(text: &str) -> Result<Principal, NoPrincipal> {
         match text.split_once(':') {
             Some((kind, name)) if !kind.is_empty() => Ok(Principal {
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_hold_colons_and_a_principal_has_a_kind() {
+    fn type_is_required_and_name_may_contain_colons() {
         let carl: Principal = "User:CN=carl:2,O=x".parse().expect("it has a kind");
         assert_eq!(carl, Principal::user("CN=carl:2,O=x"));
         assert_eq!(carl.to_string(), "User:CN=carl:2,O=x");

@@ -21,15 +21,15 @@ pub struct PrincipalMapping {
 
 #[derive(Debug, Clone)]
 enum Rule {
-    /// The name as it is.
+    /// Uses the distinguished name unchanged.
     Default,
     Replace {
-        /// The pattern for all of a name.
+        /// The pattern, anchored to the whole name.
         whole: Regex,
-        /// The same for whatever part of it.
+        /// The unanchored pattern, used for the replacement.
         part: Regex,
         replacement: Vec<Piece>,
-        letters: Letters,
+        case: Case,
     },
 }
 
@@ -41,19 +41,19 @@ enum Piece {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Letters {
-    AsTheyAre,
-    Small,
-    Capital,
+enum Case {
+    Unchanged,
+    Lower,
+    Upper,
 }
 
-/// Rules that cannot be, with a sentence about it.
+/// An invalid mapping rule. The message quotes the invalid part.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidRule(String);
 
 impl Default for PrincipalMapping {
-    /// Names as they are.
+    /// The single rule `DEFAULT`, which keeps names unchanged.
     fn default() -> PrincipalMapping {
         PrincipalMapping {
             rules: vec![Rule::Default],
@@ -62,10 +62,10 @@ impl Default for PrincipalMapping {
 }
 
 impl PrincipalMapping {
-    /// Reads rules.
+    /// Parses the value of `ssl.principal.mapping.rules`.
     ///
     /// # Errors
-    /// If one cannot be; its sentence names it.
+    /// If a rule is invalid.
     pub fn read(text: &str) -> Result<PrincipalMapping, InvalidRule> {
         let mut rest = text.trim();
         let mut rules = Vec::new();
@@ -76,19 +76,22 @@ impl PrincipalMapping {
             rest = match after.strip_prefix(',') {
                 Some(next) => next.trim_start(),
                 None if after.is_empty() => after,
-                None => return Err(no_rule(rest)),
+                None => return Err(invalid_rule(rest)),
             };
         }
-        match rules.is_empty() {
-            true => Ok(PrincipalMapping::default()),
-            false => Ok(PrincipalMapping { rules }),
+        if rules.is_empty() {
+            Ok(PrincipalMapping::default())
+        } else {
+            Ok(PrincipalMapping { rules })
         }
     }
 
-    /// The user of this distinguished name; none if no rule is for it.
+    /// Maps a distinguished name to a principal. Returns `None` if no rule matches.
     pub fn principal(&self, name: &str) -> Option<Principal> {
-        let mut names = self.rules.iter().filter_map(|rule| rule.apply(name));
-        names.next().map(Principal::user)
+        self.rules
+            .iter()
+            .find_map(|rule| rule.apply(name))
+            .map(Principal::user)
     }
 }
 
@@ -98,40 +101,42 @@ impl Rule {
             whole,
             part,
             replacement,
-            letters,
+            case,
         } = self
         else {
             return Some(name.to_owned());
         };
         whole.is_match(name).then(|| {
             let replaced = part.replace_all(name, |found: &Captures<'_>| fill(replacement, found));
-            match letters {
-                Letters::AsTheyAre => replaced.into_owned(),
-                Letters::Small => replaced.to_lowercase(),
-                Letters::Capital => replaced.to_uppercase(),
+            match case {
+                Case::Unchanged => replaced.into_owned(),
+                Case::Lower => replaced.to_lowercase(),
+                Case::Upper => replaced.to_uppercase(),
             }
         })
     }
 }
 
-fn no_rule(text: &str) -> InvalidRule {
+fn invalid_rule(text: &str) -> InvalidRule {
     InvalidRule(format!(
-        "`{text}` is no rule; write DEFAULT, or RULE:pattern/replacement/ with L or U behind it"
+        "`{text}` is not a valid rule; write DEFAULT, or RULE:pattern/replacement/ optionally followed by L or U"
     ))
 }
 
-/// The first rule, and what stands behind it.
+/// Parses the first rule and returns it with the remaining text.
 fn read_rule(text: &str) -> Result<(Rule, &str), InvalidRule> {
     if let Some(after) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Default, after));
     }
-    let rule = text.strip_prefix("RULE:").ok_or_else(|| no_rule(text))?;
-    let (pattern, rest) = to_slash(rule).ok_or_else(|| no_rule(text))?;
-    let (replacement, rest) = to_slash(rest).ok_or_else(|| no_rule(text))?;
-    let (letters, rest) = match rest.as_bytes().first() {
-        Some(b'L') => (Letters::Small, &rest[1..]),
-        Some(b'U') => (Letters::Capital, &rest[1..]),
-        _ => (Letters::AsTheyAre, rest),
+    let rule = text
+        .strip_prefix("RULE:")
+        .ok_or_else(|| invalid_rule(text))?;
+    let (pattern, rest) = split_at_slash(rule).ok_or_else(|| invalid_rule(text))?;
+    let (replacement, rest) = split_at_slash(rest).ok_or_else(|| invalid_rule(text))?;
+    let (case, rest) = match rest.as_bytes().first() {
+        Some(b'L') => (Case::Lower, &rest[1..]),
+        Some(b'U') => (Case::Upper, &rest[1..]),
+        _ => (Case::Unchanged, rest),
     };
     let invalid_pattern =
         |why: &str| InvalidRule(format!("`{pattern}` is not a usable pattern: {why}"));
@@ -155,13 +160,13 @@ fn read_rule(text: &str) -> Result<(Rule, &str), InvalidRule> {
         whole: compile(&format!("^(?:{translated})$"))?,
         part,
         replacement,
-        letters,
+        case,
     };
     Ok((rule, rest))
 }
 
-/// What stands before the first slash without a backslash, and what behind.
-fn to_slash(text: &str) -> Option<(&str, &str)> {
+/// Splits the text at the first unescaped slash.
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     for (at, letter) in text.char_indices() {
         match letter {
@@ -247,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_for_the_whole_name_counts() {
+    fn first_rule_that_matches_the_whole_name_applies() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/, \
                      RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L, \
                      RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/U,DEFAULT";
@@ -265,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_without_a_rule_is_nobody() {
+    fn name_without_a_matching_rule_has_no_principal() {
         assert_eq!(mapped("RULE:^CN=(.*)$/$1/", "OU=x"), None);
         assert_eq!(mapped("", "OU=x").as_deref(), Some("OU=x"));
     }
@@ -310,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused_with_its_text() {
+    fn invalid_rules_are_rejected_and_quoted() {
         for rules in [
             "default",
             "DEFAULT DEFAULT",

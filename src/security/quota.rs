@@ -1,4 +1,4 @@
-//! Quotas of clients: whose they are, what they limit, and how much of one is used up (KIP-13, KIP-546).
+//! Client quotas: their entities, keys and token buckets (KIP-13, KIP-546).
 
 use core::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,27 +8,27 @@ use serde::{Deserialize, Serialize};
 
 use milena_wire::model::Moment;
 
-/// One user, client id or address, or all that have no quota of their own.
+/// The name in one component of a quota entity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum QuotaName {
-    /// This one.
+    /// A specific user, client id or IP address.
     Named(String),
-    /// The default of its kind.
+    /// The default, for all names without a quota of their own.
     Default,
 }
 
-/// Whose quota it is. An entity has users, client ids or both; or it has addresses.
+/// The entity to which a quota applies: a user, a client id, both, or an IP address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct QuotaEntity {
-    /// Which user.
+    /// The user component.
     pub user: Option<QuotaName>,
-    /// Which client id.
+    /// The client id component.
     pub client_id: Option<QuotaName>,
-    /// Which address.
+    /// The IP address component.
     pub ip: Option<QuotaName>,
 }
 
-/// How much, in the unit of its key.
+/// The value of a quota, in the unit of its key.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct QuotaValue(pub f64);
 
@@ -40,23 +40,23 @@ impl PartialEq for QuotaValue {
 
 impl Eq for QuotaValue {}
 
-/// What a quota limits.
+/// The resource that a quota limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum QuotaKey {
-    /// Bytes of produce requests in a second.
+    /// Bytes of produce requests per second.
     ProducerByteRate,
-    /// Bytes of records fetched in a second.
+    /// Bytes of fetched records per second.
     ConsumerByteRate,
-    /// The part of one thread's time, in percent.
+    /// Request handling time, as a percentage of one thread.
     RequestPercentage,
-    /// Partitions created and deleted in a second.
+    /// Partitions created or deleted per second.
     ControllerMutationRate,
-    /// Connections opened in a second.
+    /// New connections per second.
     ConnectionCreationRate,
 }
 
 impl QuotaKey {
-    /// All of them.
+    /// All quota keys.
     pub const ALL: [QuotaKey; 5] = [
         QuotaKey::ProducerByteRate,
         QuotaKey::ConsumerByteRate,
@@ -65,7 +65,7 @@ impl QuotaKey {
         QuotaKey::ConnectionCreationRate,
     ];
 
-    /// Kafka's name for it.
+    /// Returns the key's name in Kafka.
     pub fn name(self) -> &'static str {
         match self {
             QuotaKey::ProducerByteRate => "producer_byte_rate",
@@ -76,7 +76,7 @@ impl QuotaKey {
         }
     }
 
-    /// The largest value, if values are whole numbers, and the type that has it.
+    /// For keys with integer values, returns the maximum and Kafka's name of the type.
     fn whole(self) -> Option<(f64, &'static str)> {
         match self {
             QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => {
@@ -89,12 +89,12 @@ impl QuotaKey {
 }
 
 impl QuotaEntity {
-    /// The quota of this name, if the entity can have it and so much of it. The error is a sentence
-    /// (`ClientQuotaControlManager`).
+    /// Validates a quota key and value for this entity. The error messages are those of Kafka's
+    /// `ClientQuotaControlManager`.
     pub fn judge(&self, name: &str, value: f64) -> Result<QuotaKey, String> {
         let is_of_address = |key: &QuotaKey| *key == QuotaKey::ConnectionCreationRate;
-        let mut known = QuotaKey::ALL.into_iter();
-        let key = known
+        let key = QuotaKey::ALL
+            .into_iter()
             .find(|key| key.name() == name && is_of_address(key) == self.ip.is_some())
             .ok_or_else(|| format!("Invalid configuration key {name}"))?;
         if value.is_nan() || value <= 0.0 {
@@ -110,24 +110,24 @@ impl QuotaEntity {
     }
 }
 
-/// Who uses up a quota together.
+/// Identifies the connections that share one token bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct QuotaShare {
-    /// What is used.
+    /// The limited resource.
     pub key: QuotaKey,
-    /// The user, unless any.
+    /// The user, or `None` if the bucket is shared across users.
     pub user: Option<String>,
-    /// The client id, unless any.
+    /// The client id, or `None` if the bucket is shared across client ids.
     pub client_id: Option<String>,
-    /// The address of connections.
+    /// The IP address, for a connection rate quota.
     pub ip: Option<IpAddr>,
 }
 
-/// No connection is silent for longer, however much it owes.
+/// The maximum throttle time.
 const DEBT_MAX: Duration = Duration::from_secs(3600);
 
-/// What is used of a quota by all who share it, on any thread: the moment until which all of it is paid for
-/// (Kafka's `TokenBucket`, the other way round). Of a new one nothing was ever used.
+/// A lock-free token bucket, shared by connections on any thread. Unlike Kafka's `TokenBucket`, it
+/// stores the time by which all usage is paid off instead of a token count. A new bucket is full.
 #[derive(Debug, Default)]
 pub struct TokenBucket {
     /// In microseconds.
@@ -138,13 +138,14 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Time begins before the broker does, so that something may be saved when it comes.
+/// Converts a moment to microseconds, offset so that a full burst is available at startup.
 fn at(moment: Moment) -> u64 {
     micros(DEBT_MAX).saturating_add(moment.0.saturating_mul(1000))
 }
 
 impl TokenBucket {
-    /// One at whose rate as much is owed, when the old rate is so many times the new one.
+    /// Returns a bucket with the same outstanding usage after a rate change. `times` is the old
+    /// rate divided by the new one.
     pub fn at_other_rate(&self, times: f64, now: Moment) -> TokenBucket {
         let owed = self.debt(now).as_micros() as f64 * times;
         let owed = (owed as u64).min(micros(DEBT_MAX));
@@ -157,18 +158,19 @@ impl TokenBucket {
         }
     }
 
-    /// Uses `amount` of a quota of so much in a second. Who was below it may catch up what he did not use in the
-    /// last `saved`. Gives how long nobody who shares it may go on.
+    /// Records `amount` against a quota of `per_second`. Unused quota from the last `saved` may be
+    /// spent as a burst. Returns the throttle time for all connections that share the bucket.
     pub fn take(&self, amount: f64, per_second: f64, saved: Duration, now: Moment) -> Duration {
         let most = micros(DEBT_MAX);
-        // A quota is above zero, and too large a number becomes the largest one.
+        // The quota is positive, and the cast saturates.
         let cost = ((amount / per_second * 1e6) as u64).min(most);
         let earliest = at(now).saturating_sub(micros(saved));
         let latest = at(now).saturating_add(most);
         let pay = |paid: u64| Some(paid.max(earliest).saturating_add(cost).min(latest));
-        let (order, read) = (Ordering::Relaxed, Ordering::Relaxed);
-        // It never refuses.
-        let _ = self.paid_until.fetch_update(order, read, pay);
+        // The closure always returns `Some`, so the update cannot fail.
+        let _ = self
+            .paid_until
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
         self.debt(now)
     }
 
@@ -178,7 +180,7 @@ impl TokenBucket {
         self.paid_until.load(Ordering::Relaxed) <= at(now).saturating_sub(micros(saved))
     }
 
-    /// How long nobody who shares it may go on.
+    /// Returns the remaining throttle time.
     pub fn debt(&self, now: Moment) -> Duration {
         let paid = self.paid_until.load(Ordering::Relaxed);
         Duration::from_micros(paid.saturating_sub(at(now)))
@@ -190,11 +192,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn in_the_long_run_the_rate_is_kept_whatever_the_pieces() {
+    fn long_run_rate_is_independent_of_request_size() {
         let saved = Duration::from_millis(250);
         for piece in [100.0, 16_384.0, 1_000_000.0] {
             let bucket = TokenBucket::default();
-            let (mut now, mut bytes) = (Moment(5_000), 0.0);
+            let mut now = Moment(5_000);
+            let mut bytes = 0.0;
             while now.0 < 65_000 {
                 bytes += piece;
                 let wait = bucket.take(piece, 1_000_000.0, saved, now);
@@ -206,8 +209,9 @@ mod tests {
     }
 
     #[test]
-    fn who_was_silent_may_catch_up_a_little() {
-        let (second, bucket) = (Duration::from_secs(1), TokenBucket::default());
+    fn idle_client_gets_a_bounded_burst() {
+        let second = Duration::from_secs(1);
+        let bucket = TokenBucket::default();
         let take = |amount, at| bucket.take(amount, 100.0, second, Moment(at));
         assert_eq!(take(200.0, 0), second);
         assert_eq!(take(100.0, 60_000), Duration::ZERO);
@@ -219,15 +223,15 @@ mod tests {
     }
 
     #[test]
-    fn values_are_judged_as_kafka_judges_them() {
+    fn validation_matches_kafka() {
         let of = |ip: bool| QuotaEntity {
             ip: ip.then_some(QuotaName::Default),
             ..QuotaEntity::default()
         };
-        let told = |ip, key, value| of(ip).judge(key, value);
-        assert!(told(false, "producer_byte_rate", 1024.0).is_ok());
-        assert!(told(false, "request_percentage", 0.5).is_ok());
-        assert!(told(true, "connection_creation_rate", 5.0).is_ok());
+        let validate = |ip, key, value| of(ip).judge(key, value);
+        assert!(validate(false, "producer_byte_rate", 1024.0).is_ok());
+        assert!(validate(false, "request_percentage", 0.5).is_ok());
+        assert!(validate(true, "connection_creation_rate", 5.0).is_ok());
         for (ip, key, value, sentence) in [
             (
                 false,
@@ -266,7 +270,7 @@ mod tests {
                 "Invalid configuration key producer_byte_rate",
             ),
         ] {
-            assert_eq!(told(ip, key, value).unwrap_err(), sentence);
+            assert_eq!(validate(ip, key, value).unwrap_err(), sentence);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a cluster keeps of a user's password for SCRAM (RFC 5802): enough to recognise it, not to know it.
+//! Stored SCRAM credentials (RFC 5802), which can verify a password but do not reveal it.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use ring::{digest, hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
 
-/// The hash that SCRAM goes by (`ScramMechanism`); the number is Kafka's.
+/// A SCRAM hash function. The discriminants are those of Kafka's `ScramMechanism`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum ScramMechanism {
@@ -17,10 +17,10 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// Both.
+    /// All SCRAM mechanisms.
     pub const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
-    /// Its name.
+    /// Returns the mechanism's SASL name.
     pub const fn name(self) -> &'static str {
         match self {
             ScramMechanism::Sha256 => "SCRAM-SHA-256",
@@ -28,7 +28,6 @@ impl ScramMechanism {
         }
     }
 
-    /// The HMAC of its hash.
     pub(super) fn hmac(self, key: &[u8], message: &[u8]) -> hmac::Tag {
         let algorithm = match self {
             ScramMechanism::Sha256 => hmac::HMAC_SHA256,
@@ -37,7 +36,6 @@ impl ScramMechanism {
         hmac::sign(&hmac::Key::new(algorithm, key), message)
     }
 
-    /// Its hash.
     pub(super) fn hash(self, bytes: &[u8]) -> digest::Digest {
         let algorithm = match self {
             ScramMechanism::Sha256 => &digest::SHA256,
@@ -46,7 +44,7 @@ impl ScramMechanism {
         digest::digest(algorithm, bytes)
     }
 
-    /// How many bytes its hash has.
+    /// Returns the output size of the hash function, in bytes.
     pub fn hash_bytes(self) -> usize {
         match self {
             ScramMechanism::Sha256 => digest::SHA256_OUTPUT_LEN,
@@ -54,7 +52,8 @@ impl ScramMechanism {
         }
     }
 
-    /// A password, salted and hashed so often: what clients send when they change it (KIP-554).
+    /// Computes the `SaltedPassword` with PBKDF2. Admin clients send it to set a credential
+    /// (KIP-554).
     pub fn salted_password(self, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let algorithm = match self {
             ScramMechanism::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
@@ -72,21 +71,21 @@ impl ScramMechanism {
     }
 }
 
-/// See the module. What was made of the password is never printed.
+/// A user's stored SCRAM credential. `Debug` does not show the salt or the keys.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramCredential {
-    /// What the password was salted with.
+    /// The salt.
     pub salt: Vec<u8>,
-    /// Proves that a client knows the password.
+    /// The key that verifies a client's proof.
     pub stored_key: Vec<u8>,
-    /// Proves to a client that the server knows it.
+    /// The key with which the server authenticates itself to the client.
     pub server_key: Vec<u8>,
-    /// How often it was hashed.
+    /// The PBKDF2 iteration count.
     pub iterations: i32,
 }
 
 impl ScramCredential {
-    /// That of a password which was salted and hashed already.
+    /// Derives the credential from a `SaltedPassword`.
     pub fn of_salted(
         mechanism: ScramMechanism,
         salted: &[u8],
@@ -102,16 +101,18 @@ impl ScramCredential {
         }
     }
 
-    /// That of a password.
+    /// Derives the credential from a password.
     pub fn of_password(
         mechanism: ScramMechanism,
         password: &str,
         salt: Vec<u8>,
         iterations: i32,
     ) -> ScramCredential {
-        let times = u32::try_from(iterations).ok().and_then(NonZeroU32::new);
-        let times = times.unwrap_or(NonZeroU32::MIN);
-        let salted = mechanism.salted_password(password, &salt, times);
+        let count = u32::try_from(iterations)
+            .ok()
+            .and_then(NonZeroU32::new)
+            .unwrap_or(NonZeroU32::MIN);
+        let salted = mechanism.salted_password(password, &salt, count);
         ScramCredential::of_salted(mechanism, &salted, salt, iterations)
     }
 }

@@ -11,4 +11,6 @@ pub mod model;
 #[doc(hidden)]
 pub mod properties;
 pub mod protocol;
+#[doc(hidden)]
+pub mod random;
 pub mod record;

@@ -1,7 +1,7 @@
-//! How keystores and private keys are encrypted with a password: PKCS #5 (PBES2), as it is done today, and
-//! PKCS #12's own way, as older `keytool` and `openssl` did it.
+//! Password-based decryption of keystores and private keys: PBES2 from PKCS #5, and the legacy PKCS
+//! #12 schemes that older versions of `keytool` and `openssl` use.
 //!
-//! Invariant: a file cannot make its reader count for minutes.
+//! Invariant: iteration counts are limited, so one key derivation cannot take minutes.
 
 use std::num::NonZeroU32;
 
@@ -12,26 +12,26 @@ use ring::{digest, hmac, pbkdf2};
 use super::KeystoreError;
 use crate::der::{Der, Element, tag};
 
-/// Some seconds of work; tools write 2,048 to 600,000.
+/// A few seconds of work. Tools use 2,048 to 600,000 iterations.
 const ITERATIONS_MAX: u32 = if cfg!(fuzzing) { 16 } else { 10_000_000 };
 /// Stands for an empty password that is encoded without its terminator, as BouncyCastle does.
 pub(super) const NO_PASSWORD: &str = "\0";
 
 const PBES2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 5, 13];
 const PBKDF2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 5, 12];
-/// HMACs as PBKDF2 names them, but for the last number.
+/// The OID prefix of the HMAC functions for PBKDF2.
 const HMAC: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 2];
-/// PKCS #12's own ways, but for the last number.
+/// The OID prefix of the legacy PKCS #12 schemes.
 const PKCS12: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 1];
-/// AES in a mode, but for the last number.
+/// The OID prefix of the AES modes.
 const AES: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 1];
 const TRIPLE_DES: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 3, 7];
 
 const UNKNOWN: KeystoreError = KeystoreError::Unsupported(
-    "it is encrypted in a way that is not known here; convert it: keytool -importkeystore -srckeystore OLD -deststoretype PKCS12 -destkeystore NEW.p12",
+    "its encryption algorithm is not supported; convert it: keytool -importkeystore -srckeystore OLD -deststoretype PKCS12 -destkeystore NEW.p12",
 );
 
-/// What a password is made into, by PKCS #12's function.
+/// The purpose byte of the PKCS #12 key derivation function.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Purpose {
     Key = 1,
@@ -49,7 +49,7 @@ enum Cipher {
     Rc2,
 }
 
-/// The bytes behind an encrypted key in PKCS #8: how it is encrypted, and the rest.
+/// Decrypts a PKCS #8 `EncryptedPrivateKeyInfo`.
 pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, KeystoreError> {
     let mut parts = Der::new(encrypted).expect(tag::SEQUENCE)?.elements();
     let algorithm = parts.expect(tag::SEQUENCE)?;
@@ -62,7 +62,7 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, K
     }
 }
 
-/// Decrypts as `algorithm` (an AlgorithmIdentifier) says.
+/// Decrypts `data` with the scheme in `algorithm`, an `AlgorithmIdentifier`.
 pub(super) fn decrypt(
     algorithm: Element<'_>,
     data: &[u8],
@@ -92,7 +92,7 @@ pub(super) fn decrypt(
     cipher.decrypt(&key, &vector, data)
 }
 
-/// The cipher with its initialization vector.
+/// Parses a PBES2 encryption scheme into its cipher and initialization vector.
 fn encryption_scheme(scheme: Element<'_>) -> Result<(Cipher, &[u8]), KeystoreError> {
     let mut scheme = scheme.elements();
     let id = scheme.expect(tag::OBJECT_IDENTIFIER)?.content;
@@ -107,11 +107,12 @@ fn encryption_scheme(scheme: Element<'_>) -> Result<(Cipher, &[u8]), KeystoreErr
 }
 
 pub(super) fn iterations(number: Element<'_>) -> Result<NonZeroU32, KeystoreError> {
-    let rounds = NonZeroU32::new(number.number()?).filter(|rounds| rounds.get() <= ITERATIONS_MAX);
-    rounds.ok_or(KeystoreError::Damaged)
+    NonZeroU32::new(number.number()?)
+        .filter(|rounds| rounds.get() <= ITERATIONS_MAX)
+        .ok_or(KeystoreError::Damaged)
 }
 
-/// PBKDF2 with the parameters of the file.
+/// Derives a key with PBKDF2 and the file's parameters.
 fn derive(
     derivation: Element<'_>,
     password: &str,
@@ -148,7 +149,7 @@ fn derive(
     Ok(key)
 }
 
-/// PKCS #12's way from a password to bytes (RFC 7292, appendix B).
+/// The PKCS #12 key derivation function (RFC 7292, appendix B).
 fn pkcs12_derive(
     algorithm: &'static digest::Algorithm,
     password: &str,
@@ -164,8 +165,11 @@ fn pkcs12_derive(
     } else {
         password
     };
-    let units = password.encode_utf16().chain(terminator);
-    let password: Vec<u8> = units.flat_map(u16::to_be_bytes).collect();
+    let password: Vec<u8> = password
+        .encode_utf16()
+        .chain(terminator)
+        .flat_map(u16::to_be_bytes)
+        .collect();
     let fill = |bytes: &[u8]| -> Vec<u8> {
         let length = bytes.len().div_ceil(block) * block;
         bytes.iter().copied().cycle().take(length).collect()
@@ -179,13 +183,13 @@ fn pkcs12_derive(
             hash = digest::digest(algorithm, hash.as_ref());
         }
         derived.extend_from_slice(hash.as_ref());
-        let addend = hash.as_ref().iter().copied().cycle().take(block);
-        let addend: Vec<u8> = addend.collect();
+        let addend: Vec<u8> = hash.as_ref().iter().copied().cycle().take(block).collect();
         for part in input.chunks_mut(block) {
             let mut carry = 1;
             for (byte, added) in part.iter_mut().zip(&addend).rev() {
                 let sum = u16::from(*byte) + u16::from(*added) + carry;
-                (*byte, carry) = (sum as u8, sum >> 8);
+                *byte = sum as u8;
+                carry = sum >> 8;
             }
         }
     }
@@ -193,8 +197,8 @@ fn pkcs12_derive(
     derived
 }
 
-/// Whether the code at the end of a PKCS #12 file (MacData) fits its content and this password.
-pub(super) fn is_intact(
+/// Verifies the `MacData` of a PKCS #12 file against its content and this password.
+pub(super) fn verify_mac(
     code: Element<'_>,
     content: &[u8],
     password: &str,
@@ -204,9 +208,10 @@ pub(super) fn is_intact(
     let algorithm = info.expect(tag::SEQUENCE)?.elements().read()?.content;
     let expected = info.expect(tag::OCTET_STRING)?.content;
     let salt = code.expect(tag::OCTET_STRING)?.content;
-    let rounds = match code.is_empty() {
-        true => NonZeroU32::MIN,
-        false => iterations(code.read()?)?,
+    let rounds = if code.is_empty() {
+        NonZeroU32::MIN
+    } else {
+        iterations(code.read()?)?
     };
     let (hash, mac) = match algorithm {
         [0x2b, 14, 3, 2, 26] => (
@@ -229,7 +234,7 @@ impl Cipher {
             Cipher::Aes128 => 16,
             Cipher::Aes192 | Cipher::TripleDes => 24,
             Cipher::Aes256 => 32,
-            // Only PKCS #12's own way has it, with its own lengths.
+            // Unused: RC2 occurs only in the legacy schemes, which fix their own key lengths.
             Cipher::Rc2 => 16,
         }
     }
@@ -248,7 +253,7 @@ impl Cipher {
     }
 }
 
-/// Cipher block chaining, and the filling at the end taken off. A wrong password shows there.
+/// Decrypts in CBC mode and removes the padding. Invalid padding indicates a wrong password.
 fn decrypt_blocks<C: BlockDecrypt, E>(
     cipher: Result<C, E>,
     vector: &[u8],
@@ -259,17 +264,19 @@ fn decrypt_blocks<C: BlockDecrypt, E>(
     if vector.len() != size || data.is_empty() || !data.len().is_multiple_of(size) {
         return Err(KeystoreError::Damaged);
     }
-    let (mut plain, mut before) = (data.to_vec(), vector);
+    let mut plain = data.to_vec();
+    let mut before = vector;
     for (block, encrypted) in plain.chunks_mut(size).zip(data.chunks(size)) {
         cipher.decrypt_block(GenericArray::from_mut_slice(block));
-        let chained = block.iter_mut().zip(before);
-        chained.for_each(|(byte, before)| *byte ^= before);
+        for (byte, previous) in block.iter_mut().zip(before) {
+            *byte ^= previous;
+        }
         before = encrypted;
     }
-    let filling = usize::from(plain.last().copied().unwrap_or(0));
-    let is_filling = |rest: &[u8]| rest.iter().all(|byte| usize::from(*byte) == filling);
-    let length = plain.len().checked_sub(filling);
-    match length.filter(|length| (1..=size).contains(&filling) && is_filling(&plain[*length..])) {
+    let padding = usize::from(plain.last().copied().unwrap_or(0));
+    let is_padding = |rest: &[u8]| rest.iter().all(|byte| usize::from(*byte) == padding);
+    let length = plain.len().checked_sub(padding);
+    match length.filter(|length| (1..=size).contains(&padding) && is_padding(&plain[*length..])) {
         Some(length) => plain.truncate(length),
         None => return Err(KeystoreError::Password),
     }

@@ -1,8 +1,8 @@
-//! Keys and certificates out of the files that Kafka's users have: PEM, PKCS #12 and Java's JKS.
+//! Reads keys and certificates from PEM, PKCS #12 and JKS files.
 //!
-//! Handed the bytes of a file by whoever opens it. The bytes say which format they are, whatever a setting
-//! calls it, as Java does with JKS and PKCS #12. Invariant: private keys and passwords are in no text that is
-//! shown.
+//! The caller supplies the file's bytes. The format is detected from them regardless of the
+//! configured type, as Java does for JKS and PKCS #12. Invariant: private keys and passwords never
+//! appear in errors or `Debug` output.
 
 mod encryption;
 mod jks;
@@ -17,21 +17,21 @@ use super::certificate::Certificate;
 use super::der::NoDer;
 pub(super) use pem::blocks as pem_blocks;
 
-/// What a file has.
+/// The contents of a keystore or truststore.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Keystore {
     /// Keys with their certificates.
     pub keys: Vec<KeyEntry>,
-    /// Certificates, in DER, that the file says are trusted.
+    /// The trusted certificates, in DER.
     pub trusted: Vec<Vec<u8>>,
 }
 
-/// A private key with the certificates for it.
+/// A private key with its certificate chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyEntry {
     /// The key.
     pub key: PrivateKey,
-    /// Certificates in DER: that of the key, then that of its issuer, and so on.
+    /// The certificates in DER, starting with the key's own and followed by its issuers.
     pub chain: Vec<Vec<u8>>,
 }
 
@@ -40,9 +40,9 @@ pub struct KeyEntry {
 pub enum PrivateKey {
     /// PKCS #8.
     Pkcs8(Vec<u8>),
-    /// PKCS #1, RSA alone.
+    /// PKCS #1, for RSA keys only.
     Pkcs1(Vec<u8>),
-    /// SEC 1, elliptic curves alone.
+    /// SEC 1, for elliptic curve keys only.
     Sec1(Vec<u8>),
 }
 
@@ -52,32 +52,42 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-/// The passwords that are known for a file.
+/// The configured passwords of a keystore.
 #[derive(Clone, Copy, Default)]
 pub struct Passwords<'a> {
-    /// Of the file.
+    /// The password of the file.
     pub store: Option<&'a str>,
-    /// Of the key in it, if that has another.
+    /// The password of the private key, if it differs.
     pub key: Option<&'a str>,
 }
 
-impl<'a> Passwords<'a> {
-    /// What may open a key, in the order in which it is tried.
-    fn of_key(self) -> impl Iterator<Item = &'a str> {
-        self.key.into_iter().chain(self.store).chain([""])
+impl Passwords<'_> {
+    /// Calls `decrypt` with the key password, the store password and the empty password, until the
+    /// result is not a password error.
+    fn decrypt_key(
+        self,
+        decrypt: impl FnMut(&str) -> Result<Vec<u8>, KeystoreError>,
+    ) -> Result<Vec<u8>, KeystoreError> {
+        self.key
+            .into_iter()
+            .chain(self.store)
+            .chain([""])
+            .map(decrypt)
+            .find(|key| *key != Err(KeystoreError::Password))
+            .unwrap_or(Err(KeystoreError::Password))
     }
 }
 
-/// Why a file cannot be used. The sentences go behind the name of the file.
+/// The reason why a keystore cannot be used. The messages are written to follow the file name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeystoreError {
-    /// It is none of the formats, or damaged.
-    #[error("it is no PEM, PKCS12 or JKS file, or damaged")]
+    /// The file is corrupt or in an unknown format.
+    #[error("it is damaged, or not a PEM, PKCS12 or JKS file")]
     Damaged,
-    /// It is encrypted, and the password is another one.
+    /// The file or its key cannot be decrypted with the given passwords.
     #[error("its password is wrong or missing")]
     Password,
-    /// It is a format, or is encrypted in a way, that is not known here. What it is, and the way out.
+    /// The format or encryption is not supported. The message names it and the remedy.
     #[error("{0}")]
     Unsupported(&'static str),
 }
@@ -89,7 +99,7 @@ impl From<NoDer> for KeystoreError {
 }
 
 impl Keystore {
-    /// Opens a file.
+    /// Parses and decrypts the bytes of a file.
     ///
     /// # Errors
     /// See [`KeystoreError`].
@@ -105,14 +115,15 @@ impl Keystore {
         }
     }
 
-    /// All that it says to trust: also the certificates of its own keys, as Java has it.
+    /// Returns the trust anchors: the trusted certificates and, as in Java, the certificate of each
+    /// key.
     pub fn anchors(&self) -> impl Iterator<Item = &[u8]> {
         let own = self.keys.iter().filter_map(|entry| entry.chain.first());
         self.trusted.iter().chain(own).map(Vec::as_slice)
     }
 }
 
-/// Puts certificates behind each other: the first, then its issuer, and so on as far as they are there.
+/// Builds a chain that starts with `first` and continues with its issuers from `others`.
 fn chain_of(first: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut chain = vec![first];
     while let Some(issuer) = chain.last().and_then(|last| issuer_of(last, others)) {
@@ -126,8 +137,7 @@ fn chain_of(first: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
 
 fn issuer_of<'a>(certificate: &[u8], others: &'a [Vec<u8>]) -> Option<&'a Vec<u8>> {
     let certificate = Certificate::read(certificate).ok()?;
-    let mut others = others.iter();
-    others.find(|other| {
+    others.iter().find(|other| {
         let issuer = Certificate::read(other);
         !certificate.is_root() && issuer.is_ok_and(|issuer| certificate.is_issued_by(&issuer))
     })

@@ -1,6 +1,6 @@
-//! PEM: keys and certificates as text, in a file or in a setting.
+//! Parses keys and certificates in PEM format, from a file or from a configuration value.
 //!
-//! In a setting all of it may stand in one line, as Kafka allows. What stands between the parts is ignored.
+//! As in Kafka, a value may have the whole text on one line. Text between the blocks is ignored.
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
@@ -18,7 +18,8 @@ const BASE64: GeneralPurpose =
 pub(super) fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Keystore, KeystoreError> {
     let text = without_comments(bytes);
     let mut text = text.as_str();
-    let (mut keys, mut certificates) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut certificates = Vec::new();
     while let Some((label, content, rest)) = part(text)? {
         text = rest;
         match label {
@@ -28,16 +29,14 @@ pub(super) fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Keystore, K
             "PRIVATE KEY" => keys.push(PrivateKey::Pkcs8(decode(content)?)),
             "RSA PRIVATE KEY" | "EC PRIVATE KEY" if content.contains(':') => {
                 return Err(KeystoreError::Unsupported(
-                    "its key is encrypted in an old way; convert it: openssl pkcs8 -topk8 -in OLD.pem -out NEW.pem",
+                    "its key uses legacy PEM encryption; convert it: openssl pkcs8 -topk8 -in OLD.pem -out NEW.pem",
                 ));
             }
             "RSA PRIVATE KEY" => keys.push(PrivateKey::Pkcs1(decode(content)?)),
             "EC PRIVATE KEY" => keys.push(PrivateKey::Sec1(decode(content)?)),
             "ENCRYPTED PRIVATE KEY" => {
                 let encrypted = decode(content)?;
-                let mut opened = passwords.of_key().map(|word| decrypt_key(&encrypted, word));
-                let key = opened.find(|key| *key != Err(KeystoreError::Password));
-                let key = key.unwrap_or(Err(KeystoreError::Password))?;
+                let key = passwords.decrypt_key(|word| decrypt_key(&encrypted, word))?;
                 keys.push(PrivateKey::Pkcs8(key));
             }
             _ => {}
@@ -52,9 +51,10 @@ pub(super) fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Keystore, K
             trusted: certificates,
         });
     }
-    // The certificate of the key comes first, in whatever order its issuers follow.
-    let chain = certificates.first().cloned();
-    let chain = chain.map_or_else(Vec::new, |first| chain_of(first, &certificates));
+    // The key's certificate comes first; its issuers may follow in any order.
+    let chain = certificates
+        .first()
+        .map_or_else(Vec::new, |first| chain_of(first.clone(), &certificates));
     let entry = |key| KeyEntry {
         key,
         chain: chain.clone(),
@@ -89,7 +89,7 @@ fn without_comments(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// The label of the next part, what is in it, and what follows.
+/// Returns the label and contents of the next block, and the text after it.
 fn part(text: &str) -> Result<Option<(&str, &str, &str)>, KeystoreError> {
     let Some((_, rest)) = text.split_once(BEGIN) else {
         return Ok(None);

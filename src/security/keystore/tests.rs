@@ -17,12 +17,13 @@ fn certificate() -> Vec<u8> {
 }
 
 #[test]
-fn every_tool_writes_the_same_key_with_its_certificate() {
+fn files_from_every_tool_yield_the_same_key_and_certificate() {
     let of_key = Passwords {
         key: Some("another"),
         ..PASSWORD
     };
-    let (expected, mut found) = (certificate(), Vec::new());
+    let expected = certificate();
+    let mut found = Vec::new();
     for (name, bytes, passwords) in [
         ("keytool.p12", file!("keytool.p12"), PASSWORD),
         ("keytool-legacy.p12", file!("keytool-legacy.p12"), PASSWORD),
@@ -44,16 +45,16 @@ fn every_tool_writes_the_same_key_with_its_certificate() {
         let PrivateKey::Pkcs8(key) = entry.key else {
             panic!("{name} has a key in PKCS #8");
         };
-        // Tools add attributes and the public key behind it, or not.
+        // Compare only the private scalar; some tools append attributes and the public key.
         let secret = key.windows(34).find(|part| part.starts_with(&[0x04, 0x20]));
-        found.push(secret.expect("the number of the key").to_vec());
+        found.push(secret.expect("the private scalar").to_vec());
     }
     found.dedup();
     assert_eq!(found.len(), 1);
 }
 
 #[test]
-fn what_is_there_to_be_trusted_needs_no_mark_of_java() {
+fn truststores_load_with_or_without_javas_trust_attribute() {
     for bytes in [
         file!("trusted.p12"),
         file!("trusted.jks"),
@@ -63,13 +64,13 @@ fn what_is_there_to_be_trusted_needs_no_mark_of_java() {
         assert_eq!(store.trusted, [certificate()]);
         assert!(store.keys.is_empty());
     }
-    // As Java has it, the certificate of a key counts as well.
+    // As in Java, the certificate of a key is trusted too.
     let store = Keystore::open(file!("keytool.p12"), PASSWORD).expect("a keystore");
     assert_eq!(store.anchors().collect::<Vec<_>>(), [certificate()]);
 }
 
 #[test]
-fn a_wrong_password_is_told_as_such() {
+fn wrong_password_is_reported() {
     let wrong = Passwords {
         store: Some("guess"),
         key: None,
@@ -86,7 +87,7 @@ fn a_wrong_password_is_told_as_such() {
 }
 
 #[test]
-fn pem_may_stand_in_one_line() {
+fn pem_on_a_single_line_is_accepted() {
     let text = std::str::from_utf8(file!("sec1.pem")).expect("text");
     let lines = Keystore::open(text.as_bytes(), Passwords::default());
     let one = Keystore::open(text.replace('\n', " ").as_bytes(), Passwords::default());
@@ -111,8 +112,8 @@ fn comments_in_pem_files_are_ignored() {
 }
 
 #[test]
-fn damaged_files_are_errors_and_nothing_else() {
-    // Without a password, JKS has nothing by which damage would be seen at once.
+fn corrupt_files_never_panic() {
+    // Without a password the JKS checksum is skipped, so corrupt bytes reach the parser.
     for (bytes, passwords) in [
         (file!("openssl-trusted.p12"), PASSWORD),
         (file!("trusted.jks"), Passwords::default()),
@@ -122,7 +123,8 @@ fn damaged_files_are_errors_and_nothing_else() {
         for at in (0..bytes.len()).step_by(7) {
             let _ = Keystore::open(&bytes[..at], passwords);
             let mut changed = bytes.to_vec();
-            // Not into the number of rounds, which would only take long.
+            // The iteration count at the end is skipped below; corrupting it only makes the test
+            // slow.
             changed[at] = 0x7f;
             if bytes.starts_with(&[0x30]) && at > bytes.len() - 24 {
                 continue;

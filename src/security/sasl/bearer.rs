@@ -1,6 +1,8 @@
-//! OAUTHBEARER (RFC 7628): the client shows a token that somebody has signed whom the broker trusts.
+//! The broker side of OAUTHBEARER (RFC 7628), in which the client presents a token signed by a
+//! trusted issuer.
 //!
-//! Tokens are JWTs (RFC 7519). Who may have signed them, and for whom, say [`BearerRules`]; [`Jwks`] has the keys.
+//! Tokens are JWTs (RFC 7519). [`BearerRules`] specifies the required claims, and [`Jwks`] holds
+//! the issuer's keys.
 
 use serde_json::Value;
 
@@ -9,49 +11,51 @@ use super::jwks::{Jwks, Unverified};
 use super::{Login, Refused};
 use crate::Principal;
 
-/// What is told of a token that does not count (RFC 7628, section 3.2.2).
+/// The error challenge for a rejected token (RFC 7628, section 3.2.2).
 pub(super) const INVALID_TOKEN: &[u8] = br#"{"status":"invalid_token"}"#;
 
-/// Which tokens count.
+/// The validation settings for tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BearerRules {
-    /// `sasl.oauthbearer.expected.issuer`; `None` takes any.
+    /// `sasl.oauthbearer.expected.issuer`; `None` accepts any issuer.
     pub issuer: Option<String>,
-    /// `sasl.oauthbearer.expected.audience`: one of them must be named; empty takes any.
+    /// `sasl.oauthbearer.expected.audience`: a token must name one of them; empty accepts any
+    /// audience.
     pub audiences: Vec<String>,
     /// `sasl.oauthbearer.clock.skew.seconds`.
     pub clock_skew_s: i64,
     /// `sasl.oauthbearer.sub.claim.name`: the claim that names the user.
     pub user_claim: String,
-    /// Tokens without a signature are taken from anybody. For tests alone.
+    /// Whether unsigned tokens are accepted instead of signed ones. For tests only.
     pub is_unsecured: bool,
 }
 
-/// Why a token does not count.
+/// The reason why a token is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Denied {
-    /// It is signed by a key that is not known; perhaps the issuer has a new one.
+    /// The signing key is unknown; the issuer may have rotated its keys.
     UnknownKey,
-    /// Why, in words that its bearer may hear.
+    /// Any other reason, as a message that is safe to send to the client.
     Because(&'static str),
 }
 
 impl From<Denied> for Refused {
     fn from(denied: Denied) -> Refused {
         Refused::Message(match denied {
-            Denied::UnknownKey => "the token is signed by a key that is not known",
+            Denied::UnknownKey => "the token is signed with an unknown key",
             Denied::Because(why) => why,
         })
     }
 }
 
-/// The token in a client's first message, and as whom he wants to log in, if he says so.
+/// Parses the client's initial response into the token and the optional authorization id.
 pub(super) fn read(message: &[u8]) -> Result<(&str, Option<&str>), Refused> {
-    const MALFORMED: Refused = Refused::Message("this is no message of OAUTHBEARER");
+    const MALFORMED: Refused = Refused::Message("malformed OAUTHBEARER message");
     let text = std::str::from_utf8(message).map_err(|_| MALFORMED)?;
     let (header, pairs) = text.split_once('\u{1}').ok_or(MALFORMED)?;
     let mut header = header.split(',');
-    let (binding, user) = (header.next(), header.next());
+    let binding = header.next();
+    let user = header.next();
     if !matches!(binding, Some("n" | "y")) {
         return Err(MALFORMED);
     }
@@ -59,10 +63,10 @@ pub(super) fn read(message: &[u8]) -> Result<(&str, Option<&str>), Refused> {
     let mut pairs = pairs.split('\u{1}').filter_map(|pair| pair.split_once('='));
     let (_, value) = pairs.find(|(key, _)| *key == "auth").ok_or(MALFORMED)?;
     let (scheme, token) = value.split_once(' ').ok_or(MALFORMED)?;
-    match scheme.eq_ignore_ascii_case("bearer") {
-        true => Ok((token.trim(), user)),
-        false => Err(MALFORMED),
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return Err(MALFORMED);
     }
+    Ok((token.trim(), user))
 }
 
 /// Decodes the header or the claims of a JWT.
@@ -71,19 +75,22 @@ pub(super) fn json(part: &str) -> Option<Value> {
 }
 
 impl BearerRules {
-    /// As whom the bearer of a token comes in, at this time of the wall's clock.
+    /// Validates a token at the wall-clock time `now_ms` and returns the login that it grants.
     ///
     /// # Errors
-    /// When it does not count.
+    /// If the token is malformed, or its signature or claims are invalid.
     pub fn judge(&self, token: &str, keys: &Jwks, now_ms: i64) -> Result<Login, Denied> {
-        let no_token = Denied::Because("this is no JWT");
+        let no_token = Denied::Because("the token is not a valid JWT");
         let (signed, signature) = token.rsplit_once('.').ok_or(no_token)?;
         let (head, claims) = signed.split_once('.').ok_or(no_token)?;
-        let (head, claims) = (json(head).ok_or(no_token)?, json(claims).ok_or(no_token)?);
+        let head = json(head).ok_or(no_token)?;
+        let claims = json(claims).ok_or(no_token)?;
         let algorithm = head.get("alg").and_then(Value::as_str).unwrap_or_default();
         if self.is_unsecured {
             if algorithm != "none" || !signature.is_empty() {
-                return Err(Denied::Because("only unsecured tokens are taken here"));
+                return Err(Denied::Because(
+                    "this listener accepts only unsigned tokens",
+                ));
             }
         } else {
             let signature = decode_url(signature.as_bytes()).ok_or(no_token)?;
@@ -91,7 +98,7 @@ impl BearerRules {
             keys.verify(id, algorithm, signed.as_bytes(), &signature)
                 .map_err(|why| match why {
                     Unverified::UnknownKey => Denied::UnknownKey,
-                    Unverified::Wrong => Denied::Because("the token's signature is wrong"),
+                    Unverified::Wrong => Denied::Because("the token's signature is invalid"),
                 })?;
         }
         self.judge_claims(&claims, now_ms)
@@ -99,7 +106,7 @@ impl BearerRules {
 
     fn judge_claims(&self, claims: &Value, now_ms: i64) -> Result<Login, Denied> {
         let because = |why| Err(Denied::Because(why));
-        // Seconds, perhaps with a fraction.
+        // Times are in seconds, possibly fractional.
         let time = |name| {
             claims
                 .get(name)
@@ -108,16 +115,16 @@ impl BearerRules {
         };
         let skew_ms = self.clock_skew_s.saturating_mul(1000);
         let Some(expires_ms) = time("exp") else {
-            return because("the token does not say when it ends");
+            return because("the token has no valid exp claim");
         };
         if now_ms.saturating_sub(skew_ms) >= expires_ms {
-            return because("the token has ended");
+            return because("the token has expired");
         }
         if !self.is_unsecured && time("iat").is_none() {
-            return because("the token does not say when it was made");
+            return because("the token has no valid iat claim");
         }
         if time("nbf").is_some_and(|begins| begins > now_ms.saturating_add(skew_ms)) {
-            return because("the token does not hold yet");
+            return because("the token is not valid yet");
         }
         let issuer = claims.get("iss").and_then(Value::as_str);
         if self.issuer.is_some() && issuer != self.issuer.as_deref() {

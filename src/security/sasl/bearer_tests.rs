@@ -1,4 +1,4 @@
-//! Tokens signed here, and everything that is wrong with others.
+//! Tests JWT validation with locally signed tokens and the example of RFC 7515.
 
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
@@ -20,7 +20,8 @@ struct Issuer {
 
 impl Issuer {
     fn new() -> Issuer {
-        let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
+        let random = SystemRandom::new();
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let key = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         let pair = EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), &random).unwrap();
         Issuer { pair, random }
@@ -64,14 +65,14 @@ fn claims() -> Value {
 }
 
 #[test]
-fn a_token_that_was_signed_for_us_lets_its_user_in_until_it_ends() {
+fn valid_token_is_accepted_until_it_expires() {
     let issuer = Issuer::new();
     let token = issuer.sign(json!({"alg": "ES256", "kid": "k"}), claims());
     let login = rules().judge(&token, &issuer.keys(), NOW_MS).unwrap();
-    let told = (login.principal.to_string(), login.expires_ms);
-    assert_eq!(told, ("User:alice".to_owned(), Some(NOW_MS + 60_000)));
+    let actual = (login.principal.to_string(), login.expires_ms);
+    assert_eq!(actual, ("User:alice".to_owned(), Some(NOW_MS + 60_000)));
     let late = rules().judge(&token, &issuer.keys(), NOW_MS + 90_000);
-    assert_eq!(late, Err(Denied::Because("the token has ended")));
+    assert_eq!(late, Err(Denied::Because("the token has expired")));
     assert!(
         rules()
             .judge(&token, &issuer.keys(), NOW_MS + 89_000)
@@ -80,7 +81,7 @@ fn a_token_that_was_signed_for_us_lets_its_user_in_until_it_ends() {
 }
 
 #[test]
-fn a_token_counts_only_with_its_signature_issuer_audience_and_user() {
+fn invalid_signatures_and_claims_are_rejected() {
     let issuer = Issuer::new();
     let head = json!({"alg": "ES256", "kid": "k"});
     let judge = |token: &str| rules().judge(token, &issuer.keys(), NOW_MS).unwrap_err();
@@ -98,22 +99,18 @@ fn a_token_counts_only_with_its_signature_issuer_audience_and_user() {
         ("aud", json!("other"), "the token is for another audience"),
         ("aud", json!(null), "the token is for another audience"),
         ("sub", json!(""), "the token names no user"),
-        ("exp", json!("soon"), "the token does not say when it ends"),
-        (
-            "iat",
-            json!(null),
-            "the token does not say when it was made",
-        ),
+        ("exp", json!("soon"), "the token has no valid exp claim"),
+        ("iat", json!(null), "the token has no valid iat claim"),
         (
             "nbf",
             json!(NOW_MS / 1000 + 31),
-            "the token does not hold yet",
+            "the token is not valid yet",
         ),
     ] {
         assert_eq!(with(key, value), Denied::Because(why));
     }
     let unsecured = format!("{}.{}.", part(&json!({"alg": "none"})), part(&claims()));
-    let wrong = Denied::Because("the token's signature is wrong");
+    let wrong = Denied::Because("the token's signature is invalid");
     assert_eq!(judge(&unsecured), wrong);
     let other = Issuer::new().sign(head.clone(), claims());
     assert_eq!(judge(&other), wrong);
@@ -125,7 +122,7 @@ fn a_token_counts_only_with_its_signature_issuer_audience_and_user() {
 }
 
 #[test]
-fn unsecured_tokens_count_only_where_they_are_asked_for() {
+fn unsigned_tokens_are_accepted_in_unsecured_mode() {
     let rules = BearerRules {
         user_claim: "sub".to_owned(),
         is_unsecured: true,
@@ -141,18 +138,18 @@ fn the_rsa_example_of_rfc_7515_is_verified() {
     let judged = rules().judge(SIGNED_BY_RSA, &keys, 0);
     assert_eq!(
         judged,
-        Err(Denied::Because("the token does not say when it was made"))
+        Err(Denied::Because("the token has no valid iat claim"))
     );
     let broken = SIGNED_BY_RSA.replace(".cC4", ".cC5");
     let judged = rules().judge(&broken, &keys, 0);
     assert_eq!(
         judged,
-        Err(Denied::Because("the token's signature is wrong"))
+        Err(Denied::Because("the token's signature is invalid"))
     );
 }
 
 #[test]
-fn the_first_message_holds_the_token() {
+fn initial_response_is_parsed() {
     assert_eq!(
         read(b"n,,\x01auth=Bearer a.b.c\x01\x01").unwrap(),
         ("a.b.c", None)

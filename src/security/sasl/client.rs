@@ -1,18 +1,18 @@
-//! A client's side of a login, also that of a broker which connects to another.
+//! The client side of SASL authentication, also used by a broker that connects to another node.
 
 use std::fmt;
 
 use super::scram::{ScramClient, ScramProof, new_nonce};
 use super::{ClientCredentials, Jaas, Mechanism, plain};
 
-/// As whom a client logs in, and how.
+/// A client's SASL mechanism and credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClientLogin {
-    /// By which mechanism.
+    /// The SASL mechanism.
     pub mechanism: Mechanism,
     user: String,
     password: String,
-    /// User and password are a delegation token.
+    /// Whether the user and password are the id and HMAC of a delegation token.
     by_token: bool,
     /// How the token of OAUTHBEARER is obtained.
     credentials: Option<ClientCredentials>,
@@ -25,7 +25,8 @@ impl fmt::Debug for ClientLogin {
 }
 
 impl ClientLogin {
-    /// A user and his password; with `by_token` the id of a delegation token and its HMAC.
+    /// Creates a login from a user name and password, or with `by_token` from a delegation token's
+    /// id and HMAC.
     pub fn new(mechanism: Mechanism, user: &str, password: &str, by_token: bool) -> ClientLogin {
         ClientLogin {
             mechanism,
@@ -62,10 +63,10 @@ impl ClientLogin {
         self.credentials.as_ref()
     }
 
-    /// What `sasl.jaas.config` says. The error is a sentence without secrets.
+    /// Creates a login from `sasl.jaas.config`. Error messages contain no secrets.
     ///
     /// # Errors
-    /// If it names no user or no password, or is the login of another mechanism.
+    /// If the user name or password is missing, or the login module belongs to another mechanism.
     pub fn of(mechanism: Mechanism, jaas: &Jaas) -> Result<ClientLogin, String> {
         if !Mechanism::WITH_PASSWORD.contains(&mechanism) {
             return Err(format!(
@@ -74,61 +75,66 @@ impl ClientLogin {
         }
         mechanism.judge(jaas)?;
         let option = |name| {
-            let value = jaas.option(name).filter(|value| !value.is_empty());
-            value.ok_or_else(|| format!("sasl.jaas.config has no {name} for {mechanism}"))
+            jaas.option(name)
+                .filter(|value| !value.is_empty())
+                .ok_or_else(|| format!("sasl.jaas.config has no {name} for {mechanism}"))
         };
-        let by_token = jaas.option("tokenauth");
-        let by_token = by_token.is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let (user, password) = (option("username")?, option("password")?);
+        let by_token = jaas
+            .option("tokenauth")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let user = option("username")?;
+        let password = option("password")?;
         Ok(ClientLogin::new(mechanism, user, password, by_token))
     }
 }
 
 impl Mechanism {
-    /// Refuses the login of another mechanism. The error is a sentence.
+    /// Checks that `jaas` names this mechanism's login module.
     ///
     /// # Errors
-    /// If it is one.
+    /// If it names another module.
     pub fn judge(self, jaas: &Jaas) -> Result<(), String> {
         let module = self.login_module();
-        match jaas.module == module {
-            true => Ok(()),
-            false => Err(format!(
-                "sasl.jaas.config names {}, and {self} wants {module}",
-                jaas.module
-            )),
+        if jaas.module == module {
+            return Ok(());
         }
+        Err(format!(
+            "sasl.jaas.config names {}, but {self} requires {module}",
+            jaas.module
+        ))
     }
 }
 
-/// See the module.
+/// The client's state machine for one SASL exchange.
 pub struct ClientExchange {
     password: String,
     state: State,
 }
 
 enum State {
-    /// Nothing more is to be said.
-    Said,
-    Named(ScramClient),
-    Proved(ScramProof),
+    /// The PLAIN credentials were sent.
+    SentPlain,
+    SentFirst(ScramClient),
+    SentProof(ScramProof),
     /// An OAUTHBEARER token was sent.
     SentToken,
-    Over,
+    Finished,
 }
 
 impl ClientExchange {
-    /// Begins, and gives what to say first. `random` makes what nobody can foresee.
+    /// Starts an exchange and returns the first message. `random` seeds the SCRAM nonce and must be
+    /// unpredictable.
     pub fn begin(login: &ClientLogin, random: [u8; 16]) -> (ClientExchange, Vec<u8>) {
-        let (user, password) = (&login.user, login.password.clone());
+        let user = &login.user;
+        let password = login.password.clone();
         let (state, message) = match login.mechanism {
-            Mechanism::Plain => (State::Said, plain::message(user, &password)),
+            Mechanism::Plain => (State::SentPlain, plain::message(user, &password)),
             // It needs a token; see `begin_with_token`.
-            Mechanism::OauthBearer => (State::Over, Vec::new()),
+            Mechanism::OauthBearer => (State::Finished, Vec::new()),
             Mechanism::Scram(mechanism) => {
                 let nonce = new_nonce(random);
-                let begun = ScramClient::begin(mechanism, user, login.by_token, nonce);
-                (State::Named(begun.0), begun.1)
+                let (client, first) = ScramClient::begin(mechanism, user, login.by_token, nonce);
+                (State::SentFirst(client), first)
             }
         };
         (ClientExchange { password, state }, message)
@@ -147,23 +153,23 @@ impl ClientExchange {
         (exchange, credentials.initial_response(token))
     }
 
-    /// What to answer the broker; nothing when the login is done. The error is a sentence.
+    /// Processes a challenge. Returns the next message, or `None` when authentication is complete.
     ///
     /// # Errors
-    /// If the broker says what makes no sense, or does not know the password itself.
+    /// If the challenge is malformed or unexpected, or the broker's SCRAM signature is invalid.
     pub fn answer(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        match std::mem::replace(&mut self.state, State::Over) {
-            State::Said => Ok(None),
+        match std::mem::replace(&mut self.state, State::Finished) {
+            State::SentPlain => Ok(None),
             // A challenge is an error report. The broker fails the login once it is acknowledged (RFC 7628, 3.2.3).
             State::SentToken => Ok((!challenge.is_empty()).then(|| vec![1])),
-            State::Named(client) => {
+            State::SentFirst(client) => {
                 let (proof, message) = client.prove(challenge, &self.password)?;
-                self.state = State::Proved(proof);
+                self.state = State::SentProof(proof);
                 Ok(Some(message))
             }
-            State::Proved(proof) if proof.is_answered_by(challenge) => Ok(None),
-            State::Proved(_) => Err("the broker does not know the password itself".to_owned()),
-            State::Over => Err("the broker says more than it was asked".to_owned()),
+            State::SentProof(proof) if proof.verify_server_final(challenge) => Ok(None),
+            State::SentProof(_) => Err("the broker's SCRAM server signature is invalid".to_owned()),
+            State::Finished => Err("the broker sent an unexpected SASL challenge".to_owned()),
         }
     }
 }
@@ -174,23 +180,23 @@ mod tests {
     use crate::ScramMechanism;
 
     #[test]
-    fn a_login_is_read_from_its_configuration_and_never_shown() {
+    fn login_is_read_from_jaas_and_debug_hides_the_password() {
         let read = |mechanism, text| ClientLogin::of(mechanism, &Jaas::parse(text).unwrap());
         let scram = Mechanism::Scram(ScramMechanism::Sha512);
         let token = r#"ScramLoginModule required username="id" password="hmac" tokenauth="true";"#;
         let login = read(scram, token).unwrap();
         assert_eq!(login, ClientLogin::new(scram, "id", "hmac", true));
         assert_eq!(format!("{login:?}"), "id by SCRAM-SHA-512");
-        for (text, said) in [
+        for (text, expected) in [
             (
                 token,
-                "names ScramLoginModule, and PLAIN wants PlainLoginModule",
+                "names ScramLoginModule, but PLAIN requires PlainLoginModule",
             ),
             ("PlainLoginModule required username=a;", "has no password"),
             ("PlainLoginModule required password=a;", "has no username"),
         ] {
             let error = read(Mechanism::Plain, text).unwrap_err();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

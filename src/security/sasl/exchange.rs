@@ -1,100 +1,107 @@
-//! The broker's side of a login: who may come in by which mechanism, and what he is told until he is in.
+//! The broker side of a SASL exchange, and a listener's SASL settings.
 
 use super::bearer::{self, Denied};
 use super::scram::{ClientFirst, ScramServer, new_nonce};
 use super::{Account, Login, Mechanism, PlainUsers, Refused};
 use crate::{Principal, ScramMechanism};
 
-/// How one listener lets people in.
+/// The SASL settings of one listener.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
-    /// The mechanisms, each with the milliseconds after which a client has to log in again
-    /// (`connections.max.reauth.ms`); `None` is never.
+    /// The enabled mechanisms, each with its session lifetime in milliseconds
+    /// (`connections.max.reauth.ms`); `None` is unlimited.
     pub mechanisms: Vec<(Mechanism, Option<u64>)>,
     /// The users of PLAIN.
     pub plain: PlainUsers,
-    /// `sasl.server.max.receive.size`: the largest request of somebody who is not in yet.
+    /// `sasl.server.max.receive.size`: the maximum request size before authentication.
     pub receive_bytes_max: usize,
     /// `connection.failed.authentication.delay.ms`.
     pub failure_delay_ms: u64,
 }
 
 impl Rules {
-    /// The mechanism of this name, if it is enabled.
+    /// Returns the mechanism with this name, if it is enabled.
     pub fn find(&self, name: &str) -> Option<Mechanism> {
-        let mut enabled = self.mechanisms.iter().map(|(mechanism, _)| *mechanism);
-        enabled.find(|mechanism| mechanism.name() == name)
+        self.mechanisms
+            .iter()
+            .map(|(mechanism, _)| *mechanism)
+            .find(|mechanism| mechanism.name() == name)
     }
 
-    /// For how many milliseconds a login holds at this time of the wall's clock; `None` is for ever.
+    /// Returns the session lifetime in milliseconds: the shorter of the listener's limit and the
+    /// time from `now_ms` until the credential expires. `None` is unlimited.
     pub fn lifetime_ms(&self, mechanism: Mechanism, login: &Login, now_ms: i64) -> Option<u64> {
-        let mut enabled = self.mechanisms.iter();
-        let found = enabled.find(|(enabled, _)| *enabled == mechanism);
-        let limit = found.and_then(|(_, limit)| *limit);
-        let shown = login.expires_ms.map(|expires| {
+        let limit = self
+            .mechanisms
+            .iter()
+            .find(|(enabled, _)| *enabled == mechanism)
+            .and_then(|(_, limit)| *limit);
+        let credential_lifetime = login.expires_ms.map(|expires| {
             let rest = expires.saturating_sub(now_ms);
             u64::try_from(rest).unwrap_or(0)
         });
-        limit.into_iter().chain(shown).min()
+        limit.into_iter().chain(credential_lifetime).min()
     }
 }
 
-/// Who is known to the cluster.
+/// The source of SCRAM credentials and of token validation.
 pub trait Users {
-    /// A user of SCRAM, or the owner of the delegation token with this id. For somebody whom nobody knows it makes
-    /// up an account, so that he does not learn that.
+    /// Looks up a SCRAM user, or with `by_token` a delegation token. For an unknown name it returns
+    /// a decoy account, so that clients cannot tell which users exist.
     fn find(&self, mechanism: ScramMechanism, user: &str, by_token: bool) -> Account;
 
-    /// As whom the bearer of a signed token comes in.
+    /// Validates an OAUTHBEARER token and returns the login that it grants.
     ///
     /// # Errors
-    /// If it does not count.
+    /// If the token is rejected.
     fn judge_token(&self, _token: &str) -> Result<Login, Denied> {
-        Err(Denied::Because("no tokens are taken here"))
+        Err(Denied::Because(
+            "this listener does not accept OAUTHBEARER tokens",
+        ))
     }
 }
 
-/// What comes next.
+/// The result of processing one client message.
 #[derive(Debug)]
 pub enum Step {
-    /// The client is told this, and goes on.
+    /// Send this challenge; the exchange continues.
     Challenge(Vec<u8>),
-    /// The client is told this, and is in.
+    /// Send this final message; the client is authenticated.
     Done(Vec<u8>, Login),
 }
 
-/// See the module.
+/// The broker's state machine for one SASL exchange.
 pub struct Exchange {
     mechanism: Mechanism,
     state: State,
 }
 
 enum State {
-    Begun,
+    Initial,
     Challenged(Box<ScramServer>, Option<Login>),
-    /// His token does not count, and he has yet to say that he has heard it.
+    /// The token was rejected, and the client has yet to acknowledge the error challenge.
     Denied(Refused),
-    Over,
+    Finished,
 }
 
 impl Exchange {
-    /// One that waits for the client's first message.
+    /// Starts an exchange that waits for the client's first message.
     pub fn begin(mechanism: Mechanism) -> Exchange {
         Exchange {
             mechanism,
-            state: State::Begun,
+            state: State::Initial,
         }
     }
 
-    /// By which mechanism.
+    /// Returns the exchange's mechanism.
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
     }
 
-    /// Judges what the client says. `random` makes what nobody can foresee.
+    /// Processes a client message. `random` seeds the SCRAM nonce and must be unpredictable.
     ///
     /// # Errors
-    /// When he is not let in; the exchange is over then.
+    /// If authentication fails, which ends the exchange.
     pub fn answer(
         &mut self,
         message: &[u8],
@@ -102,27 +109,30 @@ impl Exchange {
         users: &dyn Users,
         random: [u8; 16],
     ) -> Result<Step, Refused> {
-        let state = std::mem::replace(&mut self.state, State::Over);
+        let state = std::mem::replace(&mut self.state, State::Finished);
         match (state, self.mechanism) {
-            (State::Begun, Mechanism::Plain) => {
+            (State::Initial, Mechanism::Plain) => {
                 let login = Login::of(rules.plain.judge(message)?);
                 Ok(Step::Done(Vec::new(), login))
             }
-            (State::Begun, Mechanism::Scram(mechanism)) => {
+            (State::Initial, Mechanism::Scram(mechanism)) => {
                 let first = ClientFirst::read(message)?;
                 let account = users.find(mechanism, &first.user, first.by_token);
-                let (nonce, credential) = (new_nonce(random), account.credential);
-                let (server, challenge) = ScramServer::begin(mechanism, first, credential, &nonce);
+                let nonce = new_nonce(random);
+                let (server, challenge) =
+                    ScramServer::begin(mechanism, first, account.credential, &nonce);
                 self.state = State::Challenged(Box::new(server), account.login);
                 Ok(Step::Challenge(challenge))
             }
-            (State::Begun, Mechanism::OauthBearer) => {
+            (State::Initial, Mechanism::OauthBearer) => {
                 let (token, user) = bearer::read(message)?;
                 match users.judge_token(token) {
                     Ok(login) if user.is_none_or(|user| *user == *login.principal.name) => {
                         Ok(Step::Done(Vec::new(), login))
                     }
-                    Ok(_) => Err(Refused::Message("nobody may log in as somebody else")),
+                    Ok(_) => Err(Refused::Message(
+                        "the authorization id must match the user name",
+                    )),
                     Err(denied) => {
                         self.state = State::Denied(denied.into());
                         Ok(Step::Challenge(bearer::INVALID_TOKEN.to_vec()))
@@ -136,13 +146,13 @@ impl Exchange {
                     .map(|login| Step::Done(answer, login))
                     .ok_or(Refused::Credentials)
             }
-            (State::Over, _) => Err(Refused::Message("this login is over")),
+            (State::Finished, _) => Err(Refused::Message("the SASL exchange has already ended")),
         }
     }
 }
 
 impl Login {
-    /// A user whose password holds until it is changed.
+    /// Creates the login of a user with a password, which does not expire.
     pub fn of(user: String) -> Login {
         Login {
             principal: Principal::user(user),
@@ -164,17 +174,17 @@ mod tests {
 
     impl Users for Alice {
         fn find(&self, mechanism: ScramMechanism, user: &str, by_token: bool) -> Account {
-            let (salt, is_known) = (new_salt([1; 16]), user == "alice" && !by_token);
-            let known = || ScramCredential::of_password(mechanism, "secret", salt, 4096);
-            match is_known {
-                true => Account {
-                    credential: known(),
+            if user == "alice" && !by_token {
+                let salt = new_salt([1; 16]);
+                Account {
+                    credential: ScramCredential::of_password(mechanism, "secret", salt, 4096),
                     login: Some(Login::of(user.to_owned())),
-                },
-                false => Account {
+                }
+            } else {
+                Account {
                     credential: made_up(mechanism, b"x", user, 4096),
                     login: None,
-                },
+                }
             }
         }
     }
@@ -190,7 +200,7 @@ mod tests {
         }
     }
 
-    /// Who gets in, and how often he was told something before.
+    /// Runs an exchange. Returns its result and the number of challenges.
     fn log_in(mechanism: Mechanism, user: &str, password: &str) -> (Result<Login, Refused>, usize) {
         let login = ClientLogin::new(mechanism, user, password, false);
         let (mut client, mut message) = ClientExchange::begin(&login, [7; 16]);
@@ -211,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn who_knows_the_password_gets_in_and_others_do_not_learn_whether_there_is_such_a_user() {
+    fn wrong_password_and_unknown_user_fail_identically() {
         for mechanism in Mechanism::WITH_PASSWORD {
             let alice = Login::of("alice".to_owned());
             let (entered, challenges) = log_in(mechanism, "alice", "secret");
@@ -224,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_ends_with_what_was_shown_or_when_the_listener_says() {
+    fn session_lifetime_is_the_shorter_of_credential_and_listener_limit() {
         let rules = rules();
         let lifetime = |expires_ms| {
             let login = Login {
@@ -235,14 +245,14 @@ mod tests {
         };
         let lifetimes = [None, Some(5400), Some(9000), Some(1)].map(lifetime);
         assert_eq!(lifetimes, [Some(1000), Some(400), Some(1000), Some(0)]);
-        let for_ever = Rules::default();
+        let unlimited = Rules::default();
         let alice = Login::of("a".to_owned());
-        assert_eq!(for_ever.lifetime_ms(Mechanism::Plain, &alice, 0), None);
+        assert_eq!(unlimited.lifetime_ms(Mechanism::Plain, &alice, 0), None);
     }
 
     proptest! {
         #[test]
-        fn no_bytes_get_in_or_make_anybody_panic(
+        fn arbitrary_messages_never_authenticate_or_panic(
             messages in proptest::collection::vec(
                 prop_oneof![
                     proptest::collection::vec(any::<u8>(), 0..80),

@@ -69,9 +69,11 @@ impl Jaas {
     /// Returns a value for `sasl.jaas.config` that parses to this module. It contains the passwords.
     #[doc(hidden)]
     pub fn to_config_value(&self) -> String {
-        let options = self.options.iter();
-        let options = options.map(|(name, value)| format!(" {}={}", quote(name), quote(value)));
-        let options: String = options.collect();
+        let options: String = self
+            .options
+            .iter()
+            .map(|(name, value)| format!(" {}={}", quote(name), quote(value)))
+            .collect();
         format!("{} required{options};", quote(&self.module))
     }
 }

@@ -23,7 +23,7 @@ fn a_login_is_read_as_java_reads_it() {
 
 #[test]
 fn syntax_errors_do_not_show_secrets() {
-    for (text, said) in [
+    for (text, expected) in [
         ("", "no login module"),
         ("M", "`required` is missing"),
         ("M user=secret;", "`required` is missing"),
@@ -38,7 +38,7 @@ fn syntax_errors_do_not_show_secrets() {
         ("M required; M required;", "follows the semicolon"),
     ] {
         let error = Jaas::parse(text).unwrap_err().to_string();
-        assert!(error.contains(said), "{text}: {error}");
+        assert!(error.contains(expected), "{text}: {error}");
         assert!(!error.contains("secret"), "{error}");
     }
 }
@@ -98,7 +98,7 @@ fn an_error_in_a_file_has_its_line_and_no_secret() {
 
 /// Text that is dense in the characters with a meaning.
 const SYNTAX: &str = r#"([\\"'/*;={}$:\n\r 0-7aé]|\$\{|M required |A \{){0,30}"#;
-/// What may stand between two tokens.
+/// Whitespace and comments between two tokens.
 const GAP: &str = r#"( |\t|\r\n|/\*[a"';= ]{0,5}\*/|//[a"';= ]{0,5}\n){1,3}"#;
 
 proptest! {

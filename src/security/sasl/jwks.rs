@@ -1,21 +1,21 @@
-//! The keys with which an issuer signs its tokens (JWK sets, RFC 7517).
+//! JSON Web Key Sets (RFC 7517): the public keys with which an issuer's tokens are verified.
 
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 
 use super::base64::decode_url;
 
-/// Keys of a set that are looked at.
+/// The maximum number of keys read from a set.
 const KEYS_MAX: usize = 100;
 
-/// Public keys by which signatures can be checked.
+/// An issuer's public signature keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Jwks(Vec<Key>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Key {
     id: Option<String>,
-    /// The one algorithm it is for, if it says so.
+    /// The key's `alg`, which restricts it to one algorithm.
     algorithm: Option<String>,
     material: Material,
 }
@@ -26,37 +26,42 @@ enum Material {
         modulus: Vec<u8>,
         exponent: Vec<u8>,
     },
-    /// A point, as ring takes it.
+    /// An uncompressed curve point, as `ring` expects it.
     P256(Vec<u8>),
     P384(Vec<u8>),
 }
 
-/// Why a signature does not count.
+/// The reason why a signature is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unverified {
-    /// No key of this name is known.
+    /// No key has this key id.
     UnknownKey,
-    /// It is not made by a key that is known.
+    /// No matching key verifies the signature.
     Wrong,
 }
 
 impl Jwks {
-    /// Reads a set. Keys of kinds that are not known here are left out. The error is a sentence.
+    /// Parses a key set, skipping keys of unsupported types.
     ///
     /// # Errors
-    /// If it is no set, or none of its keys is of use.
+    /// If the JSON is not a key set, or has no usable key.
     pub fn read(json: &[u8]) -> Result<Jwks, String> {
         let set: Value = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-        let keys = set.get("keys").and_then(Value::as_array);
-        let keys = keys.ok_or("it has no list of keys")?;
-        let keys: Vec<Key> = keys.iter().take(KEYS_MAX).filter_map(Key::read).collect();
-        match keys.is_empty() {
-            true => Err("none of its keys is for signatures by RSA or ECDSA".to_owned()),
-            false => Ok(Jwks(keys)),
+        let keys: Vec<Key> = set
+            .get("keys")
+            .and_then(Value::as_array)
+            .ok_or("it has no list of keys")?
+            .iter()
+            .take(KEYS_MAX)
+            .filter_map(Key::read)
+            .collect();
+        if keys.is_empty() {
+            return Err("it has no RSA or ECDSA signature key".to_owned());
         }
+        Ok(Jwks(keys))
     }
 
-    /// Checks a signature by the key of this name, or by any if none is named.
+    /// Verifies a signature with the key that has this id, or with any key if `id` is `None`.
     pub(super) fn verify(
         &self,
         id: Option<&str>,
@@ -64,14 +69,15 @@ impl Jwks {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), Unverified> {
-        let is_meant = |key: &&Key| id.is_none() || key.id.as_deref() == id;
-        let mut meant = self.0.iter().filter(is_meant).peekable();
-        if meant.peek().is_none() {
+        let is_candidate = |key: &&Key| id.is_none() || key.id.as_deref() == id;
+        let mut candidates = self.0.iter().filter(is_candidate).peekable();
+        if candidates.peek().is_none() {
             return Err(Unverified::UnknownKey);
         }
-        match meant.any(|key| key.verifies(algorithm, message, signature)) {
-            true => Ok(()),
-            false => Err(Unverified::Wrong),
+        if candidates.any(|key| key.verifies(algorithm, message, signature)) {
+            Ok(())
+        } else {
+            Err(Unverified::Wrong)
         }
     }
 }
@@ -84,7 +90,8 @@ impl Key {
             return None;
         }
         let point = |size: usize| {
-            let (x, y) = (bytes("x")?, bytes("y")?);
+            let x = bytes("x")?;
+            let y = bytes("y")?;
             let is_whole = x.len() == size && y.len() == size;
             is_whole.then(|| [&[4], &*x, &*y].concat())
         };
@@ -143,7 +150,7 @@ impl Key {
     }
 }
 
-/// Numbers are written without zeros in front; some issuers have them.
+/// Strips leading zeros, which the format forbids but some issuers write.
 fn without_zeros(mut number: Vec<u8>) -> Vec<u8> {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     number.drain(..zeros);

@@ -1,9 +1,8 @@
-//! How somebody shows who he is (SASL, RFC 4422): both sides of Kafka's mechanisms, as machines.
+//! SASL authentication (RFC 4422): state machines for both sides of PLAIN, SCRAM and OAUTHBEARER.
 //!
-//! The broker's side is an [`Exchange`], which is given what the client says and answers what to tell it; a client's
-//! side is a [`ClientExchange`]. Requests and connections around them are `api::sasl` and `net::login`. Invariants:
-//! secrets are compared in constant time, nobody is told whether a user exists, and no bytes make a machine
-//! panic.
+//! [`Exchange`] is the broker side and [`ClientExchange`] the client side; `api::sasl` and
+//! `net::login` carry their messages. Invariants: secrets are compared in constant time, no
+//! response reveals whether a user exists, and no input causes a panic.
 
 mod base64;
 mod bearer;
@@ -37,19 +36,19 @@ pub use plain::PlainUsers;
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, made_up, new_salt};
 pub use written::WrittenCredential;
 
-/// A mechanism that is there.
+/// A supported SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mechanism {
-    /// The password itself (RFC 4616).
+    /// PLAIN, which sends the password (RFC 4616).
     Plain,
-    /// Proof that one knows the password (RFC 5802).
+    /// SCRAM, which proves knowledge of the password (RFC 5802).
     Scram(ScramMechanism),
-    /// A token that somebody has signed (RFC 7628).
+    /// OAUTHBEARER, which presents a signed token (RFC 7628).
     OauthBearer,
 }
 
 impl Mechanism {
-    /// All of them.
+    /// All supported mechanisms.
     pub const ALL: [Mechanism; 4] = [
         Mechanism::Plain,
         Mechanism::Scram(ScramMechanism::Sha256),
@@ -64,7 +63,7 @@ impl Mechanism {
         Mechanism::Scram(ScramMechanism::Sha512),
     ];
 
-    /// Its name.
+    /// Returns the mechanism's SASL name.
     pub const fn name(self) -> &'static str {
         match self {
             Mechanism::Plain => "PLAIN",
@@ -83,10 +82,11 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of this name, letter for letter.
+    /// Returns the mechanism with this name. The comparison is case-sensitive.
     pub fn of(name: &str) -> Option<Mechanism> {
-        let mut all = Mechanism::ALL.into_iter();
-        all.find(|mechanism| mechanism.name() == name)
+        Mechanism::ALL
+            .into_iter()
+            .find(|mechanism| mechanism.name() == name)
     }
 }
 
@@ -96,33 +96,33 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// Somebody who has shown who he is.
+/// The result of a successful authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
-    /// Who.
+    /// The authenticated principal.
     pub principal: Principal,
-    /// He did so by a delegation token, which gives no right to others.
+    /// Whether the client used a delegation token, which does not permit creating further tokens.
     pub by_token: bool,
-    /// When what he showed ends, in milliseconds since 1970.
+    /// The expiry time of the credential, in milliseconds since the Unix epoch.
     pub expires_ms: Option<i64>,
 }
 
-/// What is known of a user of SCRAM, or made up of one whom nobody knows.
+/// A SCRAM user's account, or a decoy for an unknown user.
 #[derive(Debug, Clone)]
 pub struct Account {
-    /// With what his password is judged.
+    /// The credential against which the client's proof is verified.
     pub credential: ScramCredential,
-    /// As whom he is let in; `None` lets nobody in, whatever he shows.
+    /// The login granted on success; `None` makes every attempt fail.
     pub login: Option<Login>,
 }
 
-/// Why somebody is not let in, in words that he may hear.
+/// The reason why authentication failed. The message is safe to send to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// User and password do not belong together; which of them is wrong, nobody is told.
-    #[error("user and password do not belong together")]
+    /// The user name or the password is wrong. The client does not learn which.
+    #[error("invalid user name or password")]
     Credentials,
-    /// What he said is not what the mechanism says.
+    /// Any other failure, such as a malformed message or an invalid token.
     #[error("{0}")]
     Message(&'static str),
 }

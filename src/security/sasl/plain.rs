@@ -1,4 +1,4 @@
-//! PLAIN (RFC 4616): the client says its name and its password.
+//! The PLAIN mechanism (RFC 4616), in which the client sends its user name and password.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use ring::hmac;
 
 use super::{Jaas, Refused};
 
-/// The option that holds the password of a user, before his name.
+/// The prefix of the JAAS options that define users.
 const USER: &str = "user_";
 
-/// The users of a listener. Of their passwords it has enough to recognise them.
+/// The PLAIN users of a listener. Only an HMAC of each password is kept.
 #[derive(Clone, Default)]
 pub struct PlainUsers(BTreeMap<String, hmac::Tag>);
 
@@ -24,24 +24,25 @@ fn key(user: &str) -> hmac::Key {
 }
 
 impl PlainUsers {
-    /// Those of a login module: `user_alice="…"`.
+    /// Reads the `user_NAME="PASSWORD"` options of a login module.
     pub fn of(jaas: &Jaas) -> PlainUsers {
-        let users = jaas.options.iter();
-        let users = users.filter_map(|(option, password)| {
+        let users = jaas.options.iter().filter_map(|(option, password)| {
             let user = option.strip_prefix(USER)?;
             Some((user.to_owned(), hmac::sign(&key(user), password.as_bytes())))
         });
         PlainUsers(users.collect())
     }
 
-    /// Whether nobody could log in.
+    /// Whether no user is defined.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Who the client is, if this is his name and his password.
+    /// Verifies a PLAIN message and returns the user name.
     pub(super) fn judge(&self, message: &[u8]) -> Result<String, Refused> {
-        let malformed = Refused::Message("PLAIN wants a name and a password, each behind a zero");
+        let malformed = Refused::Message(
+            "malformed PLAIN message: expected a user name and a password, each preceded by a NUL byte",
+        );
         let text = std::str::from_utf8(message).map_err(|_| malformed.clone())?;
         let mut parts = text.split('\0');
         let (Some(other), Some(user), Some(password), None) =
@@ -53,9 +54,11 @@ impl PlainUsers {
             return Err(malformed);
         }
         if !other.is_empty() && other != user {
-            return Err(Refused::Message("nobody may log in as somebody else"));
+            return Err(Refused::Message(
+                "the authorization id must match the user name",
+            ));
         }
-        // As much work for a user who is not there.
+        // An unknown user takes the same time as a wrong password.
         let expected = self.0.get(user).map_or(&[0; 32][..], |tag| tag.as_ref());
         hmac::verify(&key(user), password.as_bytes(), expected)
             .map(|()| user.to_owned())
@@ -63,7 +66,7 @@ impl PlainUsers {
     }
 }
 
-/// What a client says.
+/// Builds the client's PLAIN message.
 pub(super) fn message(user: &str, password: &str) -> Vec<u8> {
     format!("\0{user}\0{password}").into_bytes()
 }
@@ -73,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_and_password_must_belong_together() {
+    fn only_well_formed_messages_with_the_right_password_are_accepted() {
         let jaas = r#"PlainLoginModule required username="x" password="y" user_alice="s=1,ü" user_bob="s2";"#;
         let users = PlainUsers::of(&Jaas::parse(jaas).unwrap());
         assert_eq!(users.judge(&message("alice", "s=1,ü")).unwrap(), "alice");

@@ -1,8 +1,8 @@
-//! SCRAM (RFC 5802, RFC 7677): client and server prove to each other that they know a password, and say nothing of
-//! it that could be used again.
+//! SCRAM (RFC 5802, RFC 7677): mutual authentication with a password that is never sent in
+//! replayable form.
 //!
-//! Kafka marks with an extension, `tokenauth=true`, that the name is that of a delegation token. Channel binding is
-//! not there, as in Kafka.
+//! Kafka's extension `tokenauth=true` marks the user name as a delegation token id. As in Kafka,
+//! channel binding is not supported.
 
 use std::num::NonZeroU32;
 
@@ -12,42 +12,43 @@ use ring::hmac;
 use super::{Refused, base64};
 use crate::{ScramCredential, ScramMechanism};
 
-/// How often a password is hashed, at least and at most, when it is set (`ScramMechanism`).
+/// The minimum iteration count of a stored credential (Kafka's `ScramMechanism`).
 pub const ITERATIONS_MIN: i32 = 4096;
-/// See [`ITERATIONS_MIN`].
+/// The maximum iteration count of a stored credential.
 pub const ITERATIONS_MAX: i32 = 16_384;
-/// What a client does for a server at most, whoever that is.
+/// The highest iteration count that a client accepts from a server.
 const SERVER_ITERATIONS_MAX: u32 = 1_000_000;
-/// The extension of Kafka.
+/// Kafka's extension for delegation tokens.
 const TOKEN: &str = "tokenauth=true";
 
-const MALFORMED: Refused = Refused::Message("this is no message of SCRAM");
+const MALFORMED: Refused = Refused::Message("malformed SCRAM message");
 
-/// A salt made of random bytes, as Kafka's tools make one: 130 bits in small letters and digits.
+/// Derives a salt from random bytes, in the format of Kafka's tools: a 130-bit number in base 36.
 pub fn new_salt(random: [u8; 16]) -> Vec<u8> {
     let mut number = [0; 17];
     number.copy_from_slice(&digest(&SHA256, &random).as_ref()[..17]);
     number[0] &= 0b11;
-    let mut letters = Vec::new();
+    let mut digits = Vec::new();
     while number != [0; 17] {
         let mut rest = 0_u16;
         for byte in &mut number {
             let part = rest << 8 | u16::from(*byte);
-            (*byte, rest) = ((part / 36) as u8, part % 36);
+            *byte = (part / 36) as u8;
+            rest = part % 36;
         }
-        letters.push(rest as u8 + if rest < 10 { b'0' } else { b'a' - 10 });
+        digits.push(rest as u8 + if rest < 10 { b'0' } else { b'a' - 10 });
     }
-    letters.reverse();
-    letters
+    digits.reverse();
+    digits
 }
 
-/// Letters that nobody can foresee.
+/// Derives a printable nonce from random bytes.
 pub(super) fn new_nonce(random: [u8; 16]) -> String {
     new_salt(random).into_iter().map(char::from).collect()
 }
 
-/// What is told of a user whom nobody knows: always the same, and like that of others. Whoever knows the secret
-/// can tell the difference.
+/// Returns a decoy credential for an unknown user. Its salt is stable for each name and, without
+/// `secret`, indistinguishable from a real one.
 pub fn made_up(
     mechanism: ScramMechanism,
     secret: &[u8],
@@ -64,23 +65,24 @@ pub fn made_up(
     }
 }
 
-/// Whether two secrets are the same, in a time that does not tell how far they are.
-fn are_same(one: &[u8], other: &[u8]) -> bool {
+/// Compares two secrets in constant time.
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, b"compare");
     hmac::verify(&key, one, hmac::sign(&key, other).as_ref()).is_ok()
 }
 
-/// The value of the attribute with which a part begins: `r=…`.
+/// Returns the value of the attribute `name` in `part`, such as `r=…`.
 fn attribute(part: Option<&str>, name: char) -> Result<&str, Refused> {
-    let value = part.and_then(|part| part.strip_prefix(name)?.strip_prefix('='));
-    value.filter(|value| !value.is_empty()).ok_or(MALFORMED)
+    part.and_then(|part| part.strip_prefix(name)?.strip_prefix('='))
+        .filter(|value| !value.is_empty())
+        .ok_or(MALFORMED)
 }
 
-fn write_name(name: &str) -> String {
+fn escape_name(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 
-fn read_name(written: &str) -> Result<String, Refused> {
+fn unescape_name(written: &str) -> Result<String, Refused> {
     let mut parts = written.split('=');
     let mut name = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -95,10 +97,10 @@ fn read_name(written: &str) -> Result<String, Refused> {
     Ok(name)
 }
 
-/// What a client says first.
+/// The parsed `client-first-message`.
 #[derive(Debug)]
 pub(super) struct ClientFirst {
-    /// Who he is, or which token he has.
+    /// The user name or delegation token id.
     pub(super) user: String,
     pub(super) by_token: bool,
     header: String,
@@ -110,16 +112,19 @@ impl ClientFirst {
     pub(super) fn read(message: &[u8]) -> Result<ClientFirst, Refused> {
         let text = std::str::from_utf8(message).map_err(|_| MALFORMED)?;
         let mut halves = text.splitn(3, ',');
-        let (binding, other, bare) = (halves.next(), halves.next(), halves.next());
+        let binding = halves.next();
         if !matches!(binding, Some("n" | "y")) {
-            return Err(Refused::Message("channel binding is not there"));
+            return Err(Refused::Message("SCRAM channel binding is not supported"));
         }
-        let (other, bare) = (other.ok_or(MALFORMED)?, bare.ok_or(MALFORMED)?);
+        let other = halves.next().ok_or(MALFORMED)?;
+        let bare = halves.next().ok_or(MALFORMED)?;
         let mut parts = bare.split(',');
-        let user = read_name(attribute(parts.next(), 'n')?)?;
+        let user = unescape_name(attribute(parts.next(), 'n')?)?;
         let nonce = attribute(parts.next(), 'r')?.to_owned();
-        if !other.is_empty() && read_name(attribute(Some(other), 'a')?)? != user {
-            return Err(Refused::Message("nobody may log in as somebody else"));
+        if !other.is_empty() && unescape_name(attribute(Some(other), 'a')?)? != user {
+            return Err(Refused::Message(
+                "the authorization id must match the user name",
+            ));
         }
         Ok(ClientFirst {
             by_token: parts.any(|extension| extension.eq_ignore_ascii_case(TOKEN)),
@@ -131,7 +136,7 @@ impl ClientFirst {
     }
 }
 
-/// A server that has heard who a client says he is.
+/// The server's state while it waits for the `client-final-message`.
 pub(super) struct ScramServer {
     mechanism: ScramMechanism,
     credential: ScramCredential,
@@ -141,7 +146,7 @@ pub(super) struct ScramServer {
 }
 
 impl ScramServer {
-    /// Gives the server, and what it says.
+    /// Returns the server's state and the `server-first-message`.
     pub(super) fn begin(
         mechanism: ScramMechanism,
         first: ClientFirst,
@@ -151,7 +156,7 @@ impl ScramServer {
         let nonce = format!("{}{nonce}", first.nonce);
         let salt = base64::encode(&credential.salt);
         let challenge = format!("r={nonce},s={salt},i={}", credential.iterations);
-        let said = challenge.clone().into_bytes();
+        let first_message = challenge.clone().into_bytes();
         let server = ScramServer {
             mechanism,
             credential,
@@ -159,23 +164,24 @@ impl ScramServer {
             nonce,
             challenge,
         };
-        (server, said)
+        (server, first_message)
     }
 
-    /// Judges the proof, and gives that of the server.
+    /// Verifies the client's proof and returns the `server-final-message`.
     pub(super) fn finish(self, message: &[u8]) -> Result<Vec<u8>, Refused> {
         let text = std::str::from_utf8(message).map_err(|_| MALFORMED)?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or(MALFORMED)?;
         let mut parts = without_proof.split(',');
         let header = base64::decode(attribute(parts.next(), 'c')?.as_bytes());
         let nonce = attribute(parts.next(), 'r')?;
-        // Older releases of librdkafka say their own part of the nonce twice, and Kafka lets them.
+        // Older librdkafka releases repeat their part of the nonce, and Kafka accepts that.
         let is_ours = nonce.ends_with(&self.nonce);
         if header.as_deref() != Some(self.first.header.as_bytes()) || !is_ours {
             return Err(MALFORMED);
         }
         let proof = base64::decode(proof.as_bytes()).ok_or(MALFORMED)?;
-        let (mechanism, credential) = (self.mechanism, &self.credential);
+        let mechanism = self.mechanism;
+        let credential = &self.credential;
         let exchange = format!("{},{},{without_proof}", self.first.bare, self.challenge);
         let signature = mechanism.hmac(&credential.stored_key, exchange.as_bytes());
         if proof.len() != mechanism.hash_bytes() {
@@ -183,7 +189,7 @@ impl ScramServer {
         }
         let client_key = xor(&proof, signature.as_ref());
         let stored_key = mechanism.hash(&client_key);
-        if !are_same(stored_key.as_ref(), &credential.stored_key) {
+        if !constant_time_eq(stored_key.as_ref(), &credential.stored_key) {
             return Err(Refused::Credentials);
         }
         let signature = mechanism.hmac(&credential.server_key, exchange.as_bytes());
@@ -198,20 +204,20 @@ fn xor(one: &[u8], other: &[u8]) -> Vec<u8> {
         .collect()
 }
 
-/// A client that has said who he is.
+/// The client's state while it waits for the `server-first-message`.
 pub(super) struct ScramClient {
     mechanism: ScramMechanism,
     nonce: String,
     bare: String,
 }
 
-/// A client that has proved it, and waits for the server to do the same.
+/// The client's state while it waits for the server's signature.
 pub(super) struct ScramProof {
     signature: Vec<u8>,
 }
 
 impl ScramClient {
-    /// Gives the client, and what it says.
+    /// Returns the client's state and the `client-first-message`.
     pub(super) fn begin(
         mechanism: ScramMechanism,
         user: &str,
@@ -223,36 +229,41 @@ impl ScramClient {
         } else {
             String::new()
         };
-        let bare = format!("n={},r={nonce}{extension}", write_name(user));
-        let said = format!("n,,{bare}").into_bytes();
+        let bare = format!("n={},r={nonce}{extension}", escape_name(user));
+        let first_message = format!("n,,{bare}").into_bytes();
         let client = ScramClient {
             mechanism,
             nonce,
             bare,
         };
-        (client, said)
+        (client, first_message)
     }
 
-    /// Gives the proof for what the server wants. The error is a sentence.
+    /// Processes the `server-first-message` and returns the `client-final-message` with the proof.
     pub(super) fn prove(
         self,
         challenge: &[u8],
         password: &str,
     ) -> Result<(ScramProof, Vec<u8>), String> {
-        let wrong = |why: &str| format!("the broker's answer is not that of SCRAM: {why}");
-        let challenge = std::str::from_utf8(challenge).map_err(|_| wrong("it is no text"))?;
+        let wrong = |why: &str| format!("invalid SCRAM challenge from the broker: {why}");
+        let challenge = std::str::from_utf8(challenge).map_err(|_| wrong("it is not UTF-8"))?;
         let mut parts = challenge.split(',');
-        let mut next = |name| attribute(parts.next(), name).map_err(|_| wrong("a part is missing"));
-        let (nonce, salt, iterations) = (next('r')?, next('s')?, next('i')?);
+        let mut next =
+            |name| attribute(parts.next(), name).map_err(|_| wrong("an attribute is missing"));
+        let nonce = next('r')?;
+        let salt = next('s')?;
+        let iterations = next('i')?;
         let is_ours = nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce);
-        let salt = base64::decode(salt.as_bytes()).filter(|_| is_ours);
-        let salt = salt.ok_or_else(|| wrong("it belongs to another question"))?;
-        let iterations: Option<NonZeroU32> = iterations.parse().ok();
-        // What a proof of few gives away could be tried out quickly.
+        let salt = base64::decode(salt.as_bytes())
+            .filter(|_| is_ours)
+            .ok_or_else(|| wrong("the nonce or the salt is invalid"))?;
+        // A proof with few iterations would make the password easy to brute-force.
         let allowed = ITERATIONS_MIN.unsigned_abs()..=SERVER_ITERATIONS_MAX;
-        let iterations = iterations.filter(|times| allowed.contains(&times.get()));
-        let iterations =
-            iterations.ok_or_else(|| wrong("it wants too few iterations, or too many"))?;
+        let iterations = iterations
+            .parse::<NonZeroU32>()
+            .ok()
+            .filter(|count| allowed.contains(&count.get()))
+            .ok_or_else(|| wrong("the iteration count is out of range"))?;
         let mechanism = self.mechanism;
         let salted = mechanism.salted_password(password, &salt, iterations);
         let client_key = mechanism.hmac(&salted, b"Client Key");
@@ -271,9 +282,10 @@ impl ScramClient {
 }
 
 impl ScramProof {
-    /// Whether the server knows the password, too.
-    pub(super) fn is_answered_by(&self, message: &[u8]) -> bool {
+    /// Whether `message` has the expected server signature, which proves that the server has the
+    /// credential.
+    pub(super) fn verify_server_final(&self, message: &[u8]) -> bool {
         let signature = message.strip_prefix(b"v=").and_then(base64::decode);
-        signature.is_some_and(|signature| are_same(&signature, &self.signature))
+        signature.is_some_and(|signature| constant_time_eq(&signature, &self.signature))
     }
 }

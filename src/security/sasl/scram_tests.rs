@@ -1,4 +1,4 @@
-//! SCRAM against the examples of its RFCs, and against everything that is none.
+//! Tests SCRAM with the example of RFC 7677 and with malformed messages.
 
 use super::scram::{ClientFirst, ScramClient, ScramServer};
 use super::*;
@@ -18,7 +18,7 @@ fn credential(mechanism: ScramMechanism, password: &str) -> ScramCredential {
 }
 
 #[test]
-fn the_exchange_of_rfc_7677_comes_out_on_both_sides() {
+fn both_sides_reproduce_the_rfc_7677_exchange() {
     let sha = ScramMechanism::Sha256;
     let nonce = "rOprNGfwEbeRWgbNEkqO".to_owned();
     let (client, first) = ScramClient::begin(sha, "user", false, nonce);
@@ -31,13 +31,13 @@ fn the_exchange_of_rfc_7677_comes_out_on_both_sides() {
     assert_eq!(String::from_utf8(last).unwrap(), FINAL);
     let answer = server.finish(FINAL.as_bytes()).unwrap();
     assert_eq!(String::from_utf8(answer).unwrap(), ANSWER);
-    assert!(proof.is_answered_by(ANSWER.as_bytes()));
-    assert!(!proof.is_answered_by(b"v=AAAA"));
-    assert!(!proof.is_answered_by(b"e=other-error"));
+    assert!(proof.verify_server_final(ANSWER.as_bytes()));
+    assert!(!proof.verify_server_final(b"v=AAAA"));
+    assert!(!proof.verify_server_final(b"e=other-error"));
 }
 
 #[test]
-fn a_proof_with_another_password_nonce_or_header_is_refused() {
+fn proof_with_a_wrong_password_nonce_or_header_is_rejected() {
     let begin = |password| {
         let first = ClientFirst::read(FIRST.as_bytes()).unwrap();
         let known = credential(ScramMechanism::Sha256, password);
@@ -57,7 +57,7 @@ fn a_proof_with_another_password_nonce_or_header_is_refused() {
 }
 
 #[test]
-fn a_client_that_says_its_nonce_twice_gets_in() {
+fn repeated_client_nonce_is_accepted() {
     let sha = ScramMechanism::Sha256;
     let known = credential(sha, "pencil");
     let first = ClientFirst::read(FIRST.as_bytes()).unwrap();
@@ -78,11 +78,11 @@ fn a_client_that_says_its_nonce_twice_gets_in() {
 }
 
 #[test]
-fn names_may_hold_commas_and_equals_signs() {
+fn names_are_escaped_and_malformed_first_messages_rejected() {
     for user in ["a=b,c", "=2C", "ünal", ","] {
         let nonce = "x".to_owned();
-        let (_, said) = ScramClient::begin(ScramMechanism::Sha512, user, true, nonce);
-        let first = ClientFirst::read(&said).unwrap();
+        let (_, first_message) = ScramClient::begin(ScramMechanism::Sha512, user, true, nonce);
+        let first = ClientFirst::read(&first_message).unwrap();
         assert_eq!((&*first.user, first.by_token), (user, true));
     }
     let read = |text: &str| ClientFirst::read(text.as_bytes());
@@ -105,7 +105,7 @@ fn names_may_hold_commas_and_equals_signs() {
 }
 
 #[test]
-fn a_server_that_wants_endless_work_or_another_nonce_gets_no_proof() {
+fn client_rejects_invalid_challenges() {
     for challenge in [
         "r=ab,s=AAAA,i=2000000000",
         "r=ab,s=AAAA,i=0",
@@ -124,11 +124,11 @@ fn a_server_that_wants_endless_work_or_another_nonce_gets_no_proof() {
 }
 
 #[test]
-fn a_user_who_is_not_there_has_a_salt_that_stays_and_looks_like_others() {
+fn decoy_salt_is_stable_and_has_the_usual_format() {
     let made_up = |user| made_up(ScramMechanism::Sha256, b"secret", user, 4096).salt;
     assert_eq!(made_up("alice"), made_up("alice"));
     assert_ne!(made_up("alice"), made_up("bob"));
-    // 130 bits have 25 or 26 letters, rarely fewer.
+    // 130 bits have 25 or 26 base-36 digits, rarely fewer.
     let salts = [new_salt([200; 16]), made_up("alice"), made_up("bob")];
     for salt in salts {
         assert!((23..=26).contains(&salt.len()), "{salt:?}");

@@ -1,17 +1,18 @@
-//! A user of SCRAM as people write him for Kafka's tools: `[name=alice,password=secret,iterations=8192]`.
+//! Parses a SCRAM credential in the syntax of Kafka's tools:
+//! `[name=alice,password=secret,iterations=8192]`.
 
 use std::collections::BTreeMap;
 
 use super::{ITERATIONS_MAX, ITERATIONS_MIN};
 
-/// What stands in the brackets. Never printed, because there is a password in it.
+/// A SCRAM credential as given on a command line. `Debug` does not show the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WrittenCredential {
-    /// The user, where the text names him.
+    /// The user name, if given.
     pub name: Option<String>,
-    /// His password.
+    /// The password.
     pub password: String,
-    /// How often it is to be hashed.
+    /// The iteration count.
     pub iterations: i32,
 }
 
@@ -21,7 +22,7 @@ impl std::fmt::Debug for WrittenCredential {
     }
 }
 
-/// The parts `key=value` with commas in between; a value in quotes may have commas.
+/// Parses comma-separated `key=value` pairs. A quoted value may contain commas.
 fn parts(mut text: &str) -> Result<BTreeMap<&str, &str>, String> {
     let mut parts = BTreeMap::new();
     while !text.trim().is_empty() {
@@ -33,7 +34,7 @@ fn parts(mut text: &str) -> Result<BTreeMap<&str, &str>, String> {
         parts.insert(key.trim(), value);
         let rest = rest.trim_start();
         text = match rest.strip_prefix(',') {
-            None if !rest.is_empty() => return Err("a comma is missing behind a value".to_owned()),
+            None if !rest.is_empty() => return Err("a comma is missing after a value".to_owned()),
             next => next.unwrap_or_default(),
         };
     }
@@ -41,10 +42,10 @@ fn parts(mut text: &str) -> Result<BTreeMap<&str, &str>, String> {
 }
 
 impl WrittenCredential {
-    /// Reads one, with or without its brackets. The error is a sentence that does not repeat it.
+    /// Parses a credential, with or without its brackets. Error messages do not quote the password.
     ///
     /// # Errors
-    /// If there is no password in it, or something that is not known.
+    /// If the password is missing, the iteration count is out of range, or a key is unknown.
     pub fn read(text: &str) -> Result<WrittenCredential, String> {
         let text = text.trim();
         let inner = text
@@ -54,19 +55,22 @@ impl WrittenCredential {
             format!("{why}; write a SCRAM credential as [password=SECRET,iterations=8192]")
         };
         let mut parts = parts(inner.unwrap_or(text)).map_err(wrong)?;
-        let password = parts.remove("password").filter(|text| !text.is_empty());
-        let password = password.ok_or_else(|| wrong("there is no password".to_owned()))?;
+        let password = parts
+            .remove("password")
+            .filter(|text| !text.is_empty())
+            .ok_or_else(|| wrong("there is no password".to_owned()))?;
         let iterations = match parts.remove("iterations") {
             None => ITERATIONS_MIN,
-            Some(number) => {
-                let number = number.trim().parse().ok();
-                let number = number.filter(|n| (ITERATIONS_MIN..=ITERATIONS_MAX).contains(n));
-                number.ok_or_else(|| {
+            Some(number) => number
+                .trim()
+                .parse()
+                .ok()
+                .filter(|count| (ITERATIONS_MIN..=ITERATIONS_MAX).contains(count))
+                .ok_or_else(|| {
                     wrong(format!(
-                        "iterations lie between {ITERATIONS_MIN} and {ITERATIONS_MAX}"
+                        "iterations must be between {ITERATIONS_MIN} and {ITERATIONS_MAX}"
                     ))
-                })?
-            }
+                })?,
         };
         let name = parts.remove("name").map(str::to_owned);
         match parts.into_keys().next() {
@@ -88,8 +92,8 @@ mod tests {
     fn a_credential_is_read_as_kafkas_tools_read_it() {
         let read = |text| WrittenCredential::read(text).unwrap();
         let found = read(r#"[name=alice, password="a,b=c" ,iterations=8192]"#);
-        let told = (found.name.as_deref(), &*found.password, found.iterations);
-        assert_eq!(told, (Some("alice"), "a,b=c", 8192));
+        let actual = (found.name.as_deref(), &*found.password, found.iterations);
+        assert_eq!(actual, (Some("alice"), "a,b=c", 8192));
         let found = read("password=a=b");
         assert_eq!(
             (found.name, &*found.password, found.iterations),
@@ -98,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_told_without_its_password() {
+    fn errors_do_not_contain_the_password() {
         for text in [
             "",
             "[name=a]",

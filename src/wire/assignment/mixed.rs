@@ -1,9 +1,10 @@
-//! The `uniform` assignor when members subscribed to different topics.
+//! The `uniform` assignor for members with different subscriptions (Kafka's
+//! `UniformHeterogeneousAssignmentBuilder`).
 //!
-//! As Kafka's `UniformHeterogeneousAssignmentBuilder`: members keep what they had and still subscribe
-//! to, what is free goes to the subscriber with the least, and then partitions move from those with
-//! most to those with least, topic by topic, until no single move would help. That is not always the
-//! best balance there could be (it would need chains of moves), but it is found quickly.
+//! Members keep the partitions that they still subscribe to, and unassigned partitions go to the
+//! least loaded subscriber. Partitions then move from the most to the least loaded subscribers,
+//! topic by topic, until no single move improves the balance. This is fast but not always optimal,
+//! which would require chains of moves.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -11,25 +12,24 @@ use std::collections::{BTreeMap, BinaryHeap};
 use super::Subscriptions;
 use crate::protocol::consumer_offsets::Assignment;
 
-/// How often all topics are gone through at most; each round about halves the imbalance.
+/// The maximum number of balancing passes over all topics. Each pass roughly halves the imbalance.
 const ROUNDS_MAX: usize = 16;
 
-/// The decision so far. Members and topics are places in [`Subscriptions`].
+/// An assignment in progress. Members and topics are indexes into [`Subscriptions`].
 struct Draft {
-    /// Per topic who subscribed to it, ascending.
+    /// The subscribers of each topic, in ascending order.
     subscribers: Vec<Vec<usize>>,
-    /// Per topic and partition who has it.
+    /// The owner of each partition, by topic.
     owners: Vec<Vec<Option<usize>>>,
-    /// Per member how many partitions it has.
+    /// The number of partitions of each member.
     loads: Vec<usize>,
 }
 
-/// Decides.
 pub(super) fn assign(subscriptions: &Subscriptions<'_>) -> Vec<Assignment> {
     let mut draft = Draft::keep(subscriptions);
     let order = draft.order_of_topics();
     for topic in &order {
-        draft.give_free(*topic);
+        draft.assign_unowned(*topic);
     }
     for _ in 0..ROUNDS_MAX {
         let moves: usize = order.iter().map(|topic| draft.balance(*topic)).sum();
@@ -41,7 +41,7 @@ pub(super) fn assign(subscriptions: &Subscriptions<'_>) -> Vec<Assignment> {
 }
 
 impl Draft {
-    /// Starts with what members had and still may have.
+    /// Starts from the previous assignment, restricted to the current subscriptions.
     fn keep(subscriptions: &Subscriptions<'_>) -> Draft {
         let mut draft = Draft {
             subscribers: vec![Vec::new(); subscriptions.topics.len()],
@@ -57,7 +57,7 @@ impl Draft {
                 draft.subscribers[*topic].push(index);
             }
             for (id, partitions) in member.assigned {
-                let topic = subscriptions.place_of(id);
+                let topic = subscriptions.index_of(id);
                 let Some(topic) = topic.filter(|topic| member.topics.binary_search(topic).is_ok())
                 else {
                     continue;
@@ -78,14 +78,17 @@ impl Draft {
         }
     }
 
-    /// Topics with many partitions per subscriber first: the others can then make up for them.
+    /// Orders topics by descending partitions per subscriber, so that later topics can even out the
+    /// earlier ones.
     fn order_of_topics(&self) -> Vec<usize> {
         let mut order: Vec<usize> = (0..self.owners.len())
             .filter(|topic| !self.subscribers[*topic].is_empty())
             .collect();
         order.sort_by(|a, b| {
-            let (partitions_a, partitions_b) = (self.owners[*a].len(), self.owners[*b].len());
-            let (members_a, members_b) = (self.subscribers[*a].len(), self.subscribers[*b].len());
+            let partitions_a = self.owners[*a].len();
+            let partitions_b = self.owners[*b].len();
+            let members_a = self.subscribers[*a].len();
+            let members_b = self.subscribers[*b].len();
             (partitions_b * members_a)
                 .cmp(&(partitions_a * members_b))
                 .then(members_a.cmp(&members_b))
@@ -94,7 +97,7 @@ impl Draft {
         order
     }
 
-    fn give_free(&mut self, topic: usize) {
+    fn assign_unowned(&mut self, topic: usize) {
         if self.owners[topic].iter().all(Option::is_some) {
             return;
         }
@@ -113,8 +116,8 @@ impl Draft {
         }
     }
 
-    /// Moves partitions of a topic from the members with most to those with least, as long as that
-    /// makes the two more equal. Gives the number of moves.
+    /// Moves partitions of a topic from the most to the least loaded subscribers while that
+    /// improves the balance. Returns the number of moves.
     fn balance(&mut self, topic: usize) -> usize {
         let loads = |member: &usize| self.loads[*member];
         let least = self.subscribers[topic].iter().map(loads).min();
@@ -128,8 +131,8 @@ impl Draft {
                 owned.entry(*owner).or_default().push(partition);
             }
         }
-        // A giver never has to take nor a taker to give: they stop one apart. So both heaps may
-        // keep the load the member had in the other role.
+        // Moves stop when the loads differ by one, so no member both gives and takes. A stale load
+        // in the other heap is therefore harmless.
         let mut givers: BinaryHeap<(usize, usize)> = owned
             .keys()
             .map(|member| (self.loads[*member], *member))

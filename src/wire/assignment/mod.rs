@@ -1,9 +1,8 @@
-//! Who gets which partitions of a consumer group.
+//! The `uniform` and `range` partition assignors.
 //!
-//! Called with everything a decision needs by whoever assigns: the coordinator of a group
-//! (`coordination::group::consumer::target`), or the consumer that leads a classic one
-//! (`client::consumer::group::assigning`). Gives back one assignment per member, in the order of the members. Invariant: every partition of a topic somebody subscribed
-//! to is given to exactly one of its subscribers, and the same question gets the same answer.
+//! Called by the group coordinator for consumer groups, and by the client that leads a classic
+//! group. The result has one assignment per member, in member order. Invariant: every partition of
+//! a subscribed topic goes to exactly one of its subscribers, and the result is deterministic.
 
 mod mixed;
 mod range;
@@ -20,27 +19,27 @@ use crate::protocol::consumer_offsets::Assignment;
 /// A topic that is subscribed to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SubscribedTopic {
-    /// Its id.
+    /// The topic id.
     pub id: TopicId,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
 }
 
 /// A member of the group.
 #[derive(Debug, Clone)]
 pub struct Subscriber<'a> {
-    /// Its id.
+    /// The member id.
     pub member_id: &'a str,
     /// `group.instance.id`, of a static member.
     pub instance_id: Option<&'a str>,
-    /// Its topics: places in [`Subscriptions::topics`], ascending. Members with the same
-    /// subscription share the list.
+    /// The subscribed topics, as ascending indexes into [`Subscriptions::topics`]. Members with the
+    /// same subscription share the list.
     pub topics: Rc<[usize]>,
-    /// The partitions it was to have so far.
+    /// The member's previous target assignment.
     pub assigned: &'a Assignment,
 }
 
-/// What an assignor decides upon.
+/// The input of an assignor.
 #[derive(Debug, Clone)]
 pub struct Subscriptions<'a> {
     /// The topics, by id, ascending.
@@ -60,8 +59,8 @@ impl Subscriptions<'_> {
         })
     }
 
-    /// Where a topic stands in the list.
-    fn place_of(&self, id: &TopicId) -> Option<usize> {
+    /// Returns the index of a topic in `topics`.
+    fn index_of(&self, id: &TopicId) -> Option<usize> {
         self.topics.binary_search_by(|topic| topic.id.cmp(id)).ok()
     }
 }
@@ -69,14 +68,14 @@ impl Subscriptions<'_> {
 /// A server-side assignor (`group.consumer.assignors`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
-    /// Equal numbers for all, and as few moves as possible.
+    /// Balances the partition counts and moves as few partitions as possible.
     Uniform,
-    /// Neighbouring partitions of each topic, the same numbers of all topics for one member.
+    /// Assigns a contiguous range of each topic, which co-partitions topics of equal size.
     Range,
 }
 
 impl Assignor {
-    /// The assignor of that name.
+    /// Returns the assignor with this name.
     pub fn by_name(name: &str) -> Option<Assignor> {
         match name {
             "uniform" => Some(Assignor::Uniform),
@@ -85,7 +84,7 @@ impl Assignor {
         }
     }
 
-    /// Decides; one assignment per member, in the order of [`Subscriptions::members`].
+    /// Computes one assignment per member, in the order of [`Subscriptions::members`].
     pub fn assign(self, subscriptions: &Subscriptions<'_>) -> Vec<Assignment> {
         match self {
             Assignor::Uniform if subscriptions.is_homogeneous() => uniform::assign(subscriptions),

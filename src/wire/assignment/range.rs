@@ -1,23 +1,24 @@
-//! The `range` assignor: each subscriber of a topic gets neighbouring partitions of it.
+//! The `range` assignor, which gives each subscriber a contiguous range of a topic's partitions
+//! (the group coordinator's `RangeAssignor` in Kafka).
 //!
-//! As Kafka's `RangeAssignor` of the group coordinator: members in the order of their instance ids,
-//! those without one after them in the order of their member ids. Topics with as many partitions and
-//! the same subscribers are cut alike, so a member gets the same numbers of each (co-partitioning).
-//! It remembers nothing: a static member keeps its partitions because it keeps its place in the order.
+//! Static members come first, ordered by instance id, followed by the others, ordered by member id.
+//! Topics with equal partition counts and subscribers are split identically (co-partitioning). The
+//! previous assignment is ignored: a static member keeps its partitions because it keeps its
+//! position.
 
 use super::Subscriptions;
 use crate::protocol::consumer_offsets::Assignment;
 
-/// How far a topic has been dealt out.
-struct Cut {
+/// The progress of splitting one topic into ranges.
+struct Split {
     partitions: i32,
-    /// How many subscribers have not had their share yet.
+    /// The number of subscribers that have no range yet.
     subscribers: i32,
     next: i32,
 }
 
-impl Cut {
-    /// The next share. Dividing what is left by those who are left gives the larger shares first.
+impl Split {
+    /// Returns the next range. Rounding up makes the larger ranges come first.
     fn share(&mut self) -> std::ops::Range<i32> {
         let left = self.partitions - self.next;
         let size = left / self.subscribers + i32::from(left % self.subscribers != 0);
@@ -28,7 +29,6 @@ impl Cut {
     }
 }
 
-/// Decides.
 pub(super) fn assign(subscriptions: &Subscriptions<'_>) -> Vec<Assignment> {
     let members = &subscriptions.members;
     let mut order: Vec<usize> = (0..members.len()).collect();
@@ -39,22 +39,22 @@ pub(super) fn assign(subscriptions: &Subscriptions<'_>) -> Vec<Assignment> {
             member.instance_id.unwrap_or(member.member_id),
         )
     });
-    let mut cuts: Vec<Cut> = subscriptions
+    let mut splits: Vec<Split> = subscriptions
         .topics
         .iter()
-        .map(|topic| Cut {
+        .map(|topic| Split {
             partitions: topic.partitions.max(0),
             subscribers: 0,
             next: 0,
         })
         .collect();
     for topic in members.iter().flat_map(|member| member.topics.iter()) {
-        cuts[*topic].subscribers += 1;
+        splits[*topic].subscribers += 1;
     }
     let mut assignments = vec![Assignment::new(); members.len()];
     for index in order {
         for topic in members[index].topics.iter() {
-            let share = cuts[*topic].share();
+            let share = splits[*topic].share();
             if !share.is_empty() {
                 assignments[index].insert(subscriptions.topics[*topic].id, share.collect());
             }

@@ -1,20 +1,20 @@
-//! The `uniform` assignor when all members subscribed to the same topics.
+//! The `uniform` assignor for members with identical subscriptions (Kafka's
+//! `UniformHomogeneousAssignmentBuilder`).
 //!
-//! As Kafka's `UniformHomogeneousAssignmentBuilder`: balance first, no two members differ by more
-//! than one partition; then stickiness, a member keeps what it had as far as its share allows.
+//! Balance comes first: no two members differ by more than one partition. Stickiness comes second:
+//! a member keeps its partitions up to its quota.
 
 use super::{SubscribedTopic, Subscriptions};
 use crate::protocol::consumer_offsets::Assignment;
 
-/// What every member may have.
-struct Shares {
-    /// What everybody gets.
+/// The partition quotas of the members.
+struct Quotas {
+    /// The minimum quota of every member.
     least: usize,
     /// How many members get one more.
     extra: usize,
 }
 
-/// Decides.
 pub(super) fn assign(subscriptions: &Subscriptions<'_>) -> Vec<Assignment> {
     let Some(first) = subscriptions.members.first() else {
         return Vec::new();
@@ -32,18 +32,18 @@ pub(super) fn assign(subscriptions: &Subscriptions<'_>) -> Vec<Assignment> {
         .iter()
         .map(|member| free.take(&topics, member.assigned))
         .collect();
-    let shares = Shares {
+    let limits = Quotas {
         least: total / members,
         extra: total % members,
     };
-    deal(&topics, kept, free, &shares)
+    distribute(&topics, kept, free, &limits)
 }
 
 fn count(topic: &SubscribedTopic) -> usize {
     usize::try_from(topic.partitions).unwrap_or(0)
 }
 
-/// The partitions that nobody has.
+/// The unassigned partitions.
 struct Free {
     /// Per topic and partition.
     is_free: Vec<Vec<bool>>,
@@ -59,7 +59,8 @@ impl Free {
         }
     }
 
-    /// What of `assigned` is there to be kept: subscribed, existing, and nobody else's.
+    /// Claims and returns the partitions of `assigned` that exist, are subscribed, and are still
+    /// unassigned.
     fn take(&mut self, topics: &[SubscribedTopic], assigned: &Assignment) -> Vec<(usize, i32)> {
         let mut kept = Vec::with_capacity(assigned.values().map(Vec::len).sum());
         for (id, partitions) in assigned {
@@ -77,14 +78,14 @@ impl Free {
         kept
     }
 
-    fn give_back(&mut self, (topic, partition): (usize, i32)) {
+    fn release(&mut self, (topic, partition): (usize, i32)) {
         let place = usize::try_from(partition).unwrap_or(usize::MAX);
         if let Some(is_free) = self.is_free[topic].get_mut(place) {
             *is_free = true;
         }
     }
 
-    /// In order of topic and partition.
+    /// Iterates in order of topic and partition.
     fn iter(&self) -> impl Iterator<Item = (usize, i32)> + '_ {
         self.is_free.iter().enumerate().flat_map(|(topic, free)| {
             (0i32..)
@@ -95,37 +96,37 @@ impl Free {
     }
 }
 
-/// Cuts what is too much, and gives what is free to those who have too little.
-fn deal(
+/// Trims members that are above their quota and fills up those below it.
+fn distribute(
     topics: &[SubscribedTopic],
     mut kept: Vec<Vec<(usize, i32)>>,
     mut free: Free,
-    shares: &Shares,
+    limits: &Quotas,
 ) -> Vec<Assignment> {
-    // Who has more than the least share already is the first to be granted one more.
-    let mut extra = shares.extra;
+    // Members that already exceed the minimum quota get the extra partitions first.
+    let mut extra = limits.extra;
     let mut quotas: Vec<usize> = Vec::with_capacity(kept.len());
-    for had in &kept {
-        let granted = had.len() > shares.least && extra > 0;
+    for owned in &kept {
+        let granted = owned.len() > limits.least && extra > 0;
         extra -= usize::from(granted);
-        quotas.push(shares.least + usize::from(granted));
+        quotas.push(limits.least + usize::from(granted));
     }
-    for quota in quotas.iter_mut().filter(|quota| **quota == shares.least) {
+    for quota in quotas.iter_mut().filter(|quota| **quota == limits.least) {
         let granted = extra > 0;
         extra -= usize::from(granted);
         *quota += usize::from(granted);
     }
-    for (had, quota) in kept.iter_mut().zip(&quotas) {
-        for partition in had.drain(had.len().min(*quota)..) {
-            free.give_back(partition);
+    for (owned, quota) in kept.iter_mut().zip(&quotas) {
+        for partition in owned.drain(owned.len().min(*quota)..) {
+            free.release(partition);
         }
     }
     let mut free = free.iter();
     kept.into_iter()
         .zip(quotas)
-        .map(|(had, quota)| {
-            let missing = quota.saturating_sub(had.len());
-            collect(topics, had.into_iter().chain(free.by_ref().take(missing)))
+        .map(|(owned, quota)| {
+            let missing = quota.saturating_sub(owned.len());
+            collect(topics, owned.into_iter().chain(free.by_ref().take(missing)))
         })
         .collect()
 }

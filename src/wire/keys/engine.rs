@@ -1,96 +1,94 @@
-//! Our own keys, all beginning with `milena.`: what Kafka has no name for. Read by
-//! `config::server_config`.
+//! Milena-specific keys, all prefixed with `milena.`. Read by `config::server_config`.
 //!
-//! Invariant: every limit of the data path that is not one of Kafka's keys stands here.
+//! Invariant: every data path limit without a Kafka equivalent is configured here.
 
 use super::entry::{int, long, string};
 use crate::model::config_key::ConfigKey;
 
-const OURS: &str = "A key of Milena's own.";
+const MILENA_SPECIFIC: &str = "Specific to Milena.";
 
-/// The keys.
 pub(super) const KEYS: &[ConfigKey] = &[
     int("milena.data.threads", "0")
         .between(0, 1024)
-        .doc("Event loops that serve connections and own partitions. 0 is one for every two cores.")
-        .deviates(OURS),
+        .doc("The number of event loops that serve connections and own partitions. 0 starts one for every two cores. Increase it if these threads are saturated while cores are idle.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.disk.threads.per.log.dir", "4")
         .between(1, 256)
-        .doc("Threads per log directory for what can block: flushes, cold reads, recovery, deletion.")
-        .deviates(OURS),
+        .doc("The number of threads per log directory for blocking I/O: flushes, reads that miss the page cache, recovery and deletion. Increase it for devices that serve many operations in parallel.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.disk.stall.timeout.ms", "20000")
         .at_least(0)
-        .doc("How long a small write to a log or metadata directory may hang before the node gives up its leaderships and reports that it is not ready, until the write completes. 0 disables these probes.")
-        .deviates(OURS),
+        .doc("How long a probe write to a log or metadata directory may hang, in milliseconds. After that the node gives up its leaderships and reports that it is not ready, until the write completes. 0 disables the probes.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.unflushed.bytes.max", "268435456")
         .at_least(1_048_576)
-        .doc("Bytes of a log directory that may be written but not yet on the disk while appends go straight to the page cache; above it they queue behind the directory's disk threads.")
-        .deviates(OURS),
+        .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.sendfile.bytes.min", "262144")
         .at_least(0)
-        .doc("Ranges of a log from this size on go from the file to the socket without passing memory of this process; smaller ones are read and leave in one write.")
-        .deviates(OURS),
+        .doc("The minimum size, in bytes, of a log range that is sent with sendfile(2), without a copy through the broker's memory. Smaller ranges are read into the response, which is then sent in one write.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.decompressed.bytes.max", "268435456")
         .at_least(1_048_576)
-        .doc("A produced batch that unpacks to more than this is refused. Unpacking streams, so this bounds work, not memory.")
-        .deviates(OURS),
+        .doc("The maximum decompressed size of a produced batch, in bytes; larger batches are rejected. Decompression is streamed, so this limits CPU time rather than memory.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.frame.stall.ms", "30000")
         .at_least(1)
-        .doc("How long a request that has begun to arrive may take, beside a second for every KiB of it that has come; then its connection is closed. One that finds no memory waits as long for it, and a TLS handshake may take as long.")
-        .deviates(OURS),
+        .doc("How long a client may take to send the rest of a request after its first bytes, in milliseconds, plus one second for every KiB received. After that the connection is closed. The same timeout applies to waiting for request memory and to the TLS handshake.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.authentication.timeout.ms", "30000")
         .at_least(1)
-        .doc("How long a client may take from its connection to the end of its authentication, where a listener asks for one.")
-        .deviates(OURS),
+        .doc("How long a client may take from connecting to completing authentication, in milliseconds, on listeners that require authentication.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.write.stall.ms", "60000")
         .at_least(1)
-        .doc("A connection is closed when its peer has answers to read and takes no byte for this long.")
-        .deviates(OURS),
+        .doc("How long a peer may leave pending responses unread, in milliseconds. The connection is closed if no byte can be written for this long.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.open.files.max", "4096")
         .at_least(64)
-        .doc("Segment files kept open at once; beyond it the one used longest ago is closed.")
-        .deviates(OURS),
+        .doc("The maximum number of segment files that are open at once. Beyond it, the least recently used file is closed. Increase it, together with the process's file descriptor limit, for brokers with many active partitions.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.requests.per.connection.max", "64")
         .between(1, 65_536)
-        .doc("Requests of one connection that may be unanswered before its socket is not read any further.")
-        .deviates(OURS),
+        .doc("The maximum number of in-flight requests per connection. At the limit, the broker stops reading from the socket until it has sent a response.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.request.bytes.per.connection.max", "33554432")
         .at_least(1)
-        .doc("Bytes of one connection's unanswered requests before its socket is not read any further; one larger request is always taken.")
-        .deviates(OURS),
+        .doc("The maximum total size, in bytes, of the in-flight requests of one connection. At the limit, the broker stops reading from the socket. A single larger request is still accepted.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.groups.max", "100000")
         .at_least(1)
-        .doc("Groups this broker coordinates at once; one more is refused, so that a client which invents group ids cannot take the memory of the others.")
-        .deviates(OURS),
+        .doc("The maximum number of groups that this broker coordinates. Further groups are rejected, so that a client that generates group ids cannot exhaust the broker's memory.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.transactional.ids.max", "1000000")
         .at_least(1)
-        .doc("Transactional ids this broker coordinates at once; one more is refused. They are forgotten after `transactional.id.expiration.ms`.")
-        .deviates(OURS),
+        .doc("The maximum number of transactional ids that this broker coordinates; further ids are rejected. Unused ids expire after `transactional.id.expiration.ms`.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.scrub.max.bytes.per.second", "8388608")
         .at_least(0)
-        .doc("How fast each log directory's old segments are read and their checksums compared, to find what the medium has lost while a copy is left. Reads that were not in the page cache leave nothing in it. The default takes 1 TB in a day and a half and is a few percent of what a hard disk can do; 0 turns it off.")
-        .deviates(OURS),
+        .doc("The read rate of the scrubber per log directory, in bytes per second. The scrubber verifies the checksums of closed segments to detect corruption while another replica still has the data, and does not fill the page cache. The default verifies 1 TB in a day and a half and uses a few percent of a hard disk's bandwidth. 0 disables scrubbing.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.scrub.interval.ms", "604800000")
         .at_least(1)
-        .doc("From the beginning of one round over all old segments to that of the next; a round that takes longer is followed by the next at once. A week, as is the practice with file systems that scrub: shorter than retention usually is, and long enough that the disk is mostly left alone.")
-        .deviates(OURS),
+        .doc("The time between the starts of two scrub passes over all closed segments, in milliseconds. If a pass takes longer, the next one starts immediately. The default of one week follows file systems that scrub, and leaves the disk idle most of the time; keep it below the retention time.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.shutdown.timeout.ms", "30000")
         .at_least(1)
-        .doc("How long a stop waits for requests in progress before it closes their connections.")
-        .deviates(OURS),
+        .doc("How long a shutdown waits for in-flight requests before it closes their connections, in milliseconds.")
+        .deviates(MILENA_SPECIFIC),
     string("milena.http.listener", "127.0.0.1:9404")
-        .doc("Where metrics (`/metrics`) and health (`/health/live`, `/health/ready`) are served over HTTP to anybody who gets there: host:port, or nothing to turn it off. The port that is not chosen lies 312 above that of the first listener. One that cannot be opened is told in the log and tried again; the broker runs without. A broker inside another program has it only when this is set.")
-        .deviates(OURS),
+        .doc("The `host:port` of the HTTP endpoint for metrics (`/metrics`) and health checks (`/health/live`, `/health/ready`); empty disables it. The endpoint has no authentication. By default its port is that of the first listener plus 312. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker opens the endpoint only if this key is set.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.lag.interval.ms", "10000")
         .at_least(10)
-        .doc("How often it is looked how far groups are behind, while `milena.http.listener` is open. The last ten commits that were seen decide whether one is told to have stopped or stalled.")
-        .deviates(OURS),
+        .doc("How often consumer group lag is sampled while `milena.http.listener` is open, in milliseconds. Whether a group is reported as stopped or stalled is decided from the last ten commits that were observed.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.metrics.partitions.max", "20000")
         .at_least(0)
-        .doc("The most partitions, topics, and partitions that groups have committed offsets for, that metrics tell of one by one; `milena_metrics_left_out` says how many more there are.")
-        .deviates(OURS),
+        .doc("The maximum number of partitions, of topics, and of committed group offsets that get metric series of their own. `milena_metrics_left_out` counts the omitted ones. Lower it to reduce the cardinality of a scrape.")
+        .deviates(MILENA_SPECIFIC),
     int("milena.slow.request.ms", "10000")
         .at_least(0)
-        .doc("A request that takes longer is named in the log, a few in a second at most. Those that wait for something to happen, as a fetch does, are not slow. 0 turns it off.")
-        .deviates(OURS),
+        .doc("Requests that take longer than this many milliseconds are logged, at most a few per second. Requests that wait by design, such as Fetch, are not logged. 0 disables the slow request log.")
+        .deviates(MILENA_SPECIFIC),
 ];

@@ -1,47 +1,47 @@
-//! The keys of a group, and those of a subscription to clients' metrics.
+//! Keys of the `GROUP` and `CLIENT_METRICS` config resources.
 //!
-//! Invariant: each group key with a broker default names it.
+//! Invariant: a group key with a broker default names that broker key as its synonym.
 
 use super::entry::{NO_GROUPS, boolean, int, list, string};
 use crate::model::config_key::ConfigKey;
 
-/// The keys of a group.
+/// Per-group keys.
 pub(super) const KEYS: &[ConfigKey] = &[
     int("consumer.assignment.interval.ms", "1000")
         .at_least(0)
         .synonym("group.consumer.assignment.interval.ms")
-        .doc("The shortest time between two assignments."),
+        .doc("The minimum time between two computations of the group's target assignment, in milliseconds."),
     int("consumer.heartbeat.interval.ms", "5000")
         .at_least(1)
         .synonym("group.consumer.heartbeat.interval.ms")
-        .doc("How often a member is told to report."),
+        .doc("The heartbeat interval that the coordinator gives to the group's members, in milliseconds."),
     int("consumer.session.timeout.ms", "45000")
         .at_least(1)
         .synonym("group.consumer.session.timeout.ms")
-        .doc("A member silent for this long is taken out of its group."),
+        .doc("How long a member may go without a heartbeat before it is removed from the group, in milliseconds."),
     boolean("errors.deadletterqueue.copy.record.enable", "false")
-        .doc("Whether the whole record is written to that topic, or only what happened to it.")
+        .doc("Whether the dead-letter topic receives a copy of the record, or only the details of the failure.")
         .deviates(NO_GROUPS),
     string("errors.deadletterqueue.topic.name", "")
-        .doc("The topic for records that a share group could not deliver; empty is none.")
+        .doc("The dead-letter topic for records that a share group could not deliver; empty means none.")
         .deviates(NO_GROUPS),
     int("share.assignment.interval.ms", "1000")
         .at_least(0)
         .synonym("group.share.assignment.interval.ms")
-        .doc("The shortest time between two assignments.")
+        .doc("The minimum time between two computations of the group's target assignment, in milliseconds.")
         .deviates(NO_GROUPS),
     string("share.auto.offset.reset", "latest")
-        .doc("Where a new share group begins: `earliest`, `latest` or `by_duration:` and an ISO 8601 duration.")
+        .doc("The start offset of a new share group: `earliest`, `latest`, or `by_duration:` followed by an ISO 8601 duration.")
         .deviates(NO_GROUPS),
     int("share.delivery.count.limit", "5")
         .at_least(2)
         .synonym("group.share.delivery.count.limit")
-        .doc("How often a record is delivered before it is given up.")
+        .doc("The maximum number of delivery attempts for a record.")
         .deviates(NO_GROUPS),
     int("share.heartbeat.interval.ms", "5000")
         .at_least(1)
         .synonym("group.share.heartbeat.interval.ms")
-        .doc("How often a member is told to report.")
+        .doc("The heartbeat interval that the coordinator gives to the group's members, in milliseconds.")
         .deviates(NO_GROUPS),
     string("share.isolation.level", "read_uncommitted")
         .one_of(&["read_committed", "read_uncommitted"])
@@ -50,69 +50,69 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("share.partition.max.record.locks", "2000")
         .at_least(100)
         .synonym("group.share.partition.max.record.locks")
-        .doc("How many records of a partition may be reserved at once.")
+        .doc("The maximum number of acquired records per share partition.")
         .deviates(NO_GROUPS),
     int("share.record.lock.duration.ms", "30000")
         .at_least(1000)
         .synonym("group.share.record.lock.duration.ms")
-        .doc("How long a delivered record is reserved for its consumer.")
+        .doc("How long a delivered record stays locked for its consumer, in milliseconds.")
         .deviates(NO_GROUPS),
     boolean("share.renew.acknowledge.enable", "true")
-        .doc("Whether a consumer may lengthen that time.")
+        .doc("Whether a consumer may renew the lock on a record.")
         .deviates(NO_GROUPS),
     int("share.session.timeout.ms", "45000")
         .at_least(1)
         .synonym("group.share.session.timeout.ms")
-        .doc("A member silent for this long is taken out of its group.")
+        .doc("How long a member may go without a heartbeat before it is removed from the group, in milliseconds.")
         .deviates(NO_GROUPS),
     int("streams.assignment.interval.ms", "1000")
         .at_least(0)
         .synonym("group.streams.assignment.interval.ms")
-        .doc("The shortest time between two assignments.")
+        .doc("The minimum time between two computations of the group's target assignment, in milliseconds.")
         .deviates(NO_GROUPS),
     string("streams.assignor.name", "sticky")
         .one_of(&["sticky"])
         .synonym("group.streams.assignors")
-        .doc("The assignor of this group, one of `group.streams.assignors`; without it the first of them.")
+        .doc("The group's assignor, one of `group.streams.assignors`. Defaults to the first of them.")
         .deviates(NO_GROUPS),
     int("streams.heartbeat.interval.ms", "5000")
         .at_least(1)
         .synonym("group.streams.heartbeat.interval.ms")
-        .doc("How often a member is told to report.")
+        .doc("The heartbeat interval that the coordinator gives to the group's members, in milliseconds.")
         .deviates(NO_GROUPS),
     int("streams.initial.rebalance.delay.ms", "3000")
         .at_least(0)
         .synonym("group.streams.initial.rebalance.delay.ms")
-        .doc("How long a new group waits for further members before it first assigns.")
+        .doc("How long a new group waits for more members before its first rebalance, in milliseconds.")
         .deviates(NO_GROUPS),
     int("streams.num.standby.replicas", "0")
         .at_least(0)
         .synonym("group.streams.num.standby.replicas")
-        .doc("Standby copies of each task's state.")
+        .doc("The number of standby replicas for each task.")
         .deviates(NO_GROUPS),
     list("streams.rack.aware.assignment.tags", "")
         .synonym("group.streams.rack.aware.assignment.tags")
-        .doc("Tags of clients over which standby copies are spread.")
+        .doc("The client tags across which standby replicas are spread.")
         .deviates(NO_GROUPS),
     int("streams.session.timeout.ms", "45000")
         .at_least(1)
         .synonym("group.streams.session.timeout.ms")
-        .doc("A member silent for this long is taken out of its group.")
+        .doc("How long a member may go without a heartbeat before it is removed from the group, in milliseconds.")
         .deviates(NO_GROUPS),
 ];
 
-/// The keys of a subscription to clients' metrics (KIP-714).
+/// Keys of a client metrics subscription (KIP-714).
 pub(super) const CLIENT_METRICS: &[ConfigKey] = &[
     int("interval.ms", "300000")
         .between(100, 3_600_000)
-        .doc("How often clients push their metrics.")
+        .doc("How often clients push their metrics, in milliseconds.")
         .deviates(NO_TELEMETRY),
     list("match", "")
-        .doc("Which clients are asked: `property=pattern`, comma-separated.")
+        .doc("Selects the clients of the subscription: `property=pattern`, comma-separated.")
         .deviates(NO_TELEMETRY),
     list("metrics", "")
-        .doc("Which metrics are asked for, by the beginning of their names.")
+        .doc("The name prefixes of the metrics that clients are to push.")
         .deviates(NO_TELEMETRY),
 ];
 
-const NO_TELEMETRY: &str = "Without effect until clients' telemetry is built.";
+const NO_TELEMETRY: &str = "Without effect: client telemetry is not implemented yet.";

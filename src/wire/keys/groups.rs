@@ -1,6 +1,7 @@
-//! Keys of classic, consumer and streams groups and of their coordinator.
+//! Broker keys for the group coordinator and for classic, consumer and streams groups. Read by
+//! `actors::groups::settings`.
 //!
-//! Invariant: bounds are Kafka's, so that a file is judged alike. `actors::groups::settings` reads them.
+//! The bounds equal Kafka's, so that both accept the same files.
 
 use super::entry::{NO_GROUPS, NO_POOL, class, int, list, long, short, string};
 use crate::model::config_key::ConfigKey;
@@ -9,100 +10,99 @@ use crate::model::config_key::ConfigKey;
 pub(super) const COORDINATOR: &[ConfigKey] = &[
     int("offsets.topic.num.partitions", "50")
         .at_least(1)
-        .doc("Partitions of `__consumer_offsets`; groups are spread over them, so it must not change later."),
+        .doc("The number of partitions of `__consumer_offsets`. A group is mapped to a partition by the hash of its id, so do not change this after the topic has been created."),
     short("offsets.topic.replication.factor", "1")
         .at_least(1)
-        .doc("Replicas of `__consumer_offsets`.")
-        .deviates("Default 3 where the configuration names other nodes, as in Kafka; else 1, as in its quick-start file."),
+        .doc("The replication factor of `__consumer_offsets`, used when the topic is created.")
+        .deviates("Defaults to 3, as in Kafka, if the configuration names other nodes; otherwise to 1, as in Kafka's quick-start file."),
     int("offsets.topic.segment.bytes", "104857600")
         .at_least(1)
-        .doc("Segment size of `__consumer_offsets`."),
+        .doc("The segment size of `__consumer_offsets`, in bytes. Smaller segments are compacted sooner, so coordinators load faster."),
     int("offsets.topic.compression.codec", "0")
         .between(0, 4)
-        .doc("The codec of the coordinator's own batches: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."),
+        .doc("The compression codec for writes to `__consumer_offsets`: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."),
     int("offset.metadata.max.bytes", "4096")
-        .doc("The longest text a client may attach to a committed offset."),
+        .doc("The maximum size of the metadata string in an offset commit, in bytes."),
     int("offsets.commit.timeout.ms", "5000")
         .at_least(1)
-        .doc("How long a commit may wait for its replicas."),
+        .doc("How long an offset commit waits for the in-sync replicas of `__consumer_offsets`, in milliseconds."),
     int("offsets.load.buffer.size", "5242880")
         .at_least(1)
-        .doc("Bytes read at once when a coordinator loads its groups."),
+        .doc("The size of each read, in bytes, when a group coordinator loads a partition of `__consumer_offsets`."),
     int("offsets.retention.minutes", "10080")
         .at_least(1)
-        .doc("How long the offsets of an empty group are kept."),
+        .doc("How long the committed offsets of an empty group are retained, in minutes. Increase it if consumers can be offline for longer and must resume where they stopped."),
     long("offsets.retention.check.interval.ms", "600000")
         .at_least(1)
-        .doc("How often offsets are looked through for expired ones."),
+        .doc("How often the coordinator checks for expired offsets, in milliseconds."),
     int("group.coordinator.threads", "4")
         .at_least(1)
-        .doc("In Kafka, threads of the group coordinator.")
+        .doc("In Kafka, the number of group coordinator threads.")
         .deviates(NO_POOL),
     int("group.coordinator.background.threads", "2")
         .at_least(1)
-        .doc("In Kafka, threads for the coordinator's longer work.")
+        .doc("In Kafka, the number of threads for the group coordinator's background tasks.")
         .deviates(NO_POOL),
     int("group.coordinator.append.linger.ms", "-1")
         .at_least(-1)
-        .doc("How long the coordinator gathers writes into one batch; -1 is by load.")
-        .deviates("Without effect: writes that come while one is under way go together, as by load."),
+        .doc("In Kafka, how long the coordinator accumulates writes into one batch, in milliseconds; -1 adapts to the load.")
+        .deviates("Without effect: writes that arrive during another write are batched together, as with -1."),
     int("group.coordinator.cached.buffer.max.bytes", "1048588")
         .at_least(524_288)
         .cluster_wide()
-        .doc("The largest write buffer the coordinator keeps for use again.")
-        .deviates("Without effect: no buffer is kept."),
+        .doc("In Kafka, the maximum size of a write buffer that the coordinator keeps for reuse, in bytes.")
+        .deviates("Without effect: write buffers are not cached."),
     list("group.coordinator.rebalance.protocols", "classic,consumer,streams")
         .list_of(&["classic", "consumer", "share", "streams"])
-        .doc("The group protocols that are served; on its way out in Kafka in favour of feature versions.")
-        .deviates("`streams` and `share` do nothing until such groups are built."),
+        .doc("The enabled group protocols. Deprecated in Kafka in favour of feature versions.")
+        .deviates("`streams` and `share` have no effect, because these group types are not implemented yet."),
     int("group.initial.rebalance.delay.ms", "3000")
-        .doc("How long a new group waits for further members before it first assigns."),
+        .doc("How long a new classic group waits for more members before its first rebalance, in milliseconds. A longer delay avoids repeated rebalances while an application starts; 0 makes tests start faster."),
     int("group.min.session.timeout.ms", "6000")
-        .doc("The shortest session timeout a classic member may ask for."),
+        .doc("The minimum `session.timeout.ms` that a member of a classic group may request, in milliseconds."),
     int("group.max.session.timeout.ms", "1800000")
-        .doc("The longest session timeout a classic member may ask for."),
+        .doc("The maximum `session.timeout.ms` that a member of a classic group may request, in milliseconds."),
     int("group.max.size", "2147483647")
         .at_least(1)
-        .doc("The most members of a classic group."),
+        .doc("The maximum number of members of a classic group."),
 ];
 
 /// The keys of consumer groups (KIP-848).
 pub(super) const CONSUMER: &[ConfigKey] = &[
     int("group.consumer.session.timeout.ms", "45000")
         .at_least(1)
-        .doc("A member silent for this long is taken out of its group."),
+        .doc("How long a member of a consumer group (`group.protocol=consumer`) may go without a heartbeat before it is removed, in milliseconds. A shorter timeout detects failed consumers sooner."),
     int("group.consumer.min.session.timeout.ms", "45000")
         .at_least(1)
-        .doc("The shortest `consumer.session.timeout.ms` a group may set."),
+        .doc("The minimum `consumer.session.timeout.ms` that a group may set, in milliseconds."),
     int("group.consumer.max.session.timeout.ms", "60000")
         .at_least(1)
-        .doc("The longest `consumer.session.timeout.ms` a group may set."),
+        .doc("The maximum `consumer.session.timeout.ms` that a group may set, in milliseconds."),
     int("group.consumer.heartbeat.interval.ms", "5000")
         .at_least(1)
-        .doc("How often a member is told to report."),
+        .doc("The heartbeat interval that the coordinator gives to members of consumer groups, in milliseconds. Members receive new assignments in heartbeat responses, so a shorter interval speeds up rebalances."),
     int("group.consumer.min.heartbeat.interval.ms", "5000")
         .at_least(1)
-        .doc("The shortest `consumer.heartbeat.interval.ms` a group may set."),
+        .doc("The minimum `consumer.heartbeat.interval.ms` that a group may set, in milliseconds."),
     int("group.consumer.max.heartbeat.interval.ms", "15000")
         .at_least(1)
-        .doc("The longest `consumer.heartbeat.interval.ms` a group may set."),
+        .doc("The maximum `consumer.heartbeat.interval.ms` that a group may set, in milliseconds."),
     int("group.consumer.assignment.interval.ms", "1000")
         .at_least(0)
         .cluster_wide()
-        .doc("The shortest time between two assignments of a group."),
+        .doc("The minimum time between two computations of a consumer group's target assignment, in milliseconds."),
     int("group.consumer.min.assignment.interval.ms", "0")
         .at_least(0)
-        .doc("The shortest `consumer.assignment.interval.ms` a group may set."),
+        .doc("The minimum `consumer.assignment.interval.ms` that a group may set, in milliseconds."),
     int("group.consumer.max.assignment.interval.ms", "15000")
         .at_least(0)
-        .doc("The longest `consumer.assignment.interval.ms` a group may set."),
+        .doc("The maximum `consumer.assignment.interval.ms` that a group may set, in milliseconds."),
     int("group.consumer.max.size", "2147483647")
         .at_least(1)
-        .doc("The most members of a consumer group."),
-    list("group.consumer.assignors", "uniform,range").doc(
-        "The assignors a consumer group may use; the first is the one when a member names none.",
-    )
-    .deviates("Assignors other than `uniform` and `range` are ignored with a warning: Java classes cannot be loaded."),
+        .doc("The maximum number of members of a consumer group."),
+    list("group.consumer.assignors", "uniform,range")
+        .doc("The server-side assignors that consumer groups may use. The first is the default for groups whose members do not select one.")
+    .deviates("Assignors other than `uniform` and `range` are ignored with a warning, because Java classes cannot be loaded."),
     string("group.consumer.migration.policy", "bidirectional")
         .one_of(&[
             "bidirectional",
@@ -114,71 +114,71 @@ pub(super) const CONSUMER: &[ConfigKey] = &[
             "DOWNGRADE",
             "DISABLED",
         ])
-        .doc("Whether a group with members may turn from classic to consumer, and back."),
+        .doc("Whether a non-empty group may be converted from the classic protocol to the consumer protocol (`upgrade`), back (`downgrade`), both ways, or not at all."),
 ];
 
 /// The keys of streams groups (KIP-1071).
 pub(super) const STREAMS: &[ConfigKey] = &[
     int("group.streams.session.timeout.ms", "45000")
         .at_least(1)
-        .doc("A streams member silent for this long is taken out of its group.")
+        .doc("How long a member of a streams group may go without a heartbeat before it is removed, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.min.session.timeout.ms", "45000")
         .at_least(1)
-        .doc("The shortest `streams.session.timeout.ms` a group may set.")
+        .doc("The minimum `streams.session.timeout.ms` that a group may set, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.max.session.timeout.ms", "60000")
         .at_least(1)
-        .doc("The longest `streams.session.timeout.ms` a group may set.")
+        .doc("The maximum `streams.session.timeout.ms` that a group may set, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.heartbeat.interval.ms", "5000")
         .at_least(1)
-        .doc("How often a streams member is told to report.")
+        .doc("The heartbeat interval that the coordinator gives to members of streams groups, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.min.heartbeat.interval.ms", "5000")
         .at_least(1)
-        .doc("The shortest `streams.heartbeat.interval.ms` a group may set.")
+        .doc("The minimum `streams.heartbeat.interval.ms` that a group may set, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.max.heartbeat.interval.ms", "15000")
         .at_least(1)
-        .doc("The longest `streams.heartbeat.interval.ms` a group may set.")
+        .doc("The maximum `streams.heartbeat.interval.ms` that a group may set, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.assignment.interval.ms", "1000")
         .at_least(0)
         .cluster_wide()
-        .doc("The shortest time between two assignments of a streams group.")
+        .doc("The minimum time between two computations of a streams group's target assignment, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.min.assignment.interval.ms", "0")
         .at_least(0)
-        .doc("The shortest `streams.assignment.interval.ms` a group may set.")
+        .doc("The minimum `streams.assignment.interval.ms` that a group may set, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.max.assignment.interval.ms", "15000")
         .at_least(0)
-        .doc("The longest `streams.assignment.interval.ms` a group may set.")
+        .doc("The maximum `streams.assignment.interval.ms` that a group may set, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.initial.rebalance.delay.ms", "3000")
         .at_least(0)
-        .doc("How long a new streams group waits for further members before it first assigns.")
+        .doc("How long a new streams group waits for more members before its first rebalance, in milliseconds.")
         .deviates(NO_GROUPS),
     int("group.streams.num.standby.replicas", "0")
         .at_least(0)
-        .doc("Standby copies of each task's state.")
+        .doc("The number of standby replicas for each task.")
         .deviates(NO_GROUPS),
     int("group.streams.max.standby.replicas", "2")
         .at_least(0)
-        .doc("The largest `streams.num.standby.replicas` a group may set.")
+        .doc("The maximum `streams.num.standby.replicas` that a group may set.")
         .deviates(NO_GROUPS),
     int("group.streams.max.size", "2147483647")
         .at_least(1)
-        .doc("The most members of a streams group.")
+        .doc("The maximum number of members of a streams group.")
         .deviates(NO_GROUPS),
     list("group.streams.assignors", "sticky")
         .list_of(&["sticky"])
-        .doc("The assignors a streams group may use; the first is the one when it names none.")
+        .doc("The assignors that streams groups may use. The first is the default.")
         .deviates(NO_GROUPS),
     list("group.streams.rack.aware.assignment.tags", "")
-        .doc("Tags of clients over which standby copies are spread.")
+        .doc("The client tags across which standby replicas are spread.")
         .deviates(NO_GROUPS),
     class("group.streams.topology.description.plugin.class")
-        .doc("In Kafka, a class that keeps descriptions of topologies."),
+        .doc("In Kafka, a class that stores topology descriptions."),
 ];

@@ -6,75 +6,74 @@
 use super::entry::{int, list, long, string, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
-/// The keys.
 pub(super) const KEYS: &[ConfigKey] = &[
     list("listeners", "PLAINTEXT://127.0.0.1:9092")
         .not_empty()
         .at_start_here()
-        .doc("Where to listen: `NAME://host:port`, comma-separated. An empty host is every address, port 0 is chosen by the system.")
-        .deviates("Default 127.0.0.1 where Kafka listens on every address."),
+        .doc("The addresses to listen on: `NAME://host:port`, comma-separated. An empty host binds all interfaces, and port 0 lets the operating system choose. Change it to accept connections from other machines.")
+        .deviates("Defaults to 127.0.0.1; Kafka binds all interfaces."),
     unset("advertised.listeners", ConfigType::List)
-        .doc("The addresses clients are told, by listener name; without it those of `listeners`, with the machine's name for an empty host.")
-        .deviates("The listener between brokers is always advertised; Kafka refuses to start when it is not named here."),
+        .doc("The addresses that clients receive in Metadata responses, in the format of `listeners`. Defaults to `listeners`, with the machine's host name for an empty host. Set it if clients reach the broker at another address, such as through NAT or a container's published port.")
+        .deviates("The inter-broker listener is always advertised; Kafka refuses to start if it is missing here."),
     string(
         "listener.security.protocol.map",
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
     )
     .at_start_here()
-    .doc("The security protocol of each listener name: `NAME:PROTOCOL`, comma-separated."),
+    .doc("The security protocol of each listener: `NAME:PROTOCOL`, comma-separated. Add an entry for each listener with a custom name."),
     unset("inter.broker.listener.name", ConfigType::String)
-        .doc("The listener through which brokers talk to each other; without it the first one whose protocol is `security.inter.broker.protocol`."),
+        .doc("The listener for traffic between brokers. Defaults to the first listener whose protocol is `security.inter.broker.protocol`."),
     string("security.inter.broker.protocol", "PLAINTEXT")
         .one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
-        .doc("The protocol between brokers, when `inter.broker.listener.name` is not given."),
+        .doc("The security protocol for traffic between brokers, if `inter.broker.listener.name` is not set."),
     unset("controller.listener.names", ConfigType::List)
-        .doc("The names of the listeners that serve the quorum of controllers; without it the one called `CONTROLLER`."),
+        .doc("The names of the listeners that serve the controller quorum. Defaults to the listener named `CONTROLLER`."),
     unset("early.start.listeners", ConfigType::List)
-        .doc("In Kafka, listeners that open before the authorizer is ready.")
-        .deviates("Without effect: there is no authorizer to wait for."),
+        .doc("In Kafka, the listeners that open before the authorizer is ready.")
+        .deviates("Without effect: the order in which listeners open is not configurable."),
     int("socket.send.buffer.bytes", "102400")
         .at_least(-1)
-        .doc("The send buffer of a client's socket (SO_SNDBUF); -1 leaves it to the system."),
+        .doc("The send buffer size (SO_SNDBUF) of accepted sockets, in bytes; -1 uses the operating system's default. Increase it for links with high latency."),
     int("socket.receive.buffer.bytes", "-1")
         .at_least(-1)
-        .doc("The receive buffer of a client's socket (SO_RCVBUF); -1 leaves it to the system.")
-        .deviates("Default -1 where Kafka has 102400: the system's own tuning receives a large batch in a third of the calls."),
+        .doc("The receive buffer size (SO_RCVBUF) of accepted sockets, in bytes; -1 uses the operating system's default.")
+        .deviates("Defaults to -1; Kafka's default is 102400. With the kernel's auto-tuning, a large batch is received in a third of the system calls."),
     int("socket.request.max.bytes", "104857600")
         .at_least(1)
-        .doc("The largest request; a connection that announces a larger one is closed."),
+        .doc("The maximum size of a request, in bytes. A connection that announces a larger request is closed."),
     int("socket.listen.backlog.size", "50")
         .at_least(1)
-        .doc("Connections the system may hold for us before they are accepted; the system has a limit of its own."),
+        .doc("The maximum number of connections that wait in the kernel to be accepted. The operating system applies its own limit as well. Increase it if many clients connect at once."),
     long("connections.max.idle.ms", "600000")
-        .doc("A connection without a request for this long is closed; negative is never."),
+        .doc("How long a connection may go without a request before the broker closes it, in milliseconds. A negative value disables the timeout."),
     int("max.connections", "100000")
         .at_least(0)
         .cluster_wide()
-        .doc("Connections this broker holds at once; further ones wait until one ends. `listener.name.NAME.max.connections` limits one listener.")
-        .deviates("Default 100,000 where Kafka has no limit, and never more than leaves descriptors for logs under the limit of open files. The inter-broker listener is not exempt, so a dynamic value of 0 is refused."),
+        .doc("The maximum number of open connections to this broker. Further connections wait until one closes. `listener.name.NAME.max.connections` limits a single listener.")
+        .deviates("Defaults to 100,000, and is lowered if necessary to leave file descriptors for logs; Kafka has no limit. The inter-broker listener is not exempt, so a dynamic value of 0 is rejected."),
     int("max.connections.per.ip", "50000")
         .at_least(0)
         .cluster_wide()
-        .doc("Connections one address may hold at once; 0 is allowed where `max.connections.per.ip.overrides` names who may.")
-        .deviates("Default 50,000 where Kafka has no limit, so that one address cannot take every connection."),
+        .doc("The maximum number of open connections from one IP address. 0 is allowed only together with `max.connections.per.ip.overrides`, and then admits only the addresses listed there.")
+        .deviates("Defaults to 50,000, so that one address cannot use up all connections; Kafka has no limit."),
     string("max.connections.per.ip.overrides", "")
         .cluster_wide()
-        .doc("Other limits for some addresses: `address:count`, comma-separated.")
-        .deviates("Addresses only; Kafka also takes host names."),
+        .doc("Overrides `max.connections.per.ip` for specific addresses: `address:count`, comma-separated.")
+        .deviates("Only IP addresses are accepted; Kafka also accepts host names."),
     int("max.connection.creation.rate", "2147483647")
         .at_least(0)
         .cluster_wide()
-        .doc("New connections per second that this broker accepts; further ones wait. The inter-broker listener is exempt if there are others. `listener.name.NAME.max.connection.creation.rate` limits one listener."),
+        .doc("The maximum number of new connections per second that this broker accepts; further connections wait. The inter-broker listener is exempt unless it is the only listener. `listener.name.NAME.max.connection.creation.rate` limits a single listener."),
     int("connection.failed.authentication.delay.ms", "100")
         .at_least(0)
-        .doc("How long a connection that failed to authenticate is left waiting before it is told and closed."),
+        .doc("How long the broker waits after a failed authentication before it sends the error and closes the connection, in milliseconds. The delay slows down password guessing."),
     long("connections.max.reauth.ms", "0")
-        .doc("How long an authentication holds before the client must repeat it; 0 is for ever.")
-        .deviates("Not on controller listeners."),
+        .doc("The lifetime of a SASL session, in milliseconds; the client must re-authenticate before it ends. 0 disables re-authentication. Set it so that revoked credentials also affect open connections.")
+        .deviates("Does not apply to controller listeners."),
     long("socket.connection.setup.timeout.ms", "10000")
-        .doc("How long a connection to another broker may take to be made, the first time.")
-        .deviates("Without effect: between brokers it is 10 s."),
+        .doc("In Kafka, the initial timeout for connecting to another broker, in milliseconds.")
+        .deviates("Without effect: the connect timeout between brokers is 10 s."),
     long("socket.connection.setup.timeout.max.ms", "30000")
-        .doc("How long a connection to another broker may take to be made, after many failures.")
-        .deviates("Without effect: between brokers it is 10 s."),
+        .doc("In Kafka, the maximum timeout for connecting to another broker after repeated failures, in milliseconds.")
+        .deviates("Without effect: the connect timeout between brokers is 10 s."),
 ];

@@ -1,42 +1,38 @@
-//! Keys of measuring: Kafka's reporters, and clients' telemetry.
-//!
-//! Invariant: a reporter that cannot be loaded is never claimed to report.
+//! Keys of Kafka's metrics reporters and of client telemetry. All are accepted and ignored.
 
 use super::entry::{int, list, long, string};
 use crate::model::config_key::ConfigKey;
 
-const OWN_METRICS: &str =
-    "Without effect: Milena counts in its own way and has no reporter classes.";
+const OWN_METRICS: &str = "Without effect: Milena serves its metrics on `milena.http.listener` and loads no reporter classes.";
 
-/// The keys.
 pub(super) const KEYS: &[ConfigKey] = &[
     list(
         "metric.reporters",
         "org.apache.kafka.common.metrics.JmxReporter",
     )
     .cluster_wide()
-    .doc("In Kafka, classes that are told of every metric.")
+    .doc("In Kafka, the classes that report metrics.")
     .deviates(OWN_METRICS),
     int("metrics.num.samples", "2")
         .at_least(1)
-        .doc("In Kafka, how many samples a metric is measured over.")
+        .doc("In Kafka, the number of samples from which a metric is computed.")
         .deviates(OWN_METRICS),
     long("metrics.sample.window.ms", "30000")
         .at_least(1)
-        .doc("In Kafka, how long one of these samples is.")
+        .doc("In Kafka, the duration of one metrics sample, in milliseconds.")
         .deviates(OWN_METRICS),
     string("metrics.recording.level", "INFO")
-        .doc("In Kafka, how much is measured: INFO, DEBUG or TRACE.")
+        .doc("In Kafka, the level of detail of metrics: INFO, DEBUG or TRACE.")
         .deviates(OWN_METRICS),
     list("kafka.metrics.reporters", "")
-        .doc("In Kafka, classes that report the older kind of metrics.")
+        .doc("In Kafka, the classes that report Yammer metrics.")
         .deviates(OWN_METRICS),
     int("kafka.metrics.polling.interval.secs", "10")
         .at_least(1)
-        .doc("In Kafka, how often those classes look.")
+        .doc("In Kafka, the polling interval of the Yammer metrics reporters, in seconds.")
         .deviates(OWN_METRICS),
     int("telemetry.max.bytes", "1048576")
         .at_least(1)
-        .doc("The most metrics a client may push at once.")
-        .deviates("Without effect until clients' telemetry is built."),
+        .doc("The maximum size of the metrics that a client pushes in one request, in bytes.")
+        .deviates("Without effect: client telemetry is not implemented yet."),
 ];

@@ -1,8 +1,9 @@
-//! The one place that knows configuration keys: a file per part of the broker, joined into tables.
+//! The definitions of all configuration keys, in one file per subsystem, and the tables built from
+//! them.
 //!
-//! Called by `config` itself, by `metadata::controller` (handed in as tables) and by `api` for
-//! DescribeConfigs. Invariant: every key a stock Kafka 4.4 broker describes is here, and every
-//! difference from it stands in the key's `deviation`.
+//! Used by `config` to parse `server.properties`, by the controller to validate dynamic changes,
+//! and by DescribeConfigs. Invariant: every key that a stock Kafka 4.4 broker describes is defined
+//! here, and every difference from Kafka is recorded in the key's `deviation`.
 
 mod cleaner;
 mod engine;
@@ -26,15 +27,15 @@ mod transactions;
 
 use crate::model::config_key::{ConfigKey, ConfigTable};
 
-/// A titled part of a table, as `config/reference.md` prints it.
+/// A section of `config/reference.md`: its title and its keys.
 #[doc(hidden)]
 pub type Chapter = (&'static str, &'static [ConfigKey]);
 
-/// The keys of `server.properties`, by part of the broker.
+/// The keys of `server.properties`, by subsystem.
 #[doc(hidden)]
 pub const BROKER_CHAPTERS: &[Chapter] = &[
     ("Node, requests and topics", server::KEYS),
-    ("Milena's own", engine::KEYS),
+    ("Milena-specific keys", engine::KEYS),
     ("Listeners and connections", listeners::KEYS),
     ("Log", log::KEYS),
     ("Compaction", cleaner::KEYS),
@@ -53,16 +54,13 @@ pub const BROKER_CHAPTERS: &[Chapter] = &[
     ("Metrics", metrics::KEYS),
 ];
 
-/// The keys of resources other than a broker's file.
+/// The keys that cannot be set in `server.properties`.
 #[doc(hidden)]
 pub const OTHER_CHAPTERS: &[Chapter] = &[
-    (
-        "Broker keys without a line in the file",
-        quotas::DYNAMIC_ONLY,
-    ),
+    ("Dynamic-only broker keys", quotas::DYNAMIC_ONLY),
     ("Topics", topic::KEYS),
     ("Groups", group::KEYS),
-    ("Subscriptions to clients' metrics", group::CLIENT_METRICS),
+    ("Client metrics subscriptions", group::CLIENT_METRICS),
 ];
 
 fn joined(chapters: &[Chapter]) -> ConfigTable {
@@ -70,27 +68,28 @@ fn joined(chapters: &[Chapter]) -> ConfigTable {
     ConfigTable::new(&parts)
 }
 
-/// Every key that `server.properties` may hold.
+/// Returns the keys that `server.properties` may contain.
 pub fn broker_table() -> ConfigTable {
     joined(BROKER_CHAPTERS)
 }
 
-/// Broker keys that can only be set while the broker runs; Kafka describes one only when it is set.
+/// Returns the broker keys that can only be set dynamically. Kafka describes these only if they are
+/// set.
 pub fn dynamic_only_table() -> ConfigTable {
     ConfigTable::new(&[quotas::DYNAMIC_ONLY])
 }
 
-/// Every key of a topic.
+/// Returns the topic keys.
 pub fn topic_table() -> ConfigTable {
     ConfigTable::new(&[topic::KEYS])
 }
 
-/// Every key of a group.
+/// Returns the group keys.
 pub fn group_table() -> ConfigTable {
     ConfigTable::new(&[group::KEYS])
 }
 
-/// Every key of a subscription to clients' metrics.
+/// Returns the keys of a client metrics subscription.
 pub fn client_metrics_table() -> ConfigTable {
     ConfigTable::new(&[group::CLIENT_METRICS])
 }

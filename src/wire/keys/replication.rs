@@ -1,86 +1,83 @@
-//! Keys of replication: who is in sync, how followers fetch, who leads.
-//!
-//! Invariant: what needs a second broker says that it has no effect yet.
+//! Keys of replication: the ISR, replica fetchers, leader election and broker sessions.
 
 use super::entry::{NO_TIERING, SEVERAL_NODES, boolean, int, long, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
-/// The one class that this broker knows without loading it.
+/// The only replica selector class with a built-in equivalent.
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
-/// The keys.
 pub(super) const KEYS: &[ConfigKey] = &[
     int("min.insync.replicas", "1")
         .at_least(1)
         .cluster_wide()
-        .doc("How many replicas must be in sync for a produce with acks=all to be accepted. A cluster stores the first value above 1 as the dynamic default of all brokers, which then overrides every file."),
+        .doc("The minimum ISR size at which produce requests with `acks=all` are accepted. With a replication factor of 3, set it to 2 so that acknowledged records survive the loss of a broker. A cluster stores the first value above 1 as the dynamic default for all brokers, which then overrides their files. Default for the topic key of the same name."),
     boolean("unclean.leader.election.enable", "false")
         .cluster_wide()
-        .doc("Whether a replica that is behind may lead when no other is left, losing what it does not have.")
+        .doc("Whether a replica outside the ISR may be elected leader when no other replica is available. This restores availability and loses the records that the replica lacks. Default for the topic key of the same name.")
         .deviates(SEVERAL_NODES),
     boolean("auto.leader.rebalance.enable", "true")
-        .doc("Whether leadership returns by itself to the preferred replica.")
+        .doc("Whether the controller periodically moves leadership back to each partition's preferred replica.")
         .deviates(SEVERAL_NODES),
     long("leader.imbalance.check.interval.seconds", "300")
         .at_least(1)
-        .doc("How often leadership is looked at for that.")
+        .doc("How often the controller checks for partitions that are not led by their preferred replica, in seconds.")
         .deviates(SEVERAL_NODES),
     long("replica.lag.time.max.ms", "30000")
-        .doc("A follower that has not caught up for this long is no longer in sync.")
+        .doc("How long a follower may go without catching up with the leader before it is removed from the ISR, in milliseconds. A slow follower can delay `acks=all` requests for this long.")
         .deviates(SEVERAL_NODES),
     int("replica.socket.timeout.ms", "30000")
-        .doc("How long a follower waits for its leader's answer.")
+        .doc("How long a follower waits for a response from the leader, in milliseconds. Keep it above `replica.fetch.wait.max.ms`.")
         .deviates(SEVERAL_NODES),
     int("replica.socket.receive.buffer.bytes", "65536")
-        .doc("The receive buffer of a follower's socket.")
-        .deviates("Without effect: the system sizes it."),
+        .doc("In Kafka, the receive buffer size of a follower's socket, in bytes.")
+        .deviates("Without effect: the operating system sizes the buffer."),
     int("replica.fetch.max.bytes", "1048576")
         .at_least(0)
-        .doc("The most bytes of one partition a follower asks for.")
+        .doc("The maximum number of bytes per partition that a follower requests in one fetch. A first batch that is larger is still returned.")
         .deviates(SEVERAL_NODES),
     int("replica.fetch.response.max.bytes", "10485760")
         .at_least(0)
-        .doc("The most bytes of all partitions a follower asks for.")
+        .doc("The maximum number of bytes that a follower requests in one fetch, for all partitions together. A first batch that is larger is still returned.")
         .deviates(SEVERAL_NODES),
     int("replica.fetch.wait.max.ms", "500")
-        .doc("How long a leader holds a follower's fetch that finds too little.")
+        .doc("How long the leader holds a follower's fetch while fewer than `replica.fetch.min.bytes` are available, in milliseconds. Keep it below `replica.lag.time.max.ms`.")
         .deviates(SEVERAL_NODES),
     int("replica.fetch.min.bytes", "1")
-        .doc("How many bytes a follower's fetch waits for.")
+        .doc("The number of bytes that a follower's fetch waits for. A larger value means fewer fetches and higher `acks=all` latency.")
         .deviates(SEVERAL_NODES),
     int("replica.fetch.backoff.ms", "1000")
         .at_least(0)
-        .doc("How long a follower waits after a failed fetch.")
+        .doc("How long a follower waits before it retries a failed fetch, in milliseconds.")
         .deviates(SEVERAL_NODES),
     int("num.replica.fetchers", "1")
         .at_least(1)
         .cluster_wide()
-        .doc("Connections over which a follower fetches from each leader.")
+        .doc("The number of fetchers, each with its own connection, that replicate from each leader broker. Increase it if followers lag although network and disks have capacity.")
         .deviates(SEVERAL_NODES),
     unset("num.replica.alter.log.dirs.threads", ConfigType::Int)
         .at_least(1)
-        .doc("How many partitions are copied from one directory to another at the same time; as many as there are directories when it is not set.")
-        .deviates("They share the disk threads of their directories."),
+        .doc("The number of replicas that are moved between log directories concurrently. Defaults to the number of log directories.")
+        .deviates("Moves run on the disk threads of their directories, not on dedicated threads."),
     long("replica.high.watermark.checkpoint.interval.ms", "5000")
-        .doc("How often it is written down up to where each partition is committed."),
+        .doc("How often the high watermark of each partition is checkpointed, in milliseconds."),
     unset("replica.selector.class", ConfigType::String)
         .one_of(&["", RACK_AWARE])
-        .doc("Which replica consumers read from: the leader, or with Kafka's RackAwareReplicaSelector one in sync in their `client.rack`.")
+        .doc("Selects the replica that consumers fetch from. By default that is the leader; with Kafka's `RackAwareReplicaSelector` it is an in-sync replica whose `broker.rack` equals the consumer's `client.rack`. Use it to reduce traffic between zones.")
         .deviates("Other Java classes cannot be loaded."),
     int("controller.socket.timeout.ms", "30000")
-        .doc("How long the controller waits for a broker's answer.")
-        .deviates("Without effect: the controller asks brokers nothing."),
+        .doc("In Kafka, how long the controller waits for a broker's response, in milliseconds.")
+        .deviates("Without effect: the controller sends no requests to brokers."),
     int("broker.heartbeat.interval.ms", "2000")
-        .doc("How often a broker tells the controller that it lives.")
-        .deviates("Only in a cluster, and never longer than a third of `broker.session.timeout.ms`."),
+        .doc("How often a broker sends a heartbeat to the controller, in milliseconds.")
+        .deviates("Applies only to multi-node clusters, and is capped at a third of `broker.session.timeout.ms`."),
     int("broker.session.timeout.ms", "9000")
-        .doc("A broker silent for this long is taken for dead.")
-        .deviates("Only in a cluster. One whose connection has ended is taken for dead after 300 ms."),
+        .doc("How long a broker may go without a heartbeat before the controller fences it and elects new leaders, in milliseconds. A shorter timeout fails over sooner when a broker hangs or is cut off, and tolerates shorter pauses.")
+        .deviates("Applies only to multi-node clusters. A broker whose heartbeat connection closes is fenced after 300 ms."),
     int("initial.broker.registration.timeout.ms", "60000")
-        .doc("How long a starting broker tries to register before it gives up.")
-        .deviates("Only while its controllers belong to another cluster, or its `node.id` is in use; it waits for a controller as long as it takes."),
+        .doc("How long a starting broker retries its registration with the controller before it exits, in milliseconds.")
+        .deviates("Applies only while the controllers belong to another cluster or the `node.id` is in use; the broker waits indefinitely for an unreachable controller."),
     boolean("follower.fetch.last.tiered.offset.enable", "false")
         .cluster_wide()
-        .doc("Whether an empty follower begins behind what is in remote storage.")
+        .doc("Whether an empty follower starts replicating after the last offset in remote storage.")
         .deviates(NO_TIERING),
 ];

@@ -5,34 +5,34 @@
 use super::entry::{NO_OAUTH, boolean, int, list, long, password, string, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
-/// The keys.
 pub(super) const KEYS: &[ConfigKey] = &[
     unset("sasl.oauthbearer.token.endpoint.url", ConfigType::String)
-        .doc("The URL from which this node requests its token."),
+        .doc("The URL of the token endpoint from which this node requests its own token. Set it if nodes authenticate to each other with OAUTHBEARER."),
     unset("sasl.oauthbearer.jwks.endpoint.url", ConfigType::String)
-        .doc("Where the keys that sign tokens are found."),
+        .doc("The URL of the issuer's JSON Web Key Set (JWKS), whose keys verify the signatures of tokens."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms", "3600000")
-        .doc("How often these keys are fetched anew."),
+        .doc("How often the JWKS is reloaded, in milliseconds."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", "100")
-        .doc("The first wait between two tries to fetch them."),
+        .doc("The initial backoff between attempts to load the JWKS, in milliseconds."),
     long(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
         "10000",
     )
-    .doc("The longest wait between two tries to fetch them."),
+    .doc("The maximum backoff between attempts to load the JWKS, in milliseconds."),
     list("sasl.oauthbearer.expected.audience", "")
-        .doc("The audiences of which a token must name one."),
+        .doc("The accepted audiences, comma-separated. A token's `aud` claim must contain one of them."),
     unset("sasl.oauthbearer.expected.issuer", ConfigType::String)
-        .doc("The issuer a token must come from."),
+        .doc("The value that a token's `iss` claim must have."),
     boolean("sasl.oauthbearer.allow.unverified.audience", "false")
-        .doc("Whether tokens are taken without a look at their audience; unsafe."),
+        .doc("Whether tokens may be accepted without a check of their audience. Unsafe: set `sasl.oauthbearer.expected.audience` instead."),
     boolean("sasl.oauthbearer.allow.unverified.issuer", "false")
-        .doc("Whether tokens are taken without a look at their issuer; unsafe."),
+        .doc("Whether tokens may be accepted without a check of their issuer. Unsafe: set `sasl.oauthbearer.expected.issuer` instead."),
     int("sasl.oauthbearer.clock.skew.seconds", "30")
-        .doc("How far the issuer's clock may differ from ours."),
+        .doc("The tolerated difference between the clocks of the issuer and the broker, in seconds."),
     string("sasl.oauthbearer.scope.claim.name", "scope")
-        .doc("The claim that holds a token's scope."),
-    string("sasl.oauthbearer.sub.claim.name", "sub").doc("The claim that holds a token's user."),
+        .doc("The name of the claim that contains a token's scope."),
+    string("sasl.oauthbearer.sub.claim.name", "sub")
+        .doc("The name of the claim that contains the user name. Change it if the issuer does not put the user name in `sub`."),
     unset("sasl.oauthbearer.scope", ConfigType::String)
         .doc("The scope of this node's token request."),
     unset(
@@ -59,48 +59,48 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The class that validates tokens.")
         .deviates(OWN_CLASS),
     unset("sasl.oauthbearer.assertion.file", ConfigType::String)
-        .doc("A file with a ready assertion to ask for tokens with.")
+        .doc("In Kafka, a file with a pre-generated JWT assertion for token requests.")
         .deviates(NO_OAUTH),
     unset(
         "sasl.oauthbearer.assertion.template.file",
         ConfigType::String,
     )
-    .doc("A file with the fixed parts of an assertion.")
+    .doc("In Kafka, a file with the fixed headers and claims of an assertion.")
     .deviates(NO_OAUTH),
     unset(
         "sasl.oauthbearer.assertion.private.key.file",
         ConfigType::String,
     )
-    .doc("A file with the key that signs assertions.")
+    .doc("In Kafka, a file with the private key that signs assertions.")
     .deviates(NO_OAUTH),
     password("sasl.oauthbearer.assertion.private.key.passphrase")
-        .doc("The password of that key.")
+        .doc("In Kafka, the passphrase of the private key that signs assertions.")
         .deviates(NO_OAUTH),
     string("sasl.oauthbearer.assertion.algorithm", "RS256")
         .one_of(&["RS256", "ES256", "rs256", "es256"])
-        .doc("The algorithm assertions are signed with.")
+        .doc("In Kafka, the algorithm that signs assertions.")
         .deviates(NO_OAUTH),
     unset("sasl.oauthbearer.assertion.claim.aud", ConfigType::String)
-        .doc("The audience named in an assertion.")
+        .doc("In Kafka, the `aud` claim of an assertion.")
         .deviates(NO_OAUTH),
     unset("sasl.oauthbearer.assertion.claim.iss", ConfigType::String)
-        .doc("The issuer named in an assertion.")
+        .doc("In Kafka, the `iss` claim of an assertion.")
         .deviates(NO_OAUTH),
     unset("sasl.oauthbearer.assertion.claim.sub", ConfigType::String)
-        .doc("The subject named in an assertion.")
+        .doc("In Kafka, the `sub` claim of an assertion.")
         .deviates(NO_OAUTH),
     int("sasl.oauthbearer.assertion.claim.exp.seconds", "300")
         .between(0, 86_400)
-        .doc("How long an assertion holds.")
+        .doc("In Kafka, how long an assertion is valid, in seconds.")
         .deviates(NO_OAUTH),
     int("sasl.oauthbearer.assertion.claim.nbf.seconds", "60")
         .between(0, 3600)
-        .doc("How far back an assertion begins to hold.")
+        .doc("In Kafka, how far in the past the validity of an assertion starts, in seconds.")
         .deviates(NO_OAUTH),
     boolean("sasl.oauthbearer.assertion.claim.jti.include", "false")
-        .doc("Whether an assertion carries a number of its own.")
+        .doc("In Kafka, whether an assertion has a unique `jti` claim.")
         .deviates(NO_OAUTH),
 ];
 
 const OWN_CLASS: &str =
-    "Other classes cannot be loaded. Default null where Kafka names its own class.";
+    "Other classes cannot be loaded. Defaults to null; Kafka's default names its built-in class.";

@@ -1,86 +1,87 @@
-//! Keys of the node itself: who it is, its threads, its requests, topic creation. Read by
+//! General node keys: identity, threads, request handling and topic creation. Read by
 //! `config::server_config`.
-//!
-//! Invariant: names, types and bounds are those a Kafka 4.4 broker describes; what differs says so.
 
 use super::entry::{NO_POOL, NO_PURGATORY, boolean, class, int, list, long, unset};
 use crate::model::config_key::{ConfigKey, ConfigType};
 
-/// The keys.
 pub(super) const KEYS: &[ConfigKey] = &[
     list("process.roles", "broker,controller")
         .list_of(&["broker", "controller"])
-        .doc("What this process is: it stores partitions (`broker`), takes part in the quorum (`controller`), or both.")
-        .deviates("Default `broker,controller` where Kafka has none."),
+        .doc("The roles of this node: a `broker` stores partitions and serves clients, and a `controller` takes part in the metadata quorum. A node can have both.")
+        .deviates("Defaults to `broker,controller`; Kafka has no default."),
     int("node.id", "1")
         .at_least(0)
         .aliases(&[("broker.id", 1)])
-        .doc("The number of this node, unique in the cluster and written into its data directories.")
-        .deviates("Default 1 where Kafka has none."),
-    int("broker.id", "-1").doc("An older name of `node.id`, deprecated in Kafka; both may be given if they are equal."),
+        .doc("The id of this node. It must be unique in the cluster, and it is recorded in the node's data directories, so it cannot change later.")
+        .deviates("Defaults to 1; Kafka has no default."),
+    int("broker.id", "-1")
+        .doc("The former name of `node.id`, deprecated in Kafka. If both are set, they must be equal."),
     unset("broker.rack", ConfigType::String)
-        .doc("Where this broker stands, so that replicas can be put in different racks; told in Metadata."),
+        .doc("The rack or availability zone of this broker. Set it on all brokers to spread the replicas of each partition across racks. Clients receive it in Metadata responses."),
     int("num.network.threads", "3")
         .at_least(1)
         .cluster_wide()
-        .doc("In Kafka, threads per listener that read and write sockets.")
+        .doc("In Kafka, the number of network threads per listener.")
         .deviates(NO_POOL),
     int("num.io.threads", "8")
         .at_least(1)
         .cluster_wide()
-        .doc("In Kafka, threads that handle requests.")
+        .doc("In Kafka, the number of request handler threads.")
         .deviates(NO_POOL),
     int("background.threads", "10")
         .at_least(1)
         .cluster_wide()
-        .doc("In Kafka, threads for deletion and other background work.")
+        .doc("In Kafka, the number of threads for deletion and other background tasks.")
         .deviates(NO_POOL),
     int("queued.max.requests", "500")
         .at_least(1)
-        .doc("In Kafka, requests that may wait for a handler thread.")
-        .deviates("Without effect: `milena.requests.per.connection.max` and `queued.max.request.bytes` hold requests back."),
+        .doc("In Kafka, the maximum number of requests that wait for a handler thread.")
+        .deviates("Without effect: `milena.requests.per.connection.max` and `queued.max.request.bytes` provide backpressure."),
     long("queued.max.request.bytes", "268435456")
-        .doc("Bytes of requests that may be in memory at once, counted as they arrive. Nobody may hold more of them than are free; who wants more waits, and who pauses while others wait is closed. Answers that clients have not taken, and requests that wait for news, have a limit of the same size, above which who holds much is closed. 0 or less is no limit.")
-        .deviates("Default 256 MiB, or `socket.request.max.bytes` if that is more, where Kafka has no limit, so that memory is bounded."),
+        .doc("The memory budget for the requests of all connections, in bytes, charged as the bytes arrive. A connection that holds more than is still free must wait, and one that stalls in mid-request while others wait is closed. Unread responses and long-polling requests have a second budget of the same size; when it is exceeded, connections that hold much of it are closed. 0 or less means no limit.")
+        .deviates("Defaults to 256 MiB or `socket.request.max.bytes`, whichever is larger, so that memory is bounded; Kafka has no limit."),
     int("request.timeout.ms", "30000")
-        .doc("How long this broker waits for an answer of another one.")
-        .deviates("Only for what coordinators of transactions and partitions ask each other; followers have `replica.socket.timeout.ms`, the controller 30 s."),
+        .doc("How long this broker waits for a response from another broker, in milliseconds.")
+        .deviates("Applies only to requests between transaction coordinators and partition leaders. Followers use `replica.socket.timeout.ms`, and requests to the controller time out after 30 s."),
     int("max.request.partition.size.limit", "2000")
         .at_least(1)
-        .doc("The most partitions one DescribeTopicPartitions answer lists."),
+        .doc("The maximum number of partitions in one DescribeTopicPartitions response."),
     int("fetch.max.bytes", "57671680")
         .at_least(1024)
-        .doc("The most bytes a fetch answer carries, whatever the consumer asked for; a first batch larger than that is sent whole."),
+        .doc("The maximum number of record bytes in a Fetch response, regardless of the consumer's own limit. A first batch that is larger is still returned."),
     int("max.incremental.fetch.session.cache.slots", "1000")
         .at_least(0)
-        .doc("How many incremental fetch sessions are remembered; further consumers send full requests."),
+        .doc("The maximum number of incremental fetch sessions. Consumers without a session send full Fetch requests. Increase it if the broker serves more consumers than this."),
     int("fetch.purgatory.purge.interval.requests", "1000")
-        .doc("In Kafka, how many answered fetches stay in memory before they are swept out.")
+        .doc("In Kafka, the number of completed Fetch requests after which the purgatory is purged.")
         .deviates(NO_PURGATORY),
     int("producer.purgatory.purge.interval.requests", "1000")
-        .doc("In Kafka, how many answered produce requests stay in memory before they are swept out.")
+        .doc("In Kafka, the number of completed Produce requests after which the purgatory is purged.")
         .deviates(NO_PURGATORY),
     int("delete.records.purgatory.purge.interval.requests", "1")
-        .doc("In Kafka, how many answered DeleteRecords requests stay in memory before they are swept out.")
+        .doc("In Kafka, the number of completed DeleteRecords requests after which the purgatory is purged.")
         .deviates(NO_PURGATORY),
     int("share.fetch.purgatory.purge.interval.requests", "1000")
-        .doc("In Kafka, how many answered share fetches stay in memory before they are swept out.")
+        .doc("In Kafka, the number of completed ShareFetch requests after which the purgatory is purged.")
         .deviates(NO_PURGATORY),
     int("num.partitions", "1")
         .at_least(1)
-        .doc("Partitions of a topic that is created without a count, by itself or by request."),
+        .doc("The number of partitions of a topic that is created automatically, or by a request without a partition count."),
     int("default.replication.factor", "1")
         .between(1, 32767)
-        .doc("Replicas of a topic that is created without a count, by itself or by request."),
+        .doc("The replication factor of a topic that is created automatically, or by a request without a replication factor. Use 3 in a production cluster."),
     boolean("auto.create.topics.enable", "true")
-        .doc("Whether asking for the metadata of a topic that does not exist creates it, if the client allows it."),
-    boolean("delete.topic.enable", "true").doc("Whether topics can be deleted by request."),
+        .doc("Whether a Metadata request for a topic that does not exist creates the topic, provided that the client allows it. Disable it to keep misspelled names from creating topics."),
+    boolean("delete.topic.enable", "true")
+        .doc("Whether topics can be deleted with DeleteTopics requests."),
     boolean("controlled.shutdown.enable", "true")
-        .doc("Whether a stopping broker first hands its leaderships to others.")
-        .deviates("Without effect: others always lead first."),
-    class("create.topic.policy.class.name").doc("In Kafka, a class that may refuse a new topic."),
-    class("alter.config.policy.class.name").doc("In Kafka, a class that may refuse a configuration change."),
+        .doc("In Kafka, whether a broker transfers its partition leaderships before it shuts down.")
+        .deviates("Without effect: shutdown is always controlled."),
+    class("create.topic.policy.class.name")
+        .doc("In Kafka, a class that validates topic creation requests."),
+    class("alter.config.policy.class.name")
+        .doc("In Kafka, a class that validates configuration changes."),
     list("config.providers", "")
-        .doc("The names of the providers that resolve `${NAME:PATH:KEY}` in other values. `config.providers.NAME.class` selects each one.")
-        .deviates("Only Kafka's file, directory and environment variable providers exist. A reference that cannot be resolved is an error, and so is one in a dynamic change."),
+        .doc("The names of the providers that resolve `${NAME:PATH:KEY}` in other values; `config.providers.NAME.class` selects each one. Use them to keep secrets out of the configuration file.")
+        .deviates("Only Kafka's file, directory and environment variable providers are supported. An unresolvable reference is an error, and so is any reference in a dynamic change."),
 ];

@@ -1,9 +1,9 @@
-//! Points in time: the wall's and the stopwatch's. Reading a clock happens in `actors::runtime::clock`.
+//! Wall-clock and monotonic time values. The clocks themselves are in `actors::runtime::clock`.
 
 use std::ops::Add;
 use std::time::Duration;
 
-/// Milliseconds since the Unix epoch, as Kafka writes them into records. Wall time: it may jump.
+/// Wall-clock time in milliseconds since the Unix epoch, as in Kafka's records. It can jump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp(pub i64);
 
@@ -12,12 +12,12 @@ impl Timestamp {
     pub const NONE: Timestamp = Timestamp(-1);
 }
 
-/// Milliseconds since this broker started, never backwards. Deadlines are moments.
+/// Monotonic time in milliseconds since this broker started. Used for deadlines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// The time that passed since `earlier`; zero when `earlier` lies ahead.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Moment) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }

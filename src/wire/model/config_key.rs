@@ -1,7 +1,8 @@
-//! What a configuration key is: name, type, default, bounds, scope and documentation.
+//! The definition of a configuration key: name, type, default, bounds, update mode and
+//! documentation. Modelled on Kafka's `ConfigDef`.
 //!
-//! The tables themselves stand in `config/`; modules that judge or answer configurations
-//! (`metadata::controller`, `api`) are handed one. Source of the vocabulary: Kafka's `ConfigDef`.
+//! The key tables are in `keys`. The controller and the request handlers receive them as
+//! [`ConfigTable`]s.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +11,26 @@ use std::collections::BTreeMap;
 pub enum ConfigType {
     /// `true` or `false`.
     Boolean,
-    /// Any text.
+    /// A string.
     String,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
     /// A floating-point number.
     Double,
-    /// Comma-separated texts.
+    /// A comma-separated list of strings.
     List,
-    /// A class name; accepted, shown, mostly without meaning here.
+    /// A Java class name. Only a few, which have built-in equivalents, are accepted.
     Class,
-    /// A secret: stored, never shown.
+    /// A sensitive value, which is never logged or returned by DescribeConfigs.
     Password,
 }
 
 impl ConfigType {
-    /// The number DescribeConfigs v3+ carries.
+    /// Returns the type's id in DescribeConfigs v3 and later.
     pub const fn wire(self) -> i8 {
         match self {
             ConfigType::Boolean => 1,
@@ -45,44 +46,42 @@ impl ConfigType {
     }
 }
 
-/// Which values of a type are allowed.
+/// The constraint on a key's values.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Allowed {
     /// Every value of the type.
     Any,
-    /// Whole numbers from the first to the last, both included.
+    /// Integers in an inclusive range.
     Between(i64, i64),
-    /// Fractions from the first to the last, both included.
+    /// Floating-point values in an inclusive range.
     Fraction(f64, f64),
-    /// Exactly one of these texts.
+    /// Exactly one of these strings.
     OneOf(&'static [&'static str]),
     /// A list whose every entry is one of these.
     ListOf(&'static [&'static str]),
     /// A list that must not be empty.
     NotEmpty,
-    /// Only this value is enforced today; any other is refused rather than pretended. The text
-    /// says why.
+    /// The only supported value, and the reason why any other is rejected.
     Only(&'static str, &'static str),
 }
 
 /// Whether a broker key changes without a restart (Kafka's `DynamicBrokerConfig`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateMode {
-    /// Only in the file, read at start.
+    /// Static: read from the file at startup.
     ReadOnly,
-    /// Read at start here, although Kafka changes it at run time: to take a change that does
-    /// nothing would be a lie.
+    /// Dynamic in Kafka but static in Milena. A dynamic change is rejected rather than ignored.
     AtStartHere,
-    /// For one listener of a broker, as `listener.name.NAME.KEY`; the key itself only in the file.
+    /// Dynamic as `listener.name.NAME.KEY`. Without the prefix, the key is static.
     PerListener,
-    /// Per broker.
+    /// Dynamic for one broker.
     PerBroker,
-    /// Per broker or for the whole cluster.
+    /// Dynamic for one broker or as a cluster-wide default.
     ClusterWide,
 }
 
 impl UpdateMode {
-    /// Whether no change of the key itself is taken at run time.
+    /// Whether the key is static when it has no listener prefix.
     pub const fn is_fixed(self) -> bool {
         matches!(
             self,
@@ -91,10 +90,10 @@ impl UpdateMode {
     }
 }
 
-/// One key.
+/// The definition of one configuration key.
 #[derive(Debug, Clone, Copy)]
 pub struct ConfigKey {
-    /// The name, as Kafka writes it.
+    /// The key's name, such as `log.retention.ms`.
     pub name: &'static str,
     /// The type of its values.
     pub config_type: ConfigType,
@@ -102,25 +101,25 @@ pub struct ConfigKey {
     pub default: Option<&'static str>,
     /// Which values are allowed.
     pub allowed: Allowed,
-    /// How it may change.
+    /// Whether and at which scope the key is dynamic.
     pub update_mode: UpdateMode,
-    /// For a topic key: the broker key it takes its default from.
+    /// For a topic or group key: the broker key that provides its default.
     pub broker_synonym: Option<&'static str>,
-    /// For a broker key: other names of the same thing, strongest first (`log.retention.ms` before
-    /// `log.retention.minutes`), and how many of the first's units one unit is.
+    /// For a broker key: alternative names in order of precedence (`log.retention.minutes` before
+    /// `log.retention.hours`), each with the factor that converts its unit to this key's.
     pub aliases: &'static [(&'static str, i64)],
-    /// What it means, for people, in one or two sentences.
+    /// The description for DescribeConfigs and the configuration reference.
     pub documentation: &'static str,
-    /// Where and how this differs from Kafka 4.4, if it does.
+    /// How the key differs from Kafka 4.4, if it does.
     pub deviation: Option<&'static str>,
 }
 
-/// A value that does not fit its key. The sentence names key, value and way out.
+/// An invalid value for a key. The message names the key, the value and the valid values.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfigValue(pub String);
 
-/// A table of keys, found by name, listed in order of name.
+/// A set of key definitions, indexed and ordered by name.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigTable {
     keys: BTreeMap<&'static str, &'static ConfigKey>,
@@ -137,12 +136,12 @@ impl ConfigTable {
         ConfigTable { keys }
     }
 
-    /// The key of this name.
+    /// Looks up a key by name.
     pub fn get(&self, name: &str) -> Option<&'static ConfigKey> {
         self.keys.get(name).copied()
     }
 
-    /// Every key, in order of name.
+    /// Iterates over the keys in order of name.
     pub fn iter(&self) -> impl Iterator<Item = &'static ConfigKey> + '_ {
         self.keys.values().copied()
     }

@@ -1,10 +1,10 @@
-//! Kafka's error codes, one table: number, name and what it tells a person.
+//! Kafka's error codes with their numbers and default messages.
 
 use std::fmt;
 
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $name:ident = $code:literal, $message:literal;)*) => {
-        /// An error as Kafka numbers it on the wire (Kafka's `Errors`).
+        /// An error code of the Kafka protocol (Kafka's `Errors`).
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -12,17 +12,17 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// Every code, in order of its number.
+            /// All codes in numeric order.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$name,)*];
 
-            /// The sentence a client shows when the answer carries no better one.
+            /// Returns the default message, for responses without an error message of their own.
             pub const fn message(self) -> &'static str {
                 match self {
                     $(ErrorCode::$name => $message,)*
                 }
             }
 
-            /// The code with this number, if Kafka has one.
+            /// Returns the code with this number, if Kafka defines one.
             pub fn from_code(code: i16) -> Option<ErrorCode> {
                 match code {
                     $($code => Some(ErrorCode::$name),)*
@@ -34,32 +34,32 @@ macro_rules! error_codes {
 }
 
 error_codes! {
-    UnknownServerError = -1, "the broker met an error it did not expect";
+    UnknownServerError = -1, "the broker encountered an unexpected error";
     #[default]
     None = 0, "no error";
-    OffsetOutOfRange = 1, "the offset lies outside the range of the partition's log";
+    OffsetOutOfRange = 1, "the offset is outside the range of the partition's log";
     CorruptMessage = 2, "the batch's checksum, size or format is wrong, or a compacted topic's record has no key";
     UnknownTopicOrPartition = 3, "this broker does not host this topic or partition";
     InvalidFetchSize = 4, "the fetch size is invalid";
     LeaderNotAvailable = 5, "the partition has no leader at the moment";
-    NotLeaderOrFollower = 6, "this broker does not lead, or does not hold, the partition";
+    NotLeaderOrFollower = 6, "this broker is not the leader or a replica of the partition";
     RequestTimedOut = 7, "the request timed out";
     BrokerNotAvailable = 8, "the broker is not available";
     ReplicaNotAvailable = 9, "the replica is not available";
     MessageTooLarge = 10, "the batch is larger than max.message.bytes";
     StaleControllerEpoch = 11, "the controller epoch is stale";
     OffsetMetadataTooLarge = 12, "the metadata of the offset commit is larger than allowed";
-    NetworkException = 13, "the connection broke before an answer came";
+    NetworkException = 13, "the connection closed before a response was received";
     CoordinatorLoadInProgress = 14, "the coordinator is loading and cannot serve yet";
     CoordinatorNotAvailable = 15, "the coordinator is not available";
     NotCoordinator = 16, "this broker is not the coordinator";
     InvalidTopicException = 17, "the topic name is invalid, or the topic may not be written to";
     RecordListTooLarge = 18, "the batch is larger than a segment";
-    NotEnoughReplicas = 19, "fewer replicas are in sync than min.insync.replicas demands";
-    NotEnoughReplicasAfterAppend = 20, "the records were written, but to fewer in-sync replicas than demanded";
+    NotEnoughReplicas = 19, "fewer replicas are in sync than min.insync.replicas requires";
+    NotEnoughReplicasAfterAppend = 20, "the records were written, but to fewer in-sync replicas than required";
     InvalidRequiredAcks = 21, "acks must be -1, 0 or 1";
     IllegalGeneration = 22, "the group generation is not the current one";
-    InconsistentGroupProtocol = 23, "the member's protocols do not fit those of the group";
+    InconsistentGroupProtocol = 23, "the member's protocols are incompatible with those of the group";
     InvalidGroupId = 24, "the group id is invalid";
     UnknownMemberId = 25, "the coordinator does not know this member";
     InvalidSessionTimeout = 26, "the session timeout is outside the broker's bounds";
@@ -70,37 +70,37 @@ error_codes! {
     ClusterAuthorizationFailed = 31, "not authorised for this operation on the cluster";
     InvalidTimestamp = 32, "the record's timestamp is outside the allowed range";
     UnsupportedSaslMechanism = 33, "the SASL mechanism is not enabled";
-    IllegalSaslState = 34, "the request does not fit the SASL state";
+    IllegalSaslState = 34, "the request is not valid in the current SASL state";
     UnsupportedVersion = 35, "the version of the API is not supported";
-    TopicAlreadyExists = 36, "a topic with this name exists already";
+    TopicAlreadyExists = 36, "a topic with this name already exists";
     InvalidPartitions = 37, "the number of partitions is invalid";
     InvalidReplicationFactor = 38, "the replication factor is below 1 or above the number of available brokers";
     InvalidReplicaAssignment = 39, "the replica assignment is invalid";
     InvalidConfig = 40, "the configuration is invalid";
     NotController = 41, "this node is not the controller";
-    InvalidRequest = 42, "the request contradicts itself or is malformed";
+    InvalidRequest = 42, "the request is inconsistent or malformed";
     UnsupportedForMessageFormat = 43, "the broker's message format does not support the request";
     PolicyViolation = 44, "the request violates a policy";
     OutOfOrderSequenceNumber = 45, "a sequence number is missing between this batch and the last";
     DuplicateSequenceNumber = 46, "the batch's sequence number is a duplicate";
     InvalidProducerEpoch = 47, "the producer has an old epoch";
-    InvalidTxnState = 48, "the operation does not fit the transaction's state";
+    InvalidTxnState = 48, "the operation is not valid in the transaction's current state";
     InvalidProducerIdMapping = 49, "the producer id is not assigned to the transactional id";
     InvalidTransactionTimeout = 50, "the transaction timeout is larger than transaction.max.timeout.ms";
-    ConcurrentTransactions = 51, "another operation on the transaction is under way";
+    ConcurrentTransactions = 51, "another operation on the transaction is in progress";
     TransactionCoordinatorFenced = 52, "the transaction coordinator was replaced by a newer one";
     TransactionalIdAuthorizationFailed = 53, "not authorised for the transactional id";
     SecurityDisabled = 54, "security features are disabled";
     OperationNotAttempted = 55, "the broker did not attempt the operation";
-    KafkaStorageError = 56, "the log directory met a disk error";
+    KafkaStorageError = 56, "a disk error occurred in the log directory";
     LogDirNotFound = 57, "the log directory is not in the broker's configuration";
     SaslAuthenticationFailed = 58, "authentication failed";
     UnknownProducerId = 59, "the broker has no state for this producer id";
-    ReassignmentInProgress = 60, "a reassignment of the partition is under way";
+    ReassignmentInProgress = 60, "a reassignment of the partition is in progress";
     DelegationTokenAuthDisabled = 61, "delegation tokens are disabled";
     DelegationTokenNotFound = 62, "the delegation token does not exist";
-    DelegationTokenOwnerMismatch = 63, "the delegation token belongs to somebody else";
-    DelegationTokenRequestNotAllowed = 64, "the channel may not ask for delegation tokens";
+    DelegationTokenOwnerMismatch = 63, "the principal is not the owner or a renewer of the delegation token";
+    DelegationTokenRequestNotAllowed = 64, "delegation token requests are not allowed on this connection";
     DelegationTokenAuthorizationFailed = 65, "not authorised for the delegation token";
     DelegationTokenExpired = 66, "the delegation token has expired";
     InvalidPrincipalType = 67, "the principal type is not supported";
@@ -108,7 +108,7 @@ error_codes! {
     GroupIdNotFound = 69, "the group does not exist";
     FetchSessionIdNotFound = 70, "the fetch session does not exist";
     InvalidFetchSessionEpoch = 71, "the fetch session epoch is invalid";
-    ListenerNotFound = 72, "the leader has no listener that fits the one asked";
+    ListenerNotFound = 72, "the leader has no listener that matches the listener of the request";
     TopicDeletionDisabled = 73, "topic deletion is disabled";
     FencedLeaderEpoch = 74, "the request's leader epoch is older than the broker's";
     UnknownLeaderEpoch = 75, "the request's leader epoch is newer than the broker's";
@@ -121,26 +121,26 @@ error_codes! {
     FencedInstanceId = 82, "another member with this group.instance.id took over";
     EligibleLeadersNotAvailable = 83, "no eligible leader is available";
     ElectionNotNeeded = 84, "the partition needs no election";
-    NoReassignmentInProgress = 85, "no reassignment of the partition is under way";
+    NoReassignmentInProgress = 85, "no reassignment of the partition is in progress";
     GroupSubscribedToTopic = 86, "the group is subscribed to the topic";
     InvalidRecord = 87, "a record was rejected";
     UnstableOffsetCommit = 88, "offsets are pending in an open transaction";
-    ThrottlingQuotaExceeded = 89, "the quota for this kind of request is used up";
+    ThrottlingQuotaExceeded = 89, "the quota for this kind of request is exceeded";
     ProducerFenced = 90, "a newer producer with this transactional id took over";
     ResourceNotFound = 91, "the resource does not exist";
-    DuplicateResource = 92, "the resource exists already";
+    DuplicateResource = 92, "the resource already exists";
     UnacceptableCredential = 93, "the credential is unacceptable";
     InconsistentVoterSet = 94, "the voter set is inconsistent";
     InvalidUpdateVersion = 95, "the update's version is invalid";
     FeatureUpdateFailed = 96, "the feature cannot be updated";
     PrincipalDeserializationFailure = 97, "the forwarded principal cannot be read";
     SnapshotNotFound = 98, "the snapshot does not exist";
-    PositionOutOfRange = 99, "the position lies outside the snapshot";
+    PositionOutOfRange = 99, "the position is outside the snapshot";
     UnknownTopicId = 100, "this broker does not host a topic with this id";
-    DuplicateBrokerRegistration = 101, "a broker with this id is registered already";
+    DuplicateBrokerRegistration = 101, "a broker with this id is already registered";
     BrokerIdNotRegistered = 102, "the broker is not registered";
-    InconsistentTopicId = 103, "the topic id does not fit the one in the log";
-    InconsistentClusterId = 104, "the cluster id is not this cluster's";
+    InconsistentTopicId = 103, "the topic id does not match the one in the log";
+    InconsistentClusterId = 104, "the cluster id does not match this cluster's id";
     TransactionalIdNotFound = 105, "the transactional id does not exist";
     FetchSessionTopicIdError = 106, "the fetch session used topic ids inconsistently";
     IneligibleReplica = 107, "a replica is not eligible to join the in-sync replicas";
@@ -161,8 +161,8 @@ error_codes! {
     ShareSessionNotFound = 122, "the share session does not exist";
     InvalidShareSessionEpoch = 123, "the share session epoch is invalid";
     FencedStateEpoch = 124, "the state epoch is fenced";
-    InvalidVoterKey = 125, "the voter key does not fit";
-    DuplicateVoter = 126, "the voter is in the voter set already";
+    InvalidVoterKey = 125, "the voter key does not match the receiving replica";
+    DuplicateVoter = 126, "the voter is already in the voter set";
     VoterNotFound = 127, "the voter is not in the voter set";
     InvalidRegularExpression = 128, "the regular expression is invalid";
     RebootstrapRequired = 129, "the client's metadata is stale, it must bootstrap again";
@@ -176,12 +176,12 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// The number on the wire.
+    /// Returns the code's number on the wire.
     pub const fn code(self) -> i16 {
         self as i16
     }
 
-    /// Whether this tells of a failure.
+    /// Whether this is any code other than [`ErrorCode::None`].
     pub fn is_error(self) -> bool {
         self != ErrorCode::None
     }
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_leads_back_to_its_code() {
+    fn codes_round_trip_through_their_numbers() {
         for code in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_code(code.code()), Some(*code));
         }

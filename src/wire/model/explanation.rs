@@ -1,47 +1,49 @@
-//! Why something is as it is: what `milena why` asks for, and what it is told.
+//! The subject and the result of a `milena why` query.
 //!
-//! The machines make the sentences, of what they remember; brokers send them as they are.
+//! The state machines build the sentences from their recent decisions; the broker returns them
+//! unchanged.
 
 use std::fmt;
 
 use super::Timestamp;
 
-/// What somebody asks about.
+/// The subject of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Explained {
     /// A group, by id.
     Group(String),
-    /// A partition: its topic, and its index.
+    /// A partition, by topic name and index.
     Partition(String, i32),
     /// A transactional id.
     TransactionalId(String),
 }
 
-/// See the module.
+/// The recent history and current state of a group, partition or transactional id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Explanation {
-    /// From when on decisions are known, and a clause that says why not from earlier on.
+    /// The time at which the recorded history starts, and a clause that explains why it starts
+    /// there.
     pub known_since: Option<(Timestamp, String)>,
-    /// What was decided, a sentence each, oldest first.
+    /// The recorded decisions, one sentence each, oldest first.
     pub decisions: Vec<(Timestamp, String)>,
-    /// How it is now.
+    /// A description of the current state.
     pub present: String,
-    /// What helps, where there is something.
+    /// A suggested action, if there is one.
     pub advice: Option<String>,
 }
 
 impl Explanation {
-    /// What was decided last is not committed: everybody waits for the replicas of this partition.
+    /// Notes that the latest state change is not yet committed in the coordinator's `partition`.
     #[doc(hidden)]
     pub fn wait_for_replicas_of(&mut self, partition: &str) {
-        self.present += "; waits until the replicas of ";
+        self.present += "; waiting for the replicas of ";
         self.present += partition;
-        self.present += " have that";
+        self.present += " to commit this state";
         self.advice = Some(format!("milena why partition {partition}"));
     }
 }
 
-/// A length of time as people say it: `300 ms`, `45 s`, `12 min`, `3 h`. Never longer than it was.
+/// A duration in milliseconds that displays as `300 ms`, `45 s`, `12 min` or `3 h`, rounded down.
 #[derive(Debug, Clone, Copy)]
 pub struct Lasting(pub i64);
 
@@ -65,7 +67,8 @@ impl fmt::Display for Lasting {
     }
 }
 
-/// The beginning of a text: whole letters, and no more bytes than this.
+/// Returns the longest prefix of `text` that has at most `bytes_max` bytes and ends on a character
+/// boundary.
 pub fn beginning(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
     while !text.is_char_boundary(end) {
@@ -79,11 +82,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_said_as_people_say_them() {
-        let said = |ms| Lasting(ms).to_string();
-        let told = [300, 45_999, 90_000, 300_000, 725_000, 3_600_000, 5_000_000];
+    fn durations_are_formatted_in_readable_units() {
+        let format = |ms| Lasting(ms).to_string();
+        let durations = [300, 45_999, 90_000, 300_000, 725_000, 3_600_000, 5_000_000];
         assert_eq!(
-            told.map(said),
+            durations.map(format),
             [
                 "300 ms",
                 "45 s",
@@ -94,12 +97,12 @@ mod tests {
                 "1 h 23 min"
             ]
         );
-        assert_eq!(said(200_000_000), "2 days");
-        assert_eq!(said(-5), "0 ms");
+        assert_eq!(format(200_000_000), "2 days");
+        assert_eq!(format(-5), "0 ms");
     }
 
     #[test]
-    fn no_letter_is_cut() {
+    fn truncation_respects_character_boundaries() {
         assert_eq!(
             ["aý", "a", ""],
             [3, 2, 0].map(|bytes| beginning("aýb", bytes))

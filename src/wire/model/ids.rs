@@ -1,4 +1,4 @@
-//! Identities: brokers, clusters, directories and topics.
+//! Identifiers of brokers, clusters, log directories and topics.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use serde::{Deserialize, Serialize};
 
-/// The number of a broker in its cluster (`node.id`).
+/// The id of a broker in its cluster (`node.id`).
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -29,15 +29,16 @@ impl fmt::Display for BrokerId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Uuid(pub [u8; 16]);
 
-/// A topic's identity; a topic that is deleted and created again has a new one (KIP-516).
+/// A topic id. A topic that is deleted and created again gets a new one (KIP-516).
 pub type TopicId = Uuid;
-/// The identity of one log directory (KIP-858).
+/// The id of a log directory (KIP-858).
 pub type DirectoryId = Uuid;
-/// The directory of a replica whose broker has not said yet where it put it (`DirectoryId.UNASSIGNED`).
+/// The directory of a replica whose broker has not reported its placement yet
+/// (`DirectoryId.UNASSIGNED`).
 pub const UNASSIGNED_DIRECTORY: DirectoryId = Uuid::ZERO;
-/// The directory of a replica whose broker does not have it any more (`DirectoryId.LOST`).
+/// The directory of a replica whose log directory is offline or missing (`DirectoryId.LOST`).
 pub const LOST_DIRECTORY: DirectoryId = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
-/// The identity of a cluster, as text: Kafka allows any string that clients may compare.
+/// A cluster id. Kafka allows any string, and clients only compare it.
 pub type ClusterId = String;
 
 /// Like Java's decoder, this one ignores the unused bits of the last character.
@@ -54,10 +55,10 @@ impl Uuid {
         *self == Uuid::ZERO
     }
 
-    /// Makes a version 4 id of sixteen random bytes.
+    /// Creates a version 4 UUID from sixteen random bytes.
     ///
-    /// Kafka avoids ids that start with a dash, because its tools would take them for an option;
-    /// the first character is kept a letter or digit here too.
+    /// As in Kafka, the text form never starts with a dash, which command-line tools would parse as
+    /// an option. Its first character is always a letter or a digit.
     pub fn from_random(mut bytes: [u8; 16]) -> Uuid {
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
         bytes[8] = (bytes[8] & 0x3f) | 0x80;
@@ -80,7 +81,7 @@ impl fmt::Debug for Uuid {
     }
 }
 
-/// A text that is no id: not 22 characters of base64url.
+/// The error for a string that is not 22 characters of base64url.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not an id of 22 base64url characters")]
 pub struct InvalidUuid(pub String);
@@ -104,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_written_and_read_back_as_kafka_writes_it() {
+    fn uuid_text_form_matches_kafka() {
         let id = Uuid([
             0x4d, 0x6b, 0x9a, 0x01, 0x02, 0x03, 0x44, 0x05, 0x86, 0x07, 0x08, 0x09, 0x0a, 0x0b,
             0x0c, 0xff,
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_random_id_never_looks_like_an_option() {
+    fn random_uuid_never_starts_with_a_dash() {
         assert!(
             !Uuid::from_random([0xff; 16])
                 .to_string()

@@ -1,18 +1,19 @@
-//! The numbers written into a log: offsets, epochs and producer identities.
+//! Offsets, leader epochs, and producer ids and epochs, as they are stored in a log.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 
 use serde::{Deserialize, Serialize};
 
-/// A place in a partition's log. Unique and rising within its partition.
+/// The position of a record in a partition's log. Offsets are unique and increasing within a
+/// partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Offset(pub i64);
 
 impl Offset {
-    /// The first offset of a log that never lost its beginning.
+    /// The first offset of a new log.
     pub const ZERO: Offset = Offset(0);
-    /// Kafka's "no offset" on the wire; inside, an absent offset is an `Option`.
+    /// Kafka's "no offset" on the wire. Internally, an absent offset is an `Option`.
     pub const NONE: Offset = Offset(-1);
 }
 
@@ -38,14 +39,15 @@ impl fmt::Display for Offset {
     }
 }
 
-/// The epoch of a partition's leader; rises with every election and every unclean start (KIP-101).
+/// The epoch of a partition's leader (KIP-101). It increases with every election and every unclean
+/// restart.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct LeaderEpoch(pub i32);
 
 impl LeaderEpoch {
-    /// Kafka's "no epoch known": matches any.
+    /// Kafka's "unknown epoch", which matches any epoch.
     pub const NONE: LeaderEpoch = LeaderEpoch(-1);
 }
 
@@ -55,12 +57,12 @@ impl fmt::Display for LeaderEpoch {
     }
 }
 
-/// Who produced a batch, for idempotence and transactions (KIP-98).
+/// The id of an idempotent or transactional producer (KIP-98).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerId(pub i64);
 
 impl ProducerId {
-    /// A batch without a producer id.
+    /// The value in a batch from a producer that is not idempotent.
     pub const NONE: ProducerId = ProducerId(-1);
 }
 
@@ -70,11 +72,11 @@ impl fmt::Display for ProducerId {
     }
 }
 
-/// The incarnation of a producer id; a higher one fences the lower.
+/// The epoch of a producer id. A higher epoch fences all lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerEpoch(pub i16);
 
 impl ProducerEpoch {
-    /// A batch without a producer epoch.
+    /// The value in a batch from a producer that is not idempotent.
     pub const NONE: ProducerEpoch = ProducerEpoch(-1);
 }

@@ -1,4 +1,5 @@
-//! Words: the values every module speaks in. Depends on nothing, decides nothing.
+//! Basic value types used by all other modules: ids, offsets, epochs, timestamps, topic names and
+//! error codes.
 
 mod clock_values;
 pub mod config_key;

@@ -1,8 +1,9 @@
-//! The last things that were decided about one thing, with their times, for people who will ask why it is
-//! as it is.
+//! Bounded histories of recent decisions about a group, partition or transactional id, for
+//! `milena why`.
 //!
-//! The machines that decide keep them, as small values; they become text when somebody asks. Invariant:
-//! one thing has at most [`RECENT_MAX`], and all that are counted together have a limit too.
+//! The state machines record decisions as small values and format them only on request. Invariant:
+//! a history has at most [`RECENT_MAX`] entries, and histories that share a [`RecentCount`] shrink
+//! once their total reaches a limit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,18 +11,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::Timestamp;
 
-/// How many decisions are kept about one thing.
+/// The maximum number of entries in one history.
 pub const RECENT_MAX: usize = 32;
-/// How many, once there are [`COUNTED_MAX`] in all.
+/// The number of entries per history once the shared total has reached [`COUNTED_MAX`].
 const RECENT_MIN: usize = 4;
-/// From how many on each thing keeps fewer.
+/// The shared total at which histories shrink.
 const COUNTED_MAX: usize = 200_000;
 
-/// Counts the decisions that are kept about many things. Clones count together.
+/// The total number of entries in a set of histories. Clones share the counter.
 #[derive(Debug, Clone, Default)]
 pub struct RecentCount(Arc<AtomicUsize>);
 
-/// See the module.
+/// A bounded history of timestamped decisions.
 #[derive(Debug)]
 pub struct Recent<T> {
     /// Oldest first.
@@ -41,22 +42,25 @@ impl<T> Default for Recent<T> {
 }
 
 impl<T> Recent<T> {
-    /// Counts what is kept here together with that of others.
+    /// Adds this history's entries to the shared `count`, now and from now on.
     pub fn count_in(&mut self, count: RecentCount) {
         self.uncount(self.entries.len());
         count.0.fetch_add(self.entries.len(), Ordering::Relaxed);
         self.count = Some(count);
     }
 
-    /// Keeps a decision. Older ones give way.
+    /// Records a decision, evicting the oldest entries if the history is full.
     pub fn note(&mut self, at: Timestamp, decision: T) {
-        let counted = self.count.as_ref();
-        let counted = counted.map_or(0, |count| count.0.load(Ordering::Relaxed));
-        let most = match counted < COUNTED_MAX {
-            true => RECENT_MAX,
-            false => RECENT_MIN,
+        let total = self
+            .count
+            .as_ref()
+            .map_or(0, |count| count.0.load(Ordering::Relaxed));
+        let capacity = if total < COUNTED_MAX {
+            RECENT_MAX
+        } else {
+            RECENT_MIN
         };
-        let over = (self.entries.len() + 1).saturating_sub(most);
+        let over = (self.entries.len() + 1).saturating_sub(capacity);
         self.entries.drain(..over);
         self.has_forgotten |= over > 0;
         self.uncount(over);
@@ -66,22 +70,22 @@ impl<T> Recent<T> {
         }
     }
 
-    /// Oldest first.
+    /// Iterates over the entries, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &(Timestamp, T)> {
         self.entries.iter()
     }
 
-    /// The same, to be added to what is there already.
+    /// Iterates mutably over the entries, oldest first.
     pub fn iter_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut (Timestamp, T)> {
         self.entries.iter_mut()
     }
 
-    /// The newest, to be added to.
+    /// Returns the newest entry for amendment.
     pub fn last_mut(&mut self) -> Option<&mut (Timestamp, T)> {
         self.entries.back_mut()
     }
 
-    /// Whether there were more.
+    /// Whether any entry has been evicted.
     pub fn has_forgotten(&self) -> bool {
         self.has_forgotten
     }
@@ -108,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_ones_are_kept() {
+    fn oldest_entries_are_evicted() {
         let mut recent = Recent::default();
         (1..=32).for_each(|number| recent.note(Timestamp(0), number));
         assert!(!recent.has_forgotten());
@@ -118,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn where_very_many_things_have_decisions_each_keeps_a_few() {
+    fn histories_shrink_when_the_shared_total_is_reached() {
         let count = RecentCount::default();
         let note = |recent: &mut Recent<i64>, times| {
             (0..times).for_each(|number| recent.note(Timestamp(0), number));
@@ -126,7 +130,7 @@ mod tests {
         let mut first = Recent::default();
         note(&mut first, 10);
         first.count_in(count.clone());
-        // Those of others.
+        // Simulates the entries of other histories.
         count.0.fetch_add(COUNTED_MAX, Ordering::Relaxed);
         note(&mut first, 1);
         assert_eq!(numbers(&first), [7, 8, 9, 0]);

@@ -1,45 +1,42 @@
-//! Text from outside, as people may be shown it: in a line of the log or a message of an answer.
+//! Sanitizes untrusted text for log lines and error messages.
 //!
-//! Clients choose their ids, the names they ask for and the reasons they give. Every module that
-//! writes such text for people writes it through [`shown`]. Invariant: what comes out is one line
-//! that has an end, in which nothing moves a cursor or turns text around; letters of all languages
-//! stay as they are.
+//! Clients choose their ids, resource names and reason strings, so all modules format such text
+//! through [`shown`]. Invariant: the output is a single line of bounded length without terminal
+//! control or bidirectional formatting characters. Printable characters of all scripts are
+//! unchanged.
 
 use std::fmt::{self, Display, Write};
 use std::path::{self, Path};
 
-/// Letters of one name or value: more than sensible ones have.
-const LETTERS_MAX: usize = 200;
-/// Letters of a path: more than a system opens.
-const PATH_LETTERS_MAX: usize = 4096;
+/// The default length limit, in characters. Reasonable names and values are shorter.
+const CHARS_MAX: usize = 200;
+/// The length limit for paths, in characters (Linux's `PATH_MAX`).
+const PATH_CHARS_MAX: usize = 4096;
 
-/// Text that is written in one line, what cannot be seen as its escape (`\n`, `\u{202e}`).
+/// Displays a value on one line, truncated, with invisible characters escaped (`\n`, `\u{202e}`).
 #[derive(Debug, Clone, Copy)]
 pub struct Shown<T> {
     text: T,
-    letters_max: usize,
+    chars_max: usize,
 }
 
-/// Text from outside for a line that people read, 200 letters of it.
+/// Wraps untrusted text for display, truncated to 200 characters.
 pub fn shown<T: Display>(text: T) -> Shown<T> {
     Shown {
         text,
-        letters_max: LETTERS_MAX,
+        chars_max: CHARS_MAX,
     }
 }
 
-/// The path of a file that anybody may have put there.
+/// Wraps the path of a file with an untrusted name for display.
 pub fn shown_path(path: &Path) -> Shown<path::Display<'_>> {
-    shown(path.display()).up_to(PATH_LETTERS_MAX)
+    shown(path.display()).up_to(PATH_CHARS_MAX)
 }
 
 impl<T> Shown<T> {
-    /// The same with so many letters.
-    pub fn up_to(self, letters_max: usize) -> Shown<T> {
-        Shown {
-            letters_max,
-            ..self
-        }
+    /// Sets the length limit, in characters.
+    pub fn up_to(self, chars_max: usize) -> Shown<T> {
+        Shown { chars_max, ..self }
     }
 }
 
@@ -47,30 +44,33 @@ impl<T: Display> Display for Shown<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut line = Line {
             to: f,
-            room: self.letters_max,
-            left_out: 0,
+            remaining: self.chars_max,
+            omitted: 0,
         };
         write!(line, "{}", self.text)?;
-        match line.left_out {
+        match line.omitted {
             0 => Ok(()),
-            left_out => write!(f, "… ({left_out} more letters)"),
+            omitted => write!(f, "… ({omitted} more characters)"),
         }
     }
 }
 
 struct Line<'a, 'b> {
     to: &'a mut fmt::Formatter<'b>,
-    room: usize,
-    left_out: usize,
+    remaining: usize,
+    omitted: usize,
 }
 
 impl Write for Line<'_, '_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        let end = text.char_indices().nth(self.room).map(|(end, _)| end);
+        let end = text.char_indices().nth(self.remaining).map(|(end, _)| end);
         let (mut text, rest) = text.split_at(end.unwrap_or(text.len()));
-        self.room -= text.chars().count();
-        self.left_out += rest.chars().count();
-        while let Some((at, hidden)) = text.char_indices().find(|(_, letter)| is_hidden(*letter)) {
+        self.remaining -= text.chars().count();
+        self.omitted += rest.chars().count();
+        while let Some((at, hidden)) = text
+            .char_indices()
+            .find(|(_, character)| is_hidden(*character))
+        {
             self.to.write_str(&text[..at])?;
             write!(self.to, "{}", hidden.escape_default())?;
             text = &text[at + hidden.len_utf8()..];
@@ -79,11 +79,11 @@ impl Write for Line<'_, '_> {
     }
 }
 
-/// Whether a letter is no letter: it controls a terminal, ends a line, sets the direction of what
-/// follows, or takes no room at all.
-pub fn is_hidden(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter,
+/// Whether a character must be escaped: it is a control character, a line separator, a
+/// bidirectional formatting character, or has zero width.
+pub fn is_hidden(character: char) -> bool {
+    character.is_control()
+        || matches!(character,
             '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
             | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}'
             | '\u{e0000}'..='\u{e007f}')
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_seen_is_escaped_and_letters_stay() {
+    fn invisible_characters_are_escaped() {
         for (text, expected) in [
             ("orders-1", "orders-1"),
             (
@@ -115,17 +115,17 @@ mod tests {
     }
 
     #[test]
-    fn long_text_ends_and_says_so_however_it_is_written() {
-        let text = "ý".repeat(LETTERS_MAX);
+    fn long_text_is_truncated_with_a_count() {
+        let text = "ý".repeat(CHARS_MAX);
         assert_eq!(shown(&text).to_string(), text);
         let longer = format_args!("{text}{}{}", "abc", "\n").to_string();
         assert_eq!(
             shown(longer).to_string(),
-            format!("{text}… (4 more letters)")
+            format!("{text}… (4 more characters)")
         );
         let pieces = shown(format_args!("{}-{}", "ab", "cd"))
             .up_to(4)
             .to_string();
-        assert_eq!(pieces, "ab-c… (1 more letters)");
+        assert_eq!(pieces, "ab-c… (1 more characters)");
     }
 }

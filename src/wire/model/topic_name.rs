@@ -1,16 +1,16 @@
-//! What a topic may be called, and the names a partition goes by.
+//! Topic name validation, the internal topics, and [`TopicPartition`].
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Where consumer groups keep their offsets.
+/// The internal topic that stores committed offsets and group metadata.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-/// Where transactions keep their state.
+/// The internal topic that stores transaction metadata.
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 
 const LENGTH_MAX: usize = 249;
 
-/// One partition of one topic, by name.
+/// A topic name and a partition index.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic's name.
@@ -20,7 +20,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Names a partition.
+    /// Creates a `TopicPartition`. The name is not validated.
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> TopicPartition {
         TopicPartition {
             topic: topic.into(),
@@ -35,26 +35,26 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// Why a name is no topic name (Kafka's `Topic.validate`).
+/// The reason why a topic name is invalid (Kafka's `Topic.validate`).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicName {
-    /// Nothing at all.
+    /// The name is empty.
     #[error("Topic name is invalid: the empty string is not allowed")]
     Empty,
-    /// `.` or `..`, which mean directories.
+    /// The name is `.` or `..`, which are reserved directory names.
     #[error("Topic name is invalid: '.' or '..' is not allowed")]
     Dots,
-    /// Longer than a directory name allows.
+    /// The name is too long for the directory names of its partitions.
     #[error("Topic name is invalid: the length of '{0}' is longer than the max allowed length 249")]
     TooLong(String),
-    /// A character outside letters, digits, dot, underscore and dash.
+    /// The name contains a character other than ASCII letters, digits, `.`, `_` and `-`.
     #[error(
         "Topic name is invalid: '{0}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
     )]
     Characters(String),
 }
 
-/// Checks a name for a new topic.
+/// Validates the name of a new topic.
 pub fn validate_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     match name {
@@ -66,17 +66,17 @@ pub fn validate_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     }
 }
 
-/// Whether a name holds a `.` or `_`, which collide in the names of metrics.
+/// Whether a name contains `.` or `_`, which are indistinguishable in Kafka's metric names.
 pub fn has_collision_characters(name: &str) -> bool {
     name.contains(['.', '_'])
 }
 
-/// Two names with the same key collide: they differ only in `.` and `_`.
+/// Returns a key that is equal for names that differ only in `.` and `_`.
 pub fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
 
-/// Whether a topic belongs to the cluster itself: clients may read it, not write it.
+/// Whether a topic is internal. Clients may read internal topics but not write to them.
 pub fn is_internal(name: &str) -> bool {
     name == CONSUMER_OFFSETS || name == TRANSACTION_STATE
 }
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_held_to_kafkas_rules() {
+    fn validation_follows_kafkas_rules() {
         assert_eq!(validate_topic_name("Orders.v1_a-b"), Ok(()));
         assert_eq!(validate_topic_name(""), Err(InvalidTopicName::Empty));
         assert_eq!(validate_topic_name(".."), Err(InvalidTopicName::Dots));

@@ -1,20 +1,21 @@
-//! What the bytes of a configuration file are as text. Called by `parser`, `providers` and `cli`.
+//! Detects the text encoding of a configuration file. Called by `parser`, `providers` and `cli`.
 //!
-//! Invariant: bytes that are not text, or text whose encoding cannot be told, are an error and never a
-//! file that seems to say nothing.
+//! Invariant: binary data, or text in an undetectable encoding, is an error and is never read as an
+//! empty configuration.
 
 use std::borrow::Cow;
 
 const UTF_8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
-/// Makes a unit of UTF-16 from its two bytes.
+/// Converts two bytes to a UTF-16 code unit.
 type Unit = fn([u8; 2]) -> u16;
 const UTF_16_MARKS: [([u8; 2], Unit); 2] = [
     ([0xff, 0xfe], u16::from_le_bytes),
     ([0xfe, 0xff], u16::from_be_bytes),
 ];
 
-/// The text of a file: UTF-16 if its byte-order mark says so, else UTF-8, with or without a mark, else
-/// ISO 8859-1, which is what Java assumes. The error is the line and what is wrong there.
+/// Decodes a file as UTF-16 if it has that byte-order mark, otherwise as UTF-8 with an optional
+/// mark, and failing that as ISO 8859-1, which Java assumes. An error is the line number and the
+/// problem.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, (usize, &'static str)> {
     let text = match UTF_16_MARKS
         .iter()
@@ -26,7 +27,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, (usize, &'static str)> {
     match text.split('\0').next() {
         Some(before) if before.len() < text.len() => Err((
             before.split('\n').count(),
-            "a zero byte stands here, as in a file that is not text or is UTF-16 without its mark; save it as UTF-8",
+            "the line contains a zero byte, so the file is binary or UTF-16 without a byte-order mark; save it as UTF-8",
         )),
         _ => Ok(text),
     }
@@ -37,7 +38,10 @@ fn utf_16(bytes: &[u8], unit: Unit) -> Result<String, (usize, &'static str)> {
     let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
     match text {
         Ok(text) if rest.is_empty() => Ok(text),
-        _ => Err((1, "the file begins as UTF-16 and is not; save it as UTF-8")),
+        _ => Err((
+            1,
+            "the file has a UTF-16 byte-order mark but is not valid UTF-16; save it as UTF-8",
+        )),
     }
 }
 
@@ -60,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_says_what_the_bytes_are_and_is_no_part_of_the_text() {
+    fn byte_order_mark_selects_the_encoding_and_is_removed() {
         let text = "log.dirs=/d\u{e9}\u{1f600}\r\n";
         for bytes in [
             text.as_bytes().to_vec(),
@@ -75,13 +79,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_its_line() {
+    fn non_text_is_rejected_with_its_line() {
         let unmarked = utf_16_of("a=1\nb=2", u16::to_le_bytes).split_off(2);
         assert_eq!(decode(&unmarked).unwrap_err().0, 1);
         assert_eq!(decode(b"a=1\nb=\0").unwrap_err().0, 2);
         let torn = utf_16_of("a=1", u16::to_be_bytes);
-        let told = decode(&torn[..torn.len() - 1]).unwrap_err().1;
-        assert!(told.ends_with("save it as UTF-8"), "{told}");
+        let actual = decode(&torn[..torn.len() - 1]).unwrap_err().1;
+        assert!(actual.ends_with("save it as UTF-8"), "{actual}");
         // UTF-32 begins with the mark of UTF-16.
         assert!(decode(b"\xff\xfe\0\0a\0\0\0").is_err());
     }

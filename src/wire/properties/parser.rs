@@ -1,8 +1,9 @@
 //! Reads `.properties` files as `java.util.Properties` does: comments, continued lines, escapes,
 //! three kinds of separators.
 //!
-//! Called by `config` and `providers`. Invariant: any bytes give properties or an error with its
-//! line, and order and repetition are kept, so that the caller can say which line counted.
+//! Called by `config` and `providers`. Invariant: any input yields properties or an error with a
+//! line number. Order and duplicates are preserved, so that the caller can report which line took
+//! effect.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -53,8 +54,8 @@ fn has_broken_pem(line: &str) -> bool {
     line.starts_with(BEGIN) || line.matches(BEGIN).count() > line.matches("-----END").count()
 }
 
-fn is_blank(letter: char) -> bool {
-    matches!(letter, ' ' | '\t' | '\u{c}')
+fn is_blank(character: char) -> bool {
+    matches!(character, ' ' | '\t' | '\u{c}')
 }
 
 /// Natural lines end with `\n`, `\r` or both.
@@ -91,7 +92,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
     lines
 }
 
-/// The line without its last backslash, if that one says that the next line belongs to it.
+/// Returns the line without its trailing backslash, if that is a line continuation.
 fn continued(line: &str) -> Option<&str> {
     let backslashes = line.len() - line.trim_end_matches('\\').len();
     if backslashes % 2 == 1 {
@@ -102,25 +103,25 @@ fn continued(line: &str) -> Option<&str> {
 }
 
 fn property(text: &str, line: usize) -> Result<Property, &'static str> {
-    let mut letters = text.chars().peekable();
+    let mut chars = text.chars().peekable();
     let mut name = Units::default();
-    while let Some(&letter) = letters.peek() {
-        if is_blank(letter) || letter == '=' || letter == ':' {
+    while let Some(&character) = chars.peek() {
+        if is_blank(character) || character == '=' || character == ':' {
             break;
         }
-        letters.next();
-        name.take(letter, &mut letters)?;
+        chars.next();
+        name.take(character, &mut chars)?;
     }
-    skip_blanks(&mut letters);
-    if letters
-        .next_if(|letter| matches!(letter, '=' | ':'))
+    skip_blanks(&mut chars);
+    if chars
+        .next_if(|character| matches!(character, '=' | ':'))
         .is_some()
     {
-        skip_blanks(&mut letters);
+        skip_blanks(&mut chars);
     }
     let mut value = Units::default();
-    while let Some(letter) = letters.next() {
-        value.take(letter, &mut letters)?;
+    while let Some(character) = chars.next() {
+        value.take(character, &mut chars)?;
     }
     Ok(Property {
         name: name.finish()?,
@@ -129,19 +130,23 @@ fn property(text: &str, line: usize) -> Result<Property, &'static str> {
     })
 }
 
-fn skip_blanks(letters: &mut Peekable<Chars<'_>>) {
-    while letters.next_if(|letter| is_blank(*letter)).is_some() {}
+fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
+    while chars.next_if(|character| is_blank(*character)).is_some() {}
 }
 
-/// Text as UTF-16, because `\u` escapes are written in it.
+/// A string under construction, in UTF-16 because `\u` escapes are UTF-16 code units.
 #[derive(Default)]
 struct Units(Vec<u16>);
 
 impl Units {
-    /// Takes a letter, and what follows it if it is a backslash.
-    fn take(&mut self, letter: char, rest: &mut Peekable<Chars<'_>>) -> Result<(), &'static str> {
-        if letter != '\\' {
-            self.push(letter);
+    /// Appends a character, or the escape sequence that it starts.
+    fn take(
+        &mut self,
+        character: char,
+        rest: &mut Peekable<Chars<'_>>,
+    ) -> Result<(), &'static str> {
+        if character != '\\' {
+            self.push(character);
             return Ok(());
         }
         match rest.next() {
@@ -164,12 +169,13 @@ impl Units {
         Ok(())
     }
 
-    fn push(&mut self, letter: char) {
-        self.0.extend_from_slice(letter.encode_utf16(&mut [0; 2]));
+    fn push(&mut self, character: char) {
+        self.0
+            .extend_from_slice(character.encode_utf16(&mut [0; 2]));
     }
 
     fn finish(self) -> Result<String, &'static str> {
-        String::from_utf16(&self.0).map_err(|_| "half of a character is missing after a \\u escape")
+        String::from_utf16(&self.0).map_err(|_| "a \\u escape is an unpaired surrogate")
     }
 }
 
@@ -255,7 +261,8 @@ mod tests {
 
     #[test]
     fn a_pem_block_must_be_one_logical_line() {
-        let (begin, end) = ("-----BEGIN PRIVATE KEY-----", "-----END PRIVATE KEY-----");
+        let begin = "-----BEGIN PRIVATE KEY-----";
+        let end = "-----END PRIVATE KEY-----";
         for (text, line) in [
             (format!("a=1\nk={begin}\nSECRET\n{end}"), 2),
             (format!("k={begin} \\\nSECRET\n{end}"), 1),

@@ -58,11 +58,14 @@ impl Providers {
     /// Creates the providers of a configuration. `setting` returns the value of a key.
     pub fn new<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Providers {
         let names = list_entries(setting(CONFIG_PROVIDERS).unwrap_or_default());
-        let providers = names.map(|name| {
-            let own = |key: &str| setting(&format!("{CONFIG_PROVIDERS}.{name}.{key}"));
-            (name.to_owned(), Provider::new(name, own))
-        });
-        Providers(providers.collect())
+        Providers(
+            names
+                .map(|name| {
+                    let own = |key: &str| setting(&format!("{CONFIG_PROVIDERS}.{name}.{key}"));
+                    (name.to_owned(), Provider::new(name, own))
+                })
+                .collect(),
+        )
     }
 
     /// Fails if a provider is misconfigured, even if no value refers to it.
@@ -88,13 +91,17 @@ impl Providers {
         let mut resolved = String::new();
         let mut rest = value;
         while let Some(reference) = ProviderReference::find(rest) {
-            let provider = self.0.get(reference.provider);
-            let provider = provider.ok_or(ProviderError::Undeclared)?;
-            let text = provider.as_ref().map_err(Clone::clone)?.get(&reference);
-            let text = text.map_err(|reason| ProviderError::Unresolved {
-                reference: rest[reference.start..reference.end].to_owned(),
-                reason,
-            })?;
+            let text = self
+                .0
+                .get(reference.provider)
+                .ok_or(ProviderError::Undeclared)?
+                .as_ref()
+                .map_err(Clone::clone)?
+                .get(&reference)
+                .map_err(|reason| ProviderError::Unresolved {
+                    reference: rest[reference.start..reference.end].to_owned(),
+                    reason,
+                })?;
             resolved.push_str(&rest[..reference.start]);
             resolved.push_str(&text);
             rest = &rest[reference.end..];
@@ -140,9 +147,11 @@ impl Provider {
             Provider::File(allowed) => {
                 let bytes = read_file(&allowed.check(path)?).map_err(|error| error.to_string())?;
                 let properties = parser::parse(&bytes).map_err(|error| error.to_string())?;
-                let property = properties.into_iter().rfind(|one| one.name == key);
-                let value = property.map(|property| property.value);
-                value.ok_or_else(|| "the file has no such key".to_owned())
+                properties
+                    .into_iter()
+                    .rfind(|property| property.name == key)
+                    .map(|property| property.value)
+                    .ok_or_else(|| "the file has no such key".to_owned())
             }
             Provider::Directory(_) if key.contains('/') => {
                 Err("the last part must be the name of a file in the directory".to_owned())

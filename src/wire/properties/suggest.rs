@@ -1,7 +1,7 @@
-//! Finds the key somebody meant. Called for unknown keys, so that the warning helps.
+//! Suggests the intended key for an unknown one, for use in warnings.
 
-/// The nearest of `names` to `wrong`, if it is near: at most a quarter of its letters differ, or else at
-/// most a third of its words.
+/// Returns the entry of `names` closest to `wrong`, provided that at most a quarter of the
+/// characters or a third of the words differ.
 pub fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     // A name longer than any key is not a misspelt one; this also bounds the work.
     if wrong.len() > 100 {
@@ -11,9 +11,10 @@ pub fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Option<
     names
         .map(|name| (distance(wrong, name), name))
         .filter_map(|(distance, name)| {
-            let words = match distance <= near {
-                true => 0,
-                false => words_apart(wrong, name)?,
+            let words = if distance <= near {
+                0
+            } else {
+                words_apart(wrong, name)?
             };
             Some((words, distance, name))
         })
@@ -21,25 +22,23 @@ pub fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Option<
         .map(|(_, _, name)| name)
 }
 
-/// How many words only one of the two names has, whatever their order and number; nothing if they are
-/// more than a third of the longer one's, or less than two are common.
+/// Counts the words that occur in only one of the names, ignoring order and plurals. Returns `None`
+/// if the names share fewer than two words, or less than two thirds of the longer one.
 fn words_apart(one: &str, other: &str) -> Option<usize> {
     let words = |name: &str| -> Vec<String> {
-        let words = name.split(['.', '_', '-']);
-        words
+        name.split(['.', '_', '-'])
             .map(|word| word.trim_end_matches('s').to_ascii_lowercase())
             .collect()
     };
-    let (one, other) = (words(one), words(other));
+    let one = words(one);
+    let other = words(other);
     let common = one.iter().filter(|word| other.contains(word)).count();
     let longer = one.len().max(other.len());
     let is_near = common >= 2 && 3 * (longer - common.min(longer)) <= longer;
     is_near.then(|| one.len() + other.len() - 2 * common.min(one.len()).min(other.len()))
 }
 
-/// How many letters must be put in, left out, replaced or swapped with their neighbour to make one
-/// of the other (Damerau and Levenshtein). Capitals and the separators `.`, `_` and `-` count as
-/// equal.
+/// Returns the Damerau-Levenshtein distance, ignoring case and treating `.`, `_` and `-` as equal.
 fn distance(one: &str, other: &str) -> usize {
     let plain = |text: &str| -> Vec<u8> {
         text.bytes()
@@ -49,7 +48,8 @@ fn distance(one: &str, other: &str) -> usize {
             })
             .collect()
     };
-    let (one, other) = (plain(one), plain(other));
+    let one = plain(one);
+    let other = plain(other);
     let mut before: Vec<usize> = Vec::new();
     let mut above: Vec<usize> = (0..=other.len()).collect();
     for i in 0..one.len() {
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distance_counts_letters() {
+    fn distance_counts_edits() {
         assert_eq!(distance("", "abc"), 3);
         assert_eq!(distance("kitten", "sitting"), 3);
         assert_eq!(distance("log.dris", "log.dirs"), 1);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_key_finds_its_key_and_nonsense_finds_none() {
+    fn misspelt_keys_get_a_suggestion_and_unrelated_ones_do_not() {
         let names = ["log.dirs", "log.dir", "num.partitions"];
         assert_eq!(nearest("log.dris", names.into_iter()), Some("log.dirs"));
         assert_eq!(
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn words_that_are_missing_or_in_another_order_are_found() {
+    fn missing_or_reordered_words_get_a_suggestion() {
         let names = [
             "auto.create.topics.enable",
             "default.replication.factor",

@@ -1,4 +1,4 @@
-//! The numbers of the requests (Kafka's `ApiKeys`), for the tables that dispatch on them.
+//! The API keys of Kafka's requests (Kafka's `ApiKeys`).
 
 /// Produce.
 pub const PRODUCE: i16 = 0;
@@ -179,6 +179,6 @@ pub const ALTER_SHARE_GROUP_OFFSETS: i16 = 91;
 /// DeleteShareGroupOffsets.
 pub const DELETE_SHARE_GROUP_OFFSETS: i16 = 92;
 
-/// A request of our own, which ApiVersions does not list: why something is as it is
-/// ([`explanation`](super::explanation)).
+/// The Milena-specific request behind `milena why` (see [`explanation`](super::explanation)).
+/// ApiVersions does not list it.
 pub const EXPLAIN: i16 = 20_001;

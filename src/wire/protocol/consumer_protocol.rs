@@ -1,11 +1,11 @@
-//! What consumers of the classic protocol say to one another through the coordinator: the metadata of
-//! their joins, and the assignments their leader makes (`ConsumerProtocolSubscription.json`,
+//! The embedded protocol of classic consumer groups: the subscriptions in JoinGroup and the
+//! assignments in SyncGroup (`ConsumerProtocolSubscription.json`,
 //! `ConsumerProtocolAssignment.json`, versions 0 to 3).
 //!
-//! A coordinator passes these bytes on untouched; it looks into them to know what a group is subscribed
-//! to, and speaks them itself where members of both protocols share a group (KIP-848). A version
-//! newer than is known is read as the newest known, as Kafka's `ConsumerProtocol` does; bytes left
-//! over are passed over.
+//! The coordinator forwards these bytes unchanged. It parses them to learn a group's subscribed
+//! topics, and encodes them itself in groups with members of both protocols (KIP-848). As in
+//! Kafka's `ConsumerProtocol`, an unknown newer version is parsed as the newest known one, and
+//! trailing bytes are ignored.
 
 use std::sync::Arc;
 
@@ -18,39 +18,39 @@ use super::writer::{put_count, put_nullable_string, put_string};
 /// The newest version of both schemas.
 pub const VERSION_MAX: i16 = 3;
 
-/// The topics of partitions, by name, with their numbers.
+/// Partition indexes by topic name.
 pub type NamedPartitions = Vec<(Arc<str>, Vec<i32>)>;
 
-/// What a member wants, and has.
+/// A member's subscription, sent as protocol metadata in JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
-    /// The version it was written in.
+    /// The schema version.
     pub version: i16,
-    /// Topics by name.
+    /// The subscribed topic names.
     pub topics: Vec<Arc<str>>,
-    /// What its assignor adds.
+    /// Opaque data from the member's assignor.
     pub user_data: Option<Bytes>,
-    /// What it has (version 1).
+    /// The partitions that the member owns (version 1).
     pub owned: NamedPartitions,
-    /// In which generation it got that (version 2); -1 when unknown.
+    /// The generation in which `owned` was assigned (version 2); -1 if unknown.
     pub generation: i32,
     /// `client.rack` (version 3).
     pub rack_id: Option<Arc<str>>,
 }
 
-/// What a member is to have.
+/// A member's assignment, sent in SyncGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberAssignment {
-    /// The version it was written in; all are the same.
+    /// The schema version. All versions have the same fields.
     pub version: i16,
-    /// Its partitions.
+    /// The assigned partitions.
     pub partitions: NamedPartitions,
-    /// What the assignor adds.
+    /// Opaque data from the leader's assignor.
     pub user_data: Option<Bytes>,
 }
 
 impl Subscription {
-    /// Reads the metadata of a protocol in a join.
+    /// Parses the protocol metadata of a JoinGroup request.
     pub fn parse(bytes: &[u8]) -> Result<Subscription, ProtocolError> {
         let mut cursor = Cursor::new(bytes);
         let version = version(&mut cursor)?;
@@ -78,15 +78,15 @@ impl Subscription {
         })
     }
 
-    /// Reads the topics alone, which stand in front in every version.
+    /// Parses only the topics, which come first in every version.
     pub fn parse_topics(bytes: &[u8]) -> Result<Vec<Arc<str>>, ProtocolError> {
         let mut cursor = Cursor::new(bytes);
         version(&mut cursor)?;
         parse_topics(&mut cursor)
     }
 
-    /// Writes it in its version, which must be one that is known. Fails when a name is longer than
-    /// 32,767 bytes.
+    /// Encodes the subscription in its version, clamped to the known range. Fails if a name is
+    /// longer than 32,767 bytes.
     pub fn encode(&self) -> Result<Bytes, ProtocolError> {
         let version = self.version.clamp(0, VERSION_MAX);
         let mut buffer = BytesMut::new();
@@ -110,7 +110,7 @@ impl Subscription {
 }
 
 impl MemberAssignment {
-    /// Reads an assignment of a sync.
+    /// Parses an assignment from a SyncGroup request or response.
     pub fn parse(bytes: &[u8]) -> Result<MemberAssignment, ProtocolError> {
         let mut cursor = Cursor::new(bytes);
         Ok(MemberAssignment {
@@ -120,7 +120,7 @@ impl MemberAssignment {
         })
     }
 
-    /// Writes it. Fails when a name is longer than 32,767 bytes.
+    /// Encodes the assignment. Fails if a name is longer than 32,767 bytes.
     pub fn encode(&self) -> Result<Bytes, ProtocolError> {
         let mut buffer = BytesMut::new();
         buffer.put_i16(self.version.clamp(0, VERSION_MAX));
@@ -186,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    /// What Kafka 4.3.1 writes (`MessageUtil.toVersionPrefixedBytes`).
+    /// Bytes written by Kafka 4.3.1 (`MessageUtil.toVersionPrefixedBytes`).
     const SUBSCRIPTIONS: [&str; 4] = [
         "000000000002000161000162000000020908",
         "00010000000200016100016200000002090800000001000161000000020000000000000003",
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn subscriptions_of_every_version_are_as_kafka_writes_them() {
+    fn subscriptions_match_kafka_in_every_version() {
         for (golden, version) in SUBSCRIPTIONS.iter().zip(0..) {
             let expected = subscription(version);
             assert_eq!(Subscription::parse(&bytes(golden)), Ok(expected.clone()));
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn assignments_are_as_kafka_writes_them() {
+    fn assignments_match_kafka() {
         let assignment = MemberAssignment {
             version: 3,
             partitions: partitions(),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_of_the_future_is_read_as_the_newest_known() {
+    fn newer_version_is_parsed_as_the_newest_known() {
         let mut future = bytes(SUBSCRIPTIONS[3]);
         future[1] = 9;
         future.extend([1, 2, 3]);
@@ -262,7 +262,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(256))]
 
         #[test]
-        fn no_bytes_are_too_strange(
+        fn arbitrary_bytes_never_panic(
             version in 0u8..5,
             rest in prop::collection::vec(prop_oneof![Just(0u8), any::<u8>()], 0..60),
         ) {

@@ -1,28 +1,28 @@
-//! What can be wrong with bytes from the network, or with an answer to be put on it.
+//! Errors from decoding and encoding messages.
 
-/// Why a frame could not be read or written. Whoever sent such a frame is not answered: Kafka
-/// closes the connection (`InvalidRequestException` in its `SocketServer`).
+/// The reason why a frame could not be decoded or encoded. As in Kafka (`InvalidRequestException`
+/// in `SocketServer`), an undecodable request gets no response and its connection is closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// The bytes are no message of the version they claim: cut off, too long, a negative or
-    /// impossible length, text that is not UTF-8, tagged fields out of order.
+    /// The bytes are not a valid message of their version: truncated, too large, or with an invalid
+    /// length, invalid UTF-8 or unordered tagged fields.
     #[error("malformed message: {0}")]
     Malformed(String),
     /// The codec does not know this version of this request.
     #[error("version {api_version} of request {api_key} is not known")]
     UnsupportedVersion {
-        /// The request's number.
+        /// The request's API key.
         api_key: i16,
-        /// The version it claims.
+        /// The request's version.
         api_version: i16,
     },
-    /// An answer holds something that its version cannot express: a fault of ours.
-    #[error("the answer cannot be written: {0}")]
+    /// A message has a value that its version cannot represent. This indicates a bug in the sender.
+    #[error("the message cannot be encoded: {0}")]
     Unencodable(String),
 }
 
 impl ProtocolError {
-    /// A fault in what was read, and where in the frame.
+    /// Creates a [`Self::Malformed`] error with the byte position of the problem.
     pub(crate) fn malformed(what: &str, position: usize) -> ProtocolError {
         ProtocolError::Malformed(format!("{what} at byte {position}"))
     }

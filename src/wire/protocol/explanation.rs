@@ -1,8 +1,8 @@
-//! The request of our own in which `milena why` asks, and its answer ([`api_key::EXPLAIN`]).
+//! The Milena-specific request and response behind `milena why` ([`api_key::EXPLAIN`]).
 //!
-//! The question is a kind and a name; the answer has the version of its format in front, then an error or
-//! an [`Explanation`]. Both are small, and read as what any stranger may have sent. Invariant: a later
-//! broker may say more behind what is here, and is understood.
+//! The request is a subject type and a name. The response is a format version, followed by an error
+//! or an [`Explanation`]. Both are small and are parsed as untrusted input. Trailing bytes are
+//! ignored, so that newer brokers can append fields.
 //!
 //! [`api_key::EXPLAIN`]: super::api_key::EXPLAIN
 
@@ -15,14 +15,14 @@ use crate::model::{self, ErrorCode, Explained, Explanation, Timestamp};
 
 /// The lowest and the highest version of the request.
 pub const VERSIONS: (i16, i16) = (0, 0);
-/// The format of the answer.
+/// The format version of the response.
 const FORMAT: i16 = 0;
-/// The most decisions in an answer; the last ones are told.
+/// The maximum number of decisions in a response; the newest are kept.
 const DECISIONS_MAX: usize = 100;
-/// The most bytes of a sentence.
+/// Sentences are truncated to this many bytes.
 const SENTENCE_BYTES_MAX: usize = 2_000;
-/// The largest answer that is read: more than a hundred sentences have.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The maximum size of an accepted response, well above that of 100 sentences.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 const GROUP: i8 = 0;
 const PARTITION: i8 = 1;
@@ -30,13 +30,13 @@ const TRANSACTIONAL_ID: i8 = 2;
 
 type Result<T> = std::result::Result<T, ProtocolError>;
 
-/// Why there is no explanation: Kafka's code, and a sentence.
+/// An error response: the error code and a message.
 pub type Refused = (ErrorCode, String);
 
-/// The body of the request.
+/// Encodes the body of a request.
 ///
 /// # Errors
-/// [`ProtocolError::Unencodable`] for a name that nothing can have.
+/// [`ProtocolError::Unencodable`] if the name exceeds the protocol's length limit.
 pub fn write_question(explained: &Explained) -> Result<Bytes> {
     let (kind, name, index) = match explained {
         Explained::Group(name) => (GROUP, name, -1),
@@ -50,10 +50,10 @@ pub fn write_question(explained: &Explained) -> Result<Bytes> {
     Ok(body.freeze())
 }
 
-/// What is asked about.
+/// Decodes the body of a request.
 ///
 /// # Errors
-/// [`ProtocolError::Malformed`] for anything else.
+/// [`ProtocolError::Malformed`] if the body is invalid.
 pub fn read_question(body: Bytes) -> Result<Explained> {
     let mut reader = Reader::new(body);
     let kind = reader.i8()?;
@@ -63,14 +63,14 @@ pub fn read_question(body: Bytes) -> Result<Explained> {
         GROUP => Ok(Explained::Group(name)),
         PARTITION => Ok(Explained::Partition(name, index)),
         TRANSACTIONAL_ID => Ok(Explained::TransactionalId(name)),
-        _ => Err(reader.malformed("a question about a kind of thing that is not known")),
+        _ => Err(reader.malformed("an unknown subject type")),
     }
 }
 
-/// The body of the answer: of the decisions the last ones, of sentences the beginning.
+/// Encodes the body of a response, keeping only the newest decisions and truncating long sentences.
 ///
 /// # Errors
-/// None that could happen with these limits.
+/// None in practice, because the truncated fields are always encodable.
 pub fn write_answer(answer: &std::result::Result<Explanation, Refused>) -> Result<Bytes> {
     let mut body = BytesMut::new();
     body.put_i16(FORMAT);
@@ -78,7 +78,7 @@ pub fn write_answer(answer: &std::result::Result<Explanation, Refused>) -> Resul
         Ok(explanation) => explanation,
         Err((code, sentence)) => {
             body.put_i16(code.code());
-            put_string(&mut body, true, beginning(sentence))?;
+            put_string(&mut body, true, truncated(sentence))?;
             return Ok(body.freeze());
         }
     };
@@ -88,29 +88,29 @@ pub fn write_answer(answer: &std::result::Result<Explanation, Refused>) -> Resul
         .known_since
         .as_ref()
         .map_or((Timestamp::NONE, None), |(since, why)| {
-            (*since, Some(beginning(why)))
+            (*since, Some(truncated(why)))
         });
     body.put_i64(since.0);
     put_nullable_string(&mut body, true, why)?;
     let decisions = &explanation.decisions;
-    let told = &decisions[decisions.len().saturating_sub(DECISIONS_MAX)..];
-    put_count(&mut body, true, told.len())?;
-    for (at, sentence) in told {
+    let newest = &decisions[decisions.len().saturating_sub(DECISIONS_MAX)..];
+    put_count(&mut body, true, newest.len())?;
+    for (at, sentence) in newest {
         body.put_i64(at.0);
-        put_string(&mut body, true, beginning(sentence))?;
+        put_string(&mut body, true, truncated(sentence))?;
     }
-    put_string(&mut body, true, beginning(&explanation.present))?;
-    let advice = explanation.advice.as_deref().map(beginning);
+    put_string(&mut body, true, truncated(&explanation.present))?;
+    let advice = explanation.advice.as_deref().map(truncated);
     put_nullable_string(&mut body, true, advice)?;
     Ok(body.freeze())
 }
 
-/// What a broker answers.
+/// Decodes the body of a response.
 ///
 /// # Errors
-/// [`ProtocolError::Malformed`] for what is no answer, or one in a format that is not known here.
+/// [`ProtocolError::Malformed`] if the body is invalid or has an unknown format version.
 pub fn read_answer(body: Bytes) -> Result<std::result::Result<Explanation, Refused>> {
-    if body.len() > ANSWER_BYTES_MAX {
+    if body.len() > RESPONSE_BYTES_MAX {
         let bytes = body.len();
         return Err(ProtocolError::Malformed(format!(
             "an explanation of {bytes} bytes"
@@ -118,7 +118,7 @@ pub fn read_answer(body: Bytes) -> Result<std::result::Result<Explanation, Refus
     }
     let mut format = body.clone();
     if body.len() >= 2 && format.get_i16() != FORMAT {
-        let sentence = "the broker is newer, and explains in a way that is not known here";
+        let sentence = "the broker uses a newer explanation format; upgrade this client";
         return Err(ProtocolError::Malformed(sentence.to_owned()));
     }
     let mut reader = Reader::new(body);
@@ -147,7 +147,7 @@ pub fn read_answer(body: Bytes) -> Result<std::result::Result<Explanation, Refus
     }))
 }
 
-fn beginning(text: &str) -> &str {
+fn truncated(text: &str) -> &str {
     model::beginning(text, SENTENCE_BYTES_MAX)
 }
 
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_and_answers_come_back_as_they_were() {
+    fn requests_and_responses_round_trip() {
         for question in [
             Explained::Group("readers".to_owned()),
             Explained::Partition("letters".to_owned(), 3),
@@ -183,18 +183,18 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_a_limit_and_tells_what_happened_last() {
+    fn oversized_response_keeps_the_newest_decisions() {
         let mut long = explanation(1_000);
         long.present = "ý".repeat(1 << 20);
         let body = write_answer(&Ok(long)).expect("encodes");
         assert!(body.len() < 10_000, "{}", body.len());
-        let told = read_answer(body).expect("reads").expect("no error");
-        assert_eq!(told.decisions.len(), DECISIONS_MAX);
-        assert_eq!(told.decisions[0].1, "decision 900");
+        let newest = read_answer(body).expect("reads").expect("no error");
+        assert_eq!(newest.decisions.len(), DECISIONS_MAX);
+        assert_eq!(newest.decisions[0].1, "decision 900");
     }
 
     #[test]
-    fn what_is_cut_off_or_lies_about_its_length_is_an_error() {
+    fn truncated_and_malformed_bodies_are_rejected() {
         let body = write_answer(&Ok(explanation(3))).expect("encodes");
         for end in 0..body.len() {
             assert!(read_answer(body.slice(..end)).is_err(), "{end}");

@@ -1,7 +1,8 @@
-//! A request's head, its body, and the frame of an answer.
+//! Decodes request headers and bodies, and encodes response frames.
 //!
-//! The head is read even of requests that are not known, because an ApiVersions request of an
-//! unknown version must be answered (KIP-511) while everything else unknown closes the connection.
+//! The fixed part of the header is parsed even for unknown requests: an ApiVersions request of an
+//! unknown version must get a response (KIP-511), while any other unknown request closes the
+//! connection.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_wire::{API_DESCRIPTORS, ApiDescriptor, KafkaMessage, KafkaResponse};
@@ -13,24 +14,24 @@ use super::messages::StrBytes;
 use super::reader::{ARRAY_ELEMENTS_MAX, Reader, TAGGED_FIELDS_MAX};
 use super::response::Response;
 
-/// The largest body given to the message decoder. Decoded structs are up to forty times as large
-/// as their shortest encoding, so the limit of a frame (100 MiB) would not bound memory. Produce,
-/// the only large request, has a decoder of its own that copies nothing; all that is asked of
-/// 100,000 partitions fits into half of this.
+/// The maximum size of a body for the generated decoder. Decoded structs are up to forty times as
+/// large as their encoding, so the frame limit (100 MiB) would not bound memory. Produce, the only
+/// large request, has its own zero-copy decoder. Any other request for 100,000 partitions fits into
+/// half of this.
 const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The size in front of every frame.
+/// The size of a frame's length prefix.
 const SIZE_BYTES: usize = 4;
 
-/// What stands in front of every request, and the undecoded rest.
+/// A request's header and its undecoded body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestHead {
-    /// Which request (see [`api_key`]).
+    /// The API key (see [`api_key`]).
     pub api_key: i16,
-    /// In which version.
+    /// The API version.
     pub api_version: i16,
-    /// Chosen by the client, repeated in the answer.
+    /// Chosen by the client and echoed in the response.
     pub correlation_id: i32,
-    /// How the client calls itself.
+    /// The client's `client.id`.
     pub client_id: Option<StrBytes>,
     /// Whether the codec knows this version of this request. If not, only the first three fields
     /// were read and `body` is whatever followed them.
@@ -39,8 +40,8 @@ pub struct RequestHead {
     pub body: Bytes,
 }
 
-/// Reads the head of a frame (without the size in front): header version 1, or 2 if the version
-/// is a flexible one.
+/// Parses the request header of a frame without its length prefix: header version 1, or 2 for
+/// flexible API versions.
 ///
 /// # Errors
 /// [`ProtocolError::Malformed`] if the frame is too short or the header is not well-formed.
@@ -98,14 +99,14 @@ pub fn api_name(api_key: i16) -> Option<&'static str> {
     Some(name.strip_suffix("Request").unwrap_or(name))
 }
 
-/// The versions of a request that the codec knows, lowest and highest, if it knows the request.
-/// What a broker advertises is the table of `api`, which must lie within.
+/// Returns the lowest and highest version that the codec supports for a request. The versions that
+/// the broker advertises, from the table in `api`, must be within this range.
 pub fn supported_versions(api_key: i16) -> Option<(i16, i16)> {
     let versions = descriptor(api_key)?.supported_versions;
     Some((versions.min().value(), versions.max().value()))
 }
 
-/// The limits under which a body is decoded; strings and byte fields are bounded by the frame.
+/// Returns the decoder limits for a body of this length, which also bounds strings and byte fields.
 fn limits(length: usize) -> DecodeLimits {
     let mut limits = DecodeLimits::default();
     limits.max_frame_bytes = length;
@@ -118,17 +119,17 @@ fn limits(length: usize) -> DecodeLimits {
     limits
 }
 
-/// Decodes a body, request or answer, in the version of its head.
+/// Decodes the body of a request or response.
 ///
 /// # Errors
-/// [`ProtocolError::UnsupportedVersion`] if the message has no such version,
-/// [`ProtocolError::Malformed`] if it is not well-formed, or exceeds a limit. Bytes left over are ignored, as
-/// Kafka does: librdkafka sends three too many with some of its Metadata requests.
+/// [`ProtocolError::Malformed`] if the message has no such version, is not well-formed, or exceeds
+/// a limit. As in Kafka, trailing bytes are ignored: librdkafka appends three to some Metadata
+/// requests.
 pub fn decode_body<M: KafkaMessage>(body: Bytes, api_version: i16) -> Result<M, ProtocolError> {
     decode_within(body, api_version, BODY_BYTES_MAX)
 }
 
-/// The same with another limit.
+/// Like [`decode_body`], with a different size limit.
 pub(super) fn decode_within<M: KafkaMessage>(
     body: Bytes,
     api_version: i16,
@@ -153,27 +154,26 @@ pub(super) fn decode_within<M: KafkaMessage>(
     };
     let limits = limits(body.len());
     let mut decoder = Decoder::new(body, limits).map_err(malformed)?;
-    let message = M::decode(&mut decoder, version).map_err(malformed)?;
-    Ok(message)
+    M::decode(&mut decoder, version).map_err(malformed)
 }
 
-/// Encodes an answer with size and header in front. The header of ApiVersions is always the oldest
-/// one, because a client reads it before it knows which versions the broker speaks.
+/// Encodes a response with its length prefix and header. ApiVersions always uses header version 0,
+/// because the client reads it before it knows the broker's versions.
 ///
 /// # Errors
-/// [`ProtocolError::Unencodable`] if the answer says something its version has no field for, or is
-/// larger than a frame can be.
+/// [`ProtocolError::Unencodable`] if the response sets a field that its version lacks, or exceeds
+/// the maximum frame size.
 pub fn encode_response<A: KafkaResponse>(
     correlation_id: i32,
     api_version: i16,
-    answer: &A,
+    response: &A,
 ) -> Result<Response, ProtocolError> {
     let version = ApiVersion::new(api_version);
     let unencodable = |error: kafka_wire_core::EncodeError| {
         ProtocolError::Unencodable(format!("{}: {error}", A::NAME))
     };
     let tagged = A::API_KEY.value() != api_key::API_VERSIONS && A::is_flexible(version);
-    let body_length = answer.encoded_len(version).map_err(unencodable)?;
+    let body_length = response.encoded_len(version).map_err(unencodable)?;
     let length = body_length + 4 + usize::from(tagged);
     let size = i32::try_from(length)
         .map_err(|_| ProtocolError::Unencodable(format!("{} of {length} bytes", A::NAME)))?;
@@ -184,10 +184,12 @@ pub fn encode_response<A: KafkaResponse>(
         buffer.put_u8(0);
     }
     let mut encoder = kafka_wire_core::Encoder::new(&mut buffer);
-    answer.encode(&mut encoder, version).map_err(unencodable)?;
+    response
+        .encode(&mut encoder, version)
+        .map_err(unencodable)?;
     if buffer.len() != SIZE_BYTES + length {
         return Err(ProtocolError::Unencodable(format!(
-            "{} was measured wrongly",
+            "the encoded size of {} differs from its computed size",
             A::NAME
         )));
     }

@@ -1,4 +1,4 @@
-//! Heads and frames: header versions, unknown requests, limits.
+//! Tests of request and response framing: header versions, unknown requests and limits.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -21,11 +21,11 @@ fn head(api_key: i16, api_version: i16, rest: &[u8]) -> Bytes {
 }
 
 #[test]
-fn plain_and_flexible_heads_are_read_up_to_the_body() {
+fn classic_and_flexible_headers_are_parsed() {
     let plain = parse_request(head(api_key::METADATA, 1, b"\0\x02mebody")).expect("reads");
     assert_eq!(plain.client_id, Some(StrBytes::from("me")));
     assert_eq!((plain.known, &plain.body[..]), (true, &b"body"[..]));
-    // The client id keeps its old form in flexible heads; one tagged field is skipped.
+    // The client id is not compact even in flexible headers. One tagged field is skipped.
     let flexible = head(api_key::METADATA, 9, b"\0\x02me\x01\x05\x03xyzbody");
     let flexible = parse_request(flexible).expect("reads");
     assert_eq!(flexible.client_id, Some(StrBytes::from("me")));
@@ -35,7 +35,7 @@ fn plain_and_flexible_heads_are_read_up_to_the_body() {
 }
 
 #[test]
-fn unknown_requests_still_tell_who_is_to_be_answered() {
+fn unknown_requests_still_yield_their_correlation_id() {
     for (key, version) in [
         (api_key::API_VERSIONS, 99),
         (api_key::API_VERSIONS, -1),
@@ -54,7 +54,7 @@ fn unknown_requests_still_tell_who_is_to_be_answered() {
 }
 
 #[test]
-fn heads_that_are_cut_off_or_lie_are_refused() {
+fn truncated_and_malformed_headers_are_rejected() {
     for frame in [
         Bytes::new(),
         Bytes::from_static(b"\0\x12\0\x03\0\0\0"),
@@ -74,11 +74,11 @@ fn heads_that_are_cut_off_or_lie_are_refused() {
 }
 
 #[test]
-fn the_answer_to_api_versions_has_the_oldest_head_and_others_that_of_their_version() {
+fn response_header_is_flexible_except_for_api_versions() {
     let versions = messages::ApiVersionsResponse::default();
     let flexible = encode_response(42, 3, &versions).expect("encodes");
     let flexible = flexible.read_to_bytes().expect("no files");
-    // Error code 0 follows the correlation id at once: no tagged fields in the head.
+    // Error code 0 directly follows the correlation id, so the header has no tagged fields.
     assert_eq!(flexible[4..11], [0, 0, 0, 42, 0, 0, 1]);
     let metadata = message!(messages::MetadataResponse {
         throttle_time_ms: 0x0102_0304
@@ -96,7 +96,7 @@ fn the_answer_to_api_versions_has_the_oldest_head_and_others_that_of_their_versi
 }
 
 #[test]
-fn a_request_we_send_is_read_back_and_bytes_after_it_are_ignored() {
+fn request_round_trips_and_trailing_bytes_are_ignored() {
     let topic = message!(messages::metadata_request::MetadataRequestTopic {
         name: Some(StrBytes::from("t"))
     });
@@ -120,8 +120,8 @@ fn a_request_we_send_is_read_back_and_bytes_after_it_are_ignored() {
 }
 
 #[test]
-fn counts_without_bytes_behind_them_are_refused() {
-    // Four bytes that once made a broker reserve 150 GB.
+fn array_counts_beyond_the_body_are_rejected() {
+    // Trusting this count would reserve 150 GB.
     let body = Bytes::from_static(b"\x7f\xff\xff\xff");
     assert!(decode_body::<messages::MetadataRequest>(body, 8).is_err());
     let body = Bytes::from_static(b"\0\x0f\x42\x40");
@@ -129,7 +129,7 @@ fn counts_without_bytes_behind_them_are_refused() {
 }
 
 #[test]
-fn a_million_elements_and_ten_thousand_tagged_fields_are_read_and_no_more() {
+fn array_and_tagged_field_limits_are_exact() {
     let one_topic = |count: usize| {
         let mut body = BytesMut::from(&b"\0\0\0\x01\0\x01t"[..]);
         body.put_u32(count as u32);
@@ -138,7 +138,7 @@ fn a_million_elements_and_ten_thousand_tagged_fields_are_read_and_no_more() {
     };
     let read = |count| decode_body::<messages::DescribeLogDirsRequest>(one_topic(count), 1);
     assert!(read(1_000_000).is_ok() && read(1_000_001).is_err());
-    // A produce, whose decoder is our own: no transactional id, acks, timeout, then topics.
+    // The hand-written Produce decoder: null transactional id, acks, timeout, then topics.
     let produce = |count: usize| {
         let mut body = BytesMut::from(&b"\xff\xff\0\x01\0\0\0\0"[..]);
         body.put_u32(count as u32);
@@ -169,12 +169,12 @@ fn a_million_elements_and_ten_thousand_tagged_fields_are_read_and_no_more() {
 }
 
 #[test]
-fn what_a_version_cannot_say_is_an_error_of_ours() {
-    let answer = message!(messages::ProduceResponse {
+fn field_missing_from_the_version_is_unencodable() {
+    let response = message!(messages::ProduceResponse {
         node_endpoints: vec![Default::default()]
     });
     assert!(matches!(
-        encode_response(1, 9, &answer),
+        encode_response(1, 9, &response),
         Err(ProtocolError::Unencodable(_))
     ));
     assert_eq!(supported_versions(api_key::METADATA), Some((0, 13)));

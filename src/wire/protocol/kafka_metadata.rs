@@ -1,146 +1,149 @@
-//! The records of Kafka's own metadata log, as far as another broker can take over what they say.
+//! Decodes the parts of Kafka's `__cluster_metadata` records that an import needs.
 //!
-//! Read by `broker::import`. In front of each are the version of the frame, a kind and the version of its
-//! fields (`MetadataRecordSerde`); all are flexible. Invariant: a kind that is not known here is an error,
-//! so that nothing is passed over in silence.
+//! Used by the Kafka importer. Each record starts with a frame version, a record type and a record
+//! version (`MetadataRecordSerde`), and all are flexible. Invariant: an unknown record type is an
+//! error, so that no metadata is dropped silently.
 
 use super::cursor::Cursor;
 use super::error::ProtocolError;
 use crate::model::{BrokerId, TopicId, Uuid};
 
-/// One record.
+/// A record of Kafka's metadata log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KafkaRecord {
-    /// A topic exists.
+    /// A topic was created (`TopicRecord`).
     Topic {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// Its identity.
+        /// The topic id.
         id: TopicId,
     },
-    /// A topic is gone.
+    /// A topic was deleted (`RemoveTopicRecord`).
     RemoveTopic {
-        /// Its identity.
+        /// The topic id.
         id: TopicId,
     },
-    /// A partition exists, with all its state.
+    /// The full state of a partition (`PartitionRecord`).
     Partition {
-        /// Its topic.
+        /// The topic id.
         topic: TopicId,
-        /// Its index.
+        /// The partition index.
         partition: i32,
         /// The brokers that have a replica.
         replicas: Vec<BrokerId>,
-        /// The epoch of its leader.
+        /// The leader epoch.
         leader_epoch: i32,
-        /// Rises with each change.
+        /// The partition epoch, which increases with each change.
         partition_epoch: i32,
     },
-    /// A partition has changed.
+    /// A partition has changed (`PartitionChangeRecord`).
     PartitionChange {
-        /// Its topic.
+        /// The topic id.
         topic: TopicId,
-        /// Its index.
+        /// The partition index.
         partition: i32,
-        /// Its replicas, if they are others now.
+        /// The new replicas, if they changed.
         replicas: Option<Vec<BrokerId>>,
         /// Whether a new leader epoch has begun.
         has_new_leader: bool,
     },
     /// A configuration value was set, or removed.
     Config {
-        /// What it belongs to, as `ConfigResource.Type` numbers it.
+        /// The id of the `ConfigResource.Type`.
         resource_type: i8,
-        /// Which one; empty for the default of all brokers.
+        /// The resource name; empty for the cluster-wide broker default.
         resource: String,
         /// The key.
         key: String,
-        /// The value.
+        /// The value; `None` removes the key.
         value: Option<String>,
     },
-    /// The producer ids below this one are given out.
+    /// A block of producer ids was allocated (`ProducerIdsRecord`).
     ProducerIds {
-        /// The next one.
+        /// The first unallocated producer id.
         next: i64,
     },
-    /// An ACL exists, or is gone.
+    /// An ACL was created or deleted.
     Acl {
-        /// Its identity.
+        /// The ACL's id.
         id: Uuid,
-        /// What it says.
+        /// The ACL; `None` deletes it.
         acl: Option<KafkaAcl>,
     },
-    /// A user has a password, or none any more.
+    /// A SCRAM credential was set or removed.
     ScramCredential {
-        /// His name.
+        /// The user name.
         user: String,
-        /// The number of the mechanism.
+        /// The id of the SCRAM mechanism.
         mechanism: i8,
-        /// Salt, stored key and server key; and how often it was hashed.
+        /// The salt, stored key and server key, and the iteration count; `None` removes the
+        /// credential.
         credential: Option<([Vec<u8>; 3], i32)>,
     },
     /// A quota was set, or removed.
     ClientQuota {
-        /// Whose it is: kinds with their names, or with none for the default.
+        /// The entity: pairs of type and name, where `None` is the default entity.
         entity: Vec<(String, Option<String>)>,
-        /// What it limits.
+        /// The quota key, such as `producer_byte_rate`.
         key: String,
-        /// The bits of a floating-point number.
+        /// The bits of the `f64` value; `None` removes the quota.
         value: Option<u64>,
     },
-    /// What follows counts once it has ended (KIP-868).
+    /// Starts a metadata transaction, whose records take effect when it ends (KIP-868).
     BeginTransaction,
-    /// It counts.
+    /// Commits the open transaction.
     EndTransaction,
-    /// It does not count.
+    /// Discards the open transaction.
     AbortTransaction,
-    /// Something that other brokers have no use for: who was registered, which features are finalized.
+    /// State that is specific to the source cluster, such as broker registrations and feature
+    /// levels.
     OfTheCluster,
-    /// Something for which there is no place here: one more of these, or one less.
+    /// The creation or removal of an object that cannot be imported.
     Other {
-        /// What it is, in the plural.
+        /// The plural name of the object type.
         what: &'static str,
-        /// 1 or -1.
+        /// 1 for a creation, -1 for a removal.
         change: i64,
     },
 }
 
-/// An ACL, with the numbers of Kafka's protocol.
+/// An ACL, with the numeric codes of Kafka's protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaAcl {
-    /// The kind of resource.
+    /// The resource type.
     pub resource_type: i8,
-    /// Its name, or the beginning of it.
+    /// The resource name or name prefix.
     pub name: String,
-    /// Which of the two.
+    /// The pattern type: literal or prefixed.
     pub pattern_type: i8,
-    /// Who.
+    /// The principal, such as `User:alice`.
     pub principal: String,
-    /// From where.
+    /// The client's address, or `*`.
     pub host: String,
-    /// What.
+    /// The operation.
     pub operation: i8,
-    /// Whether it is allowed or denied.
+    /// The permission type: allow or deny.
     pub permission: i8,
 }
 
 /// The version of the frame around every record.
 const FRAME_VERSION: u32 = 1;
-/// The tags of a changed partition that are read.
+/// The tags of `PartitionChangeRecord` that the import uses.
 const LEADER_TAG: u32 = 1;
 const REPLICAS_TAG: u32 = 2;
 
 /// Reads the value of a record of `__cluster_metadata`.
 ///
 /// # Errors
-/// [`ProtocolError::Malformed`] if it is none, or of a kind that no Kafka up to 4.4 writes.
+/// [`ProtocolError::Malformed`] if the value is invalid, or its type is unknown to Kafka 4.4.
 pub fn decode(value: &[u8]) -> Result<KafkaRecord, ProtocolError> {
     let mut fields = Cursor::new(value);
     let frame = fields.varint()?;
     if frame != FRAME_VERSION {
         return Err(fields.malformed(&format!("a frame of version {frame}")));
     }
-    let (kind, _version) = (fields.varint()?, fields.varint()?);
+    let kind = fields.varint()?;
+    let _version = fields.varint()?;
     let other = |what, change| Ok(KafkaRecord::Other { what, change });
     match kind {
         2 => Ok(KafkaRecord::Topic {
@@ -157,7 +160,8 @@ pub fn decode(value: &[u8]) -> Result<KafkaRecord, ProtocolError> {
         5 => partition_change(&mut fields),
         9 => Ok(KafkaRecord::RemoveTopic { id: fields.uuid()? }),
         15 => {
-            let (_broker, _epoch) = (fields.i32()?, fields.i64()?);
+            let _broker = fields.i32()?;
+            let _epoch = fields.i64()?;
             Ok(KafkaRecord::ProducerIds {
                 next: fields.i64()?,
             })
@@ -207,7 +211,8 @@ fn client_quota(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
         fields.skip_tagged_fields()?;
     }
     let key = fields.text(true)?.to_owned();
-    let (bits, is_removed) = (fields.i64()?.cast_unsigned(), fields.i8()? != 0);
+    let bits = fields.i64()?.cast_unsigned();
+    let is_removed = fields.i8()? != 0;
     let value = (!is_removed).then_some(bits);
     Ok(KafkaRecord::ClientQuota { entity, key, value })
 }
@@ -217,9 +222,12 @@ fn brokers(fields: &mut Cursor<'_>) -> Result<Vec<BrokerId>, ProtocolError> {
 }
 
 fn partition(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
-    let (partition, topic) = (fields.i32()?, fields.uuid()?);
+    let partition = fields.i32()?;
+    let topic = fields.uuid()?;
     let replicas = brokers(fields)?;
-    let (_isr, _removing, _adding) = (brokers(fields)?, brokers(fields)?, brokers(fields)?);
+    let _isr = brokers(fields)?;
+    let _removing = brokers(fields)?;
+    let _adding = brokers(fields)?;
     let _leader = fields.i32()?;
     Ok(KafkaRecord::Partition {
         topic,
@@ -231,8 +239,10 @@ fn partition(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
 }
 
 fn partition_change(fields: &mut Cursor<'_>) -> Result<KafkaRecord, ProtocolError> {
-    let (partition, topic) = (fields.i32()?, fields.uuid()?);
-    let (mut replicas, mut has_new_leader) = (None, false);
+    let partition = fields.i32()?;
+    let topic = fields.uuid()?;
+    let mut replicas = None;
+    let mut has_new_leader = false;
     fields.tagged_fields(|tag, field| {
         match tag {
             LEADER_TAG => has_new_leader = true,
@@ -254,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_and_its_partition_are_read() {
+    fn topic_and_partition_records_are_decoded() {
         let id = Uuid([7; 16]);
         let topic = [&[1, 2, 0, 8][..], b"letters", &id.0, &[0]].concat();
         let name = "letters".to_owned();
@@ -287,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_is_told_by_its_tag() {
+    fn leader_tag_marks_a_leader_change() {
         let id = Uuid([7; 16]);
         let change = |tags: &[u8]| [&[1, 5, 0, 0, 0, 0, 4][..], &id.0, tags].concat();
         let has_new_leader = |tags: &[u8]| match decode(&change(tags)) {
@@ -299,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_is_named() {
+    fn unknown_record_type_is_named_in_the_error() {
         let error = decode(&[1, 99, 0, 0]).unwrap_err().to_string();
         assert!(error.contains("kind 99"), "{error}");
         assert!(decode(&[2, 2, 0]).is_err());

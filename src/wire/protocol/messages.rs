@@ -1,9 +1,9 @@
-//! The requests and responses of Kafka's protocol, one plain struct each, under our name.
+//! Re-exports the generated structs of Kafka's requests and responses.
 //!
-//! They come from the codec crates, which nobody outside `protocol` names, so that they can be
-//! replaced here. The structs may gain fields: start from the default and set what you mean,
-//! which [`message!`](crate::message) writes down shortly. The types inside a message live in a
-//! module of its own name (`create_topics_request::CreatableTopic`).
+//! Only `protocol` names the codec crates, so they can be replaced in one place. The structs are
+//! non-exhaustive: start from the default and set fields, or use [`message!`](crate::message). A
+//! message's nested types are in a module of the same name
+//! (`create_topics_request::CreatableTopic`).
 
 pub use kafka_wire::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
@@ -98,12 +98,12 @@ pub use kafka_wire_core::{StrBytes, Uuid};
 
 use crate::model;
 
-/// An id as the messages carry it.
+/// Converts an id to the codec's UUID type.
 pub fn wire_uuid(id: model::Uuid) -> Uuid {
     Uuid::from_bytes(id.0)
 }
 
-/// An id of a message as `model` has it.
+/// Converts the codec's UUID type to [`model::Uuid`].
 pub fn model_uuid(id: Uuid) -> model::Uuid {
     model::Uuid(id.to_bytes())
 }

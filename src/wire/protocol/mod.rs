@@ -1,11 +1,10 @@
-//! Framing of requests and responses around the codec crates.
+//! Kafka's wire protocol, except for the record batches inside it.
 //!
-//! Owns everything that is Kafka's wire format short of the record batches inside: headers, the
-//! bodies of all requests (through [`messages`]), and hand-written codecs for the two requests
-//! that carry records, [`produce`] and [`fetch`], because those are met for every batch. Pure: it
-//! turns bytes into values and back. Called by `api`, by `net::connector`, by fetchers and by tests that are clients;
-//! `net` moves the [`Response`]s without looking into them. Nothing a frame holds decides an
-//! allocation before it was checked against the bytes that are really there.
+//! Owns request and response headers, the message bodies (through [`messages`]), and hand-written
+//! codecs for the two hot requests, [`produce`] and [`fetch`]. It performs no I/O. Called by `api`,
+//! `net::connector`, the replica fetchers and the clients; `net` writes [`Response`]s without
+//! parsing them. Invariant: a length or count from a frame is checked against the available bytes
+//! before anything is allocated for it.
 
 pub mod api_key;
 pub mod consumer_offsets;
@@ -54,32 +53,32 @@ pub enum TopicKey {
     Id(TopicId),
 }
 
-/// A broker's address, told to a client that must go elsewhere (KIP-951).
+/// The address of a broker to which a client is redirected (KIP-951).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeEndpoint {
-    /// The broker.
+    /// The broker id.
     pub node_id: BrokerId,
-    /// Where it listens, for the listener the request came in on.
+    /// The advertised host of the listener on which the request arrived.
     pub host: String,
-    /// Its port.
+    /// The advertised port of that listener.
     pub port: i32,
-    /// Its rack, if it has one.
+    /// The broker's rack, if it has one.
     pub rack: Option<String>,
 }
 
-/// Who leads a partition now, told to a client that asked somebody else (KIP-951).
+/// The current leader of a partition, returned with a leadership error (KIP-951).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CurrentLeader {
     /// The leader, [`BrokerId::NONE`] if there is none.
     pub leader_id: BrokerId,
-    /// Its epoch, [`LeaderEpoch::NONE`] if unknown.
+    /// The leader epoch, or [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
 }
 
 /// A record of an internal topic, as the log stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedRecord {
-    /// A schema id, and what the record is about.
+    /// The record type id and the key fields.
     pub key: Bytes,
     /// Version and fields; `None` for a tombstone.
     pub value: Option<Bytes>,

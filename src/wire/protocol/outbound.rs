@@ -1,8 +1,8 @@
-//! The other side of the wire: requests we send, and answers we read. For channels between brokers,
-//! and for tests that are clients.
+//! The client side of the protocol: encodes requests and decodes responses. Used by the clients, by
+//! connections between brokers, and by tests.
 //!
-//! [`encode_request`] and [`decode_response`] do it in one step. Whoever numbers requests apart from
-//! encoding them, or has a body that is not to be copied, uses the head and the body by themselves.
+//! [`encode_request`] and [`decode_response`] handle whole frames. Callers that assign correlation
+//! ids separately, or must not copy the body, use the functions for headers and bodies.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_wire::{KafkaMessage, KafkaRequest, KafkaResponse, OutboundFrameLimits};
@@ -14,13 +14,13 @@ use super::frame::{decode_body, decode_within, flexibility};
 use super::messages::StrBytes;
 use super::reader::Reader;
 
-/// The longest answer: as long as a connector takes.
-const ANSWER_BYTES_MAX: usize = 100 * 1024 * 1024;
+/// The maximum size of a response body, equal to the connector's frame limit.
+const RESPONSE_BYTES_MAX: usize = 100 * 1024 * 1024;
 
-/// Encodes a request with size and header in front.
+/// Encodes a request with its length prefix and header.
 ///
 /// # Errors
-/// [`ProtocolError::Unencodable`] if the version has no field for something the request says.
+/// [`ProtocolError::Unencodable`] if the request sets a field that the version lacks.
 pub fn encode_request<R: KafkaRequest>(
     correlation_id: i32,
     api_version: i16,
@@ -40,7 +40,7 @@ pub fn encode_request<R: KafkaRequest>(
     Ok(buffer.freeze())
 }
 
-/// Reads an answer (without the size in front): its correlation id and body.
+/// Decodes a response frame without its length prefix. Returns the correlation id and the body.
 ///
 /// # Errors
 /// [`ProtocolError::Malformed`] as [`decode_body`].
@@ -52,21 +52,22 @@ pub fn decode_response<A: KafkaResponse>(
     Ok((correlation_id, decode_body(body, api_version)?))
 }
 
-/// Reads the body of an answer that a client asked for. A list of everything in a large cluster is longer than
-/// any request.
+/// Decodes a response body, with a higher size limit than [`decode_body`]: the listings of a large
+/// cluster are longer than any request.
 ///
 /// # Errors
 /// [`ProtocolError::Malformed`] as [`decode_body`].
 pub fn decode_answer<A: KafkaResponse>(body: Bytes, api_version: i16) -> Result<A, ProtocolError> {
-    decode_within(body, api_version, ANSWER_BYTES_MAX)
+    decode_within(body, api_version, RESPONSE_BYTES_MAX)
 }
 
-/// The size and the header of a request whose body has this many bytes. A request that the codec does
-/// not know has a header of three numbers, as [`parse_request`](super::parse_request) reads it.
+/// Encodes the length prefix and header for a request body of `body_bytes`. For a request that the
+/// codec does not know, the header has only the API key, version and correlation id, as
+/// [`parse_request`](super::parse_request) expects.
 ///
 /// # Errors
-/// [`ProtocolError::Unencodable`] if the whole is larger than a frame can be, or the client's name
-/// longer than 32 KiB.
+/// [`ProtocolError::Unencodable`] if the request exceeds the maximum frame size, or the client id
+/// is longer than 32 KiB.
 pub fn encode_request_head(
     api_key: i16,
     api_version: i16,
@@ -81,24 +82,25 @@ pub fn encode_request_head(
     head.put_i16(api_version);
     head.put_i32(correlation_id);
     if let Some(flexible) = flexibility(api_key, api_version) {
-        let length = i16::try_from(client_id.len()).map_err(|_| too_long("the client's name"))?;
+        let length = i16::try_from(client_id.len()).map_err(|_| too_long("the client id"))?;
         head.put_i16(length);
         head.put_slice(client_id.as_bytes());
         if flexible {
             head.put_u8(0);
         }
     }
-    let size = (head.len() - 4).checked_add(body_bytes);
-    let size = size.and_then(|size| i32::try_from(size).ok());
-    let size = size.ok_or_else(|| too_long("a request"))?;
+    let size = (head.len() - 4)
+        .checked_add(body_bytes)
+        .and_then(|size| i32::try_from(size).ok())
+        .ok_or_else(|| too_long("a request"))?;
     head[..4].copy_from_slice(&size.to_be_bytes());
     Ok(head.freeze())
 }
 
-/// Encodes the body of a request, without anything in front.
+/// Encodes a message body without a length prefix or header.
 ///
 /// # Errors
-/// [`ProtocolError::Unencodable`] if the version has no field for something the message says.
+/// [`ProtocolError::Unencodable`] if the message sets a field that the version lacks.
 pub fn encode_body<M: KafkaMessage>(message: &M, api_version: i16) -> Result<Bytes, ProtocolError> {
     let mut buffer = BytesMut::new();
     message
@@ -107,11 +109,11 @@ pub fn encode_body<M: KafkaMessage>(message: &M, api_version: i16) -> Result<Byt
     Ok(buffer.freeze())
 }
 
-/// The correlation id and the undecoded body of an answer (without the size in front). The header of
-/// ApiVersions is always the oldest one.
+/// Splits a response frame without its length prefix into the correlation id and the undecoded
+/// body. ApiVersions always uses header version 0.
 ///
 /// # Errors
-/// [`ProtocolError::Malformed`] if the header is cut off.
+/// [`ProtocolError::Malformed`] if the header is truncated.
 pub fn split_response(
     frame: Bytes,
     api_key: i16,
@@ -140,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_in_parts_is_the_same_as_in_one() {
+    fn separately_encoded_header_and_body_equal_the_whole_request() {
         same_in_parts::<ApiVersionsRequest>([0, 4]);
         same_in_parts::<FetchRequest>([4, 17]);
         same_in_parts::<ListOffsetsRequest>([1, 10]);

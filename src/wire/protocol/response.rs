@@ -1,7 +1,7 @@
-//! An answer on its way to the socket: bytes, and ranges of files that need not be copied.
+//! Encoded responses, made of in-memory buffers and file ranges that are sent without a copy.
 //!
-//! `protocol` builds them, `net` writes them. The first four bytes hold the size of the rest, so
-//! a response is complete by itself and responses may be written one after the other.
+//! `protocol` builds them and `net` writes them. Each includes its length prefix, so responses can
+//! be written back to back.
 
 use std::fmt;
 use std::io;
@@ -10,23 +10,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// Something that holds bytes at positions: a segment file, or a stand-in of a test.
+/// A source of positioned reads: a segment file, or an in-memory substitute.
 pub trait RangeSource: Send + Sync {
-    /// Fills `buffer` with the bytes at `position`; an error if there are fewer.
+    /// Fills `buffer` with the bytes at `position`. Fails on a short read.
     fn read_exact_at(&self, buffer: &mut [u8], position: u64) -> io::Result<()>;
 
-    /// The descriptor for sendfile(2), if there is a file behind it.
+    /// Returns the descriptor for sendfile(2), if the source is a real file.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
 }
 
-/// A run of bytes in a file; holding it keeps the file open.
+/// A byte range of a file. Holding it keeps the file open.
 #[derive(Clone)]
 pub struct FileRange {
-    /// Where the bytes are.
+    /// The file that contains the bytes.
     pub file: Arc<dyn RangeSource>,
     /// The first byte's position in the file.
     pub position: u64,
-    /// How many bytes.
+    /// The length in bytes.
     pub length: usize,
 }
 
@@ -60,7 +60,8 @@ impl Segment {
     }
 }
 
-/// A whole answer, its size in front. Most answers are one piece, which costs no list.
+/// A complete response frame, including its length prefix. A response in a single buffer needs no
+/// further allocation.
 #[derive(Debug, Clone)]
 pub struct Response {
     head: Bytes,
@@ -68,7 +69,7 @@ pub struct Response {
 }
 
 impl Response {
-    /// An answer in one piece, which must begin with its size.
+    /// Creates a response from one buffer, which must start with the length prefix.
     pub fn from_bytes(frame: Bytes) -> Response {
         Response {
             head: frame,
@@ -76,12 +77,12 @@ impl Response {
         }
     }
 
-    /// An answer whose first piece, which begins with the size of the whole, is followed by more.
+    /// Creates a response from `head`, which starts with the length prefix, and further segments.
     pub fn from_parts(head: Bytes, rest: Vec<Segment>) -> Response {
         Response { head, rest }
     }
 
-    /// How many bytes go on the wire, the size in front included.
+    /// Returns the size on the wire, including the length prefix.
     pub fn len(&self) -> usize {
         self.head.len() + self.rest.iter().map(Segment::len).sum::<usize>()
     }
@@ -91,15 +92,16 @@ impl Response {
         self.len() == 0
     }
 
-    /// The pieces in the order of the wire.
+    /// Returns the segments in wire order.
     pub fn into_segments(self) -> impl Iterator<Item = Segment> {
         std::iter::once(Segment::Bytes(self.head)).chain(self.rest)
     }
 
-    /// The whole frame as bytes, files read: for tests and for pipes.
+    /// Copies the whole frame into memory, reading its file ranges. Used by tests and in-process
+    /// connections.
     ///
     /// # Errors
-    /// What reading the files answers.
+    /// If a file range cannot be read.
     pub fn read_to_bytes(self) -> io::Result<Vec<u8>> {
         let mut frame = Vec::with_capacity(self.len());
         for segment in self.into_segments() {

@@ -1,28 +1,25 @@
-//! Random values for the tests of the hand-written codecs, the same in every run.
+//! Deterministic random values for the tests of the hand-written codecs.
 
 use bytes::Bytes;
 
 use super::messages::StrBytes;
 use crate::model::Uuid;
+use crate::random::SplitMix64;
 
-/// A small generator (splitmix64).
-pub(super) struct Sample(u64);
+/// A seeded source of field values.
+pub(super) struct Sample(SplitMix64);
 
 impl Sample {
     pub(super) fn new(seed: u64) -> Sample {
-        Sample(seed)
+        Sample(SplitMix64::new(seed))
     }
 
     pub(super) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     pub(super) fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
+        self.0.index(bound)
     }
 
     pub(super) fn flag(&mut self) -> bool {
@@ -60,7 +57,8 @@ impl Sample {
         Uuid(id)
     }
 
-    /// Changes a few bytes: flips, cuts, inserts, extreme values.
+    /// Applies a few random mutations: bit flips, truncation, insertion, deletion and extreme
+    /// values.
     pub(super) fn mutate(&mut self, bytes: &[u8]) -> Bytes {
         let mut bytes = bytes.to_vec();
         for _ in 0..=self.below(3) {

@@ -1,7 +1,8 @@
-//! Topics and their partitions in the answers to Produce and Fetch, but for what is in a partition.
+//! Encodes the topic and partition arrays of Produce and Fetch responses, except for the
+//! partitions' fields.
 //!
-//! Counts stand in front of what they count, so an encoder that is given more or less than it
-//! announced must not send what it wrote.
+//! Array lengths precede their elements, so this checks that an encoder writes exactly as many
+//! elements as it announced.
 
 use bytes::{BufMut, BytesMut};
 
@@ -9,9 +10,9 @@ use super::TopicKey;
 use super::error::ProtocolError;
 use super::writer::{put_count, put_topic};
 
-/// How many topics, and partitions of the topic at hand, are still to come.
+/// Tracks the remaining topics, and the remaining partitions of the current topic.
 pub(crate) struct Topics {
-    /// Whether the version's fields are compact, and every structure ends with tags.
+    /// Whether the version is flexible (KIP-482).
     pub(crate) flexible: bool,
     by_id: bool,
     topics_left: usize,
@@ -19,12 +20,12 @@ pub(crate) struct Topics {
     in_topic: bool,
 }
 
-fn wrong(what: &str) -> ProtocolError {
+fn count_mismatch(what: &str) -> ProtocolError {
     ProtocolError::Unencodable(format!("{what} than announced"))
 }
 
 impl Topics {
-    /// Announces this many topics, named by id or by name.
+    /// Writes the topic count. `by_id` selects topic ids instead of names.
     pub(crate) fn announce(
         buffer: &mut BytesMut,
         flexible: bool,
@@ -41,7 +42,7 @@ impl Topics {
         })
     }
 
-    /// Begins a topic with this many partitions.
+    /// Ends the previous topic and starts one with this many partitions.
     pub(crate) fn begin(
         &mut self,
         buffer: &mut BytesMut,
@@ -49,10 +50,12 @@ impl Topics {
         partitions: usize,
     ) -> Result<(), ProtocolError> {
         if self.partitions_left > 0 {
-            return Err(wrong("fewer partitions"));
+            return Err(count_mismatch("fewer partitions"));
         }
-        let left = self.topics_left.checked_sub(1);
-        self.topics_left = left.ok_or_else(|| wrong("more topics"))?;
+        self.topics_left = self
+            .topics_left
+            .checked_sub(1)
+            .ok_or_else(|| count_mismatch("more topics"))?;
         self.partitions_left = partitions;
         self.end(buffer);
         self.in_topic = true;
@@ -60,17 +63,19 @@ impl Topics {
         put_count(buffer, self.flexible, partitions)
     }
 
-    /// Counts one partition of the topic at hand.
+    /// Counts one partition of the current topic.
     pub(crate) fn partition(&mut self) -> Result<(), ProtocolError> {
-        let left = self.partitions_left.checked_sub(1);
-        self.partitions_left = left.ok_or_else(|| wrong("more partitions"))?;
+        self.partitions_left = self
+            .partitions_left
+            .checked_sub(1)
+            .ok_or_else(|| count_mismatch("more partitions"))?;
         Ok(())
     }
 
     /// Ends the last topic.
     pub(crate) fn finish(&mut self, buffer: &mut BytesMut) -> Result<(), ProtocolError> {
         if self.partitions_left > 0 || self.topics_left > 0 {
-            return Err(wrong("fewer topics or partitions"));
+            return Err(count_mismatch("fewer topics or partitions"));
         }
         self.end(buffer);
         Ok(())

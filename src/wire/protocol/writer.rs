@@ -1,12 +1,12 @@
-//! Putting Kafka's types into a buffer, for the hand-written encoders.
+//! Writes the protocol's primitive types, for the hand-written encoders.
 
 use bytes::{BufMut, BytesMut};
 
 use super::error::ProtocolError;
 use super::{CurrentLeader, NodeEndpoint, TopicKey};
 
-/// Begins an answer in `buffer`, whose contents are thrown away: room for its size, then its head.
-pub(crate) fn begin_answer(
+/// Clears `buffer` and writes a placeholder for the length prefix, followed by the response header.
+pub(crate) fn begin_response(
     buffer: &mut BytesMut,
     expected: usize,
     correlation_id: i32,
@@ -21,10 +21,10 @@ pub(crate) fn begin_answer(
     }
 }
 
-/// Puts the size of an answer in front, of which `elsewhere` bytes are not in the buffer.
-pub(crate) fn put_size(buffer: &mut BytesMut, elsewhere: usize) -> Result<(), ProtocolError> {
-    let size = i32::try_from(buffer.len() - 4 + elsewhere)
-        .map_err(|_| ProtocolError::Unencodable("an answer beyond 2 GiB".to_owned()))?;
+/// Fills in a response's length prefix. `file_bytes` of the response are not in the buffer.
+pub(crate) fn put_size(buffer: &mut BytesMut, file_bytes: usize) -> Result<(), ProtocolError> {
+    let size = i32::try_from(buffer.len() - 4 + file_bytes)
+        .map_err(|_| ProtocolError::Unencodable("a response larger than 2 GiB".to_owned()))?;
     buffer[..4].copy_from_slice(&size.to_be_bytes());
     Ok(())
 }
@@ -37,7 +37,7 @@ pub(crate) fn put_varint(buffer: &mut BytesMut, mut value: u32) {
     buffer.put_u8(value as u8);
 }
 
-/// A length as the wire holds it; what does not fit is a fault of ours.
+/// Checks that a length fits into the protocol's signed 32 bits.
 fn length(value: usize) -> Result<u32, ProtocolError> {
     i32::try_from(value)
         .ok()
@@ -45,7 +45,7 @@ fn length(value: usize) -> Result<u32, ProtocolError> {
         .ok_or_else(|| ProtocolError::Unencodable(format!("a length of {value}")))
 }
 
-/// The count of an array, or the length of bytes: compact in flexible versions.
+/// Writes the length of an array or byte field, in compact form if `flexible`.
 pub(crate) fn put_count(
     buffer: &mut BytesMut,
     flexible: bool,
@@ -89,7 +89,7 @@ pub(crate) fn put_nullable_string(
     Ok(())
 }
 
-/// A topic by the key its version uses; the wrong kind of key is a fault of ours.
+/// Writes a topic's name or id. Fails if the version requires the other one.
 pub(crate) fn put_topic(
     buffer: &mut BytesMut,
     flexible: bool,
@@ -103,12 +103,13 @@ pub(crate) fn put_topic(
             Ok(())
         }
         _ => Err(ProtocolError::Unencodable(
-            "a topic by name where the version wants its id, or the reverse".to_owned(),
+            "a topic name where the version requires an id, or the reverse".to_owned(),
         )),
     }
 }
 
-/// The tagged field that names a partition's leader: tag, length, two numbers, no tags inside.
+/// Writes the `CurrentLeader` tagged field: tag, length, leader id, leader epoch and empty tagged
+/// fields.
 pub(crate) fn put_leader_field(buffer: &mut BytesMut, tag: u32, leader: CurrentLeader) {
     put_varint(buffer, tag);
     put_varint(buffer, 9);
@@ -117,8 +118,7 @@ pub(crate) fn put_leader_field(buffer: &mut BytesMut, tag: u32, leader: CurrentL
     buffer.put_u8(0);
 }
 
-/// The tagged fields at the end of an answer: the brokers' endpoints under tag 0, if there are any
-/// and the version has the field.
+/// Writes the top-level tagged fields of a response: the endpoints under tag 0, if there are any.
 pub(crate) fn put_endpoints_field(
     buffer: &mut BytesMut,
     endpoints: &[NodeEndpoint],

@@ -1,7 +1,7 @@
-//! The attribute bits of a batch and what they say: codec, kind of timestamp, transactional, control.
+//! The attribute bits of a record batch: codec, timestamp type, and the transactional, control and
+//! delete horizon flags.
 //!
-//! Read by everybody who holds a batch header. Invariant: bits this version does not know are kept
-//! as they came.
+//! Invariant: unknown bits are preserved.
 
 /// The 16 attribute bits of a batch (Kafka's `DefaultRecordBatch`): 0-2 codec, 3 timestamp type,
 /// 4 transactional, 5 control, 6 delete horizon; the others are unused.
@@ -15,7 +15,7 @@ const CONTROL: i16 = 0x20;
 const DELETE_HORIZON: i16 = 0x40;
 
 impl Attributes {
-    /// The codec of the records, or its unknown number (5, 6 or 7).
+    /// Returns the compression codec, or its id if that is unknown (5, 6 or 7).
     pub fn codec(self) -> Result<Codec, u8> {
         match self.0 & CODEC_MASK {
             0 => Ok(Codec::None),
@@ -27,7 +27,7 @@ impl Attributes {
         }
     }
 
-    /// Who set the timestamps.
+    /// Returns the timestamp type.
     pub fn timestamp_type(self) -> TimestampType {
         if self.0 & LOG_APPEND_TIME == 0 {
             TimestampType::CreateTime
@@ -46,7 +46,8 @@ impl Attributes {
         self.0 & CONTROL != 0
     }
 
-    /// Whether the base timestamp is the time from which tombstones may go (KIP-534).
+    /// Whether the base timestamp is the delete horizon, after which tombstones may be removed
+    /// (KIP-534).
     pub fn has_delete_horizon(self) -> bool {
         self.0 & DELETE_HORIZON != 0
     }
@@ -56,7 +57,7 @@ impl Attributes {
         Attributes((self.0 & !CODEC_MASK) | codec as i16)
     }
 
-    /// These attributes with another kind of timestamp.
+    /// These attributes with another timestamp type.
     pub fn with_timestamp_type(self, timestamp_type: TimestampType) -> Attributes {
         self.with(
             LOG_APPEND_TIME,
@@ -84,11 +85,11 @@ impl Attributes {
     }
 }
 
-/// How the records of a batch are compressed, with Kafka's number of it (`CompressionType`).
+/// The compression codec of a batch. The discriminants are the ids of Kafka's `CompressionType`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[repr(i16)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     #[default]
     None = 0,
     /// One gzip stream.
@@ -111,7 +112,7 @@ impl Codec {
         Codec::Zstd,
     ];
 
-    /// The name Kafka's configuration has for it.
+    /// Returns the codec's name in `compression.type`.
     pub fn name(self) -> &'static str {
         match self {
             Codec::None => "none",
@@ -123,12 +124,13 @@ impl Codec {
     }
 }
 
-/// Who set the timestamps of a batch (`message.timestamp.type`).
+/// The source of a batch's timestamps (`message.timestamp.type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum TimestampType {
-    /// The producer: each record carries its own.
+    /// Each record has the timestamp that its producer set.
     #[default]
     CreateTime,
-    /// The broker: the max timestamp of the header counts for every record.
+    /// The broker's time of the append, stored as the header's max timestamp, applies to all
+    /// records.
     LogAppendTime,
 }

@@ -1,69 +1,69 @@
-//! The 61 bytes in front of every batch: read, written and summed up.
+//! Parses and encodes the 61-byte header of a record batch, and computes its checksum.
 //!
-//! Called by everything that handles batches. Invariant: a parsed header has magic 2 and a length
-//! that covers at least itself; every other field is as it came and has to be judged by the caller.
+//! Invariant: a parsed header has magic 2 and a length that covers at least the header. The caller
+//! must validate all other fields.
 
 use crate::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use super::attributes::{Attributes, Codec, TimestampType};
 
-/// Bytes in front of the records of a batch (Kafka's `RECORD_BATCH_OVERHEAD`).
+/// The size of a batch header in bytes (Kafka's `RECORD_BATCH_OVERHEAD`).
 pub const HEADER_SIZE: usize = 61;
-/// Bytes of base offset and length, which the length does not count (Kafka's `LOG_OVERHEAD`).
+/// The size of the base offset and length fields, which the length excludes (Kafka's
+/// `LOG_OVERHEAD`).
 pub(super) const LENGTH_END: usize = 12;
-/// Where the magic byte is.
 pub(super) const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
-/// Where the bytes begin that the checksum covers.
+/// The position of the first byte that the checksum covers.
 pub(super) const CRC_COVERS_FROM: usize = 21;
 /// The smallest length field: the header without base offset and length.
 const LENGTH_MIN: i32 = 49;
 
-/// What is wrong with the frame of a batch.
+/// An error in the framing of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The bytes end before the header or the batch does; more of them might complete it.
-    #[error("{available} bytes are there of a batch of at least {needed}")]
+    /// The input ends inside the header or the batch. More input might complete it.
+    #[error("the batch is truncated: {available} bytes of at least {needed}")]
     Partial {
-        /// Bytes that are there.
+        /// The number of bytes available.
         available: usize,
-        /// Bytes that are known to be needed; more may be when the length was not there to read.
+        /// A lower bound for the size of the batch.
         needed: usize,
     },
-    /// The length cannot be that of a batch.
+    /// The length field is smaller than the header.
     #[error("a batch length of {0} is less than that of an empty batch")]
     Length(i32),
     /// The batch has a format other than version 2.
-    #[error("magic {0} is not served, only 2")]
+    #[error("magic {0} is not supported; only magic 2 is")]
     Magic(i8),
 }
 
-/// The head of a record batch.
+/// The header of a record batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// Offset of the first record; 0 in what producers send.
+    /// The offset of the first record; 0 in a produce request.
     pub base_offset: Offset,
-    /// Bytes behind the length field; at least 49.
+    /// The number of bytes after the length field; at least 49.
     pub batch_length: i32,
     /// The leader epoch in which the batch was appended; not covered by the checksum.
     pub partition_leader_epoch: LeaderEpoch,
     /// CRC-32C of everything from the attributes on.
     pub crc: u32,
-    /// Codec and kind.
+    /// The codec, the timestamp type and the flags.
     pub attributes: Attributes,
-    /// Last offset minus base offset; stays when compaction takes records out.
+    /// The last offset minus the base offset. Compaction preserves it when it removes records.
     pub last_offset_delta: i32,
-    /// What the records' timestamp deltas count from, or the delete horizon.
+    /// The base of the records' timestamp deltas; also the delete horizon if that flag is set.
     pub base_timestamp: Timestamp,
-    /// The greatest timestamp of the records, or the time of append; -1 without any.
+    /// The largest record timestamp, or the log append time; -1 if there is none.
     pub max_timestamp: Timestamp,
-    /// Who wrote it, or a negative number.
+    /// The producer id; negative if the producer is not idempotent.
     pub producer_id: ProducerId,
-    /// The producer's incarnation, or a negative number.
+    /// The producer epoch; negative if the producer is not idempotent.
     pub producer_epoch: ProducerEpoch,
-    /// The producer's number of the first record, or -1.
+    /// The sequence number of the first record, or -1.
     pub base_sequence: i32,
-    /// How many records follow, by the sender's account.
+    /// The number of records that the batch claims to contain.
     pub records_count: i32,
 }
 
@@ -95,7 +95,7 @@ impl BatchHeader {
         }
     }
 
-    /// The header as bytes, with the checksum it carries.
+    /// Encodes the header. The checksum is written as it is, not recomputed.
     pub fn encode(&self) -> [u8; HEADER_SIZE] {
         let mut head = [0; HEADER_SIZE];
         head[0..8].copy_from_slice(&self.base_offset.0.to_be_bytes());
@@ -114,22 +114,22 @@ impl BatchHeader {
         head
     }
 
-    /// Bytes of the whole batch, header included.
+    /// Returns the size of the whole batch in bytes, including the header.
     pub fn size(&self) -> usize {
         usize::try_from(self.batch_length).map_or(LENGTH_END, |length| length + LENGTH_END)
     }
 
-    /// Offset of the last record, or of the last one there once was.
+    /// Returns the offset of the last record, even if compaction has removed that record.
     pub fn last_offset(&self) -> Offset {
         self.base_offset + i64::from(self.last_offset_delta)
     }
 
-    /// The offset behind the batch.
+    /// Returns the first offset after the batch.
     pub fn next_offset(&self) -> Offset {
         self.last_offset() + 1
     }
 
-    /// The producer's number of the last record, or -1; behind `i32::MAX` comes 0.
+    /// Returns the sequence number of the last record, or -1. Sequences wrap from `i32::MAX` to 0.
     pub fn last_sequence(&self) -> i32 {
         if self.base_sequence < 0 {
             return -1;
@@ -147,17 +147,18 @@ impl BatchHeader {
         self.attributes.is_transactional()
     }
 
-    /// The codec of the records, or its unknown number.
+    /// Returns the compression codec, or its id if that is unknown.
     pub fn codec(&self) -> Result<Codec, u8> {
         self.attributes.codec()
     }
 
-    /// Who set the timestamps.
+    /// Returns the timestamp type.
     pub fn timestamp_type(&self) -> TimestampType {
         self.attributes.timestamp_type()
     }
 
-    /// The timestamp of a record with this delta: the time of append counts for all, where it does.
+    /// Returns the timestamp of a record with this delta. With `LogAppendTime`, the delta is
+    /// ignored.
     pub fn record_timestamp(&self, timestamp_delta: i64) -> Timestamp {
         match self.timestamp_type() {
             TimestampType::CreateTime => {
@@ -173,12 +174,13 @@ impl BatchHeader {
     }
 }
 
-/// The sequence `increment` records behind `sequence`, both at least 0; behind `i32::MAX` comes 0.
+/// Adds `increment` to `sequence`, wrapping from `i32::MAX` to 0. Neither may be negative.
 pub fn next_sequence(sequence: i32, increment: i32) -> i32 {
     sequence.wrapping_add(increment) & i32::MAX
 }
 
-/// Whether the checksum a whole batch carries is that of its bytes. False for less than a header.
+/// Whether the checksum of a complete batch matches its bytes. False if `batch` is shorter than a
+/// header.
 pub fn verify_crc(batch: &[u8]) -> bool {
     match batch.first_chunk::<HEADER_SIZE>() {
         Some(head) => u32::from_be_bytes(array_at(head, CRC_AT)) == compute_crc(batch),
@@ -186,23 +188,24 @@ pub fn verify_crc(batch: &[u8]) -> bool {
     }
 }
 
-/// The CRC-32C of a batch's bytes behind its checksum field.
+/// Computes the CRC-32C of the bytes after the checksum field.
 pub(super) fn compute_crc(batch: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(batch.get(CRC_COVERS_FROM..).unwrap_or_default())
 }
 
-/// Writes `header` over the first bytes of `batch`, with the length and the checksum that the bytes
-/// there have. `batch` holds a whole batch of less than 2 GiB.
+/// Writes `header` to the start of `batch`, with the length and checksum recomputed, and returns
+/// the header as written. `batch` must be a complete batch of less than 2 GiB.
 pub(super) fn seal(mut header: BatchHeader, batch: &mut [u8]) -> BatchHeader {
     header.batch_length = i32::try_from(batch.len() - LENGTH_END)
-        .expect("the caller keeps batches below the range of their length field");
+        .expect("the caller limits the batch size to the range of the length field");
     batch[..HEADER_SIZE].copy_from_slice(&header.encode());
     header.crc = compute_crc(batch);
     batch[CRC_AT..CRC_COVERS_FROM].copy_from_slice(&header.crc.to_be_bytes());
     header
 }
 
-/// The error of bytes too short for a header: wrong as far as they go, or merely incomplete.
+/// Returns the error for input shorter than a header: `Partial`, unless the available fields are
+/// already invalid.
 fn partial_header(bytes: &[u8]) -> BatchError {
     let length = bytes
         .get(8..LENGTH_END)
@@ -219,7 +222,7 @@ fn partial_header(bytes: &[u8]) -> BatchError {
 }
 
 fn check_frame(length: i32, magic: u8) -> Result<(), BatchError> {
-    // The magic comes first, so that an old message set is called by its name.
+    // Check the magic first, so that an old message set is reported as such.
     if magic != 2 {
         return Err(BatchError::Magic(magic.cast_signed()));
     }

@@ -1,4 +1,4 @@
-//! The header against bytes worked out by hand, and against what is too short or of another kind.
+//! Tests the header against a fixed reference batch, truncated input and other formats.
 
 use super::super::BatchBuilder;
 use super::*;
@@ -23,7 +23,7 @@ const GOLDEN: [u8; 70] = [
 ];
 
 #[test]
-fn a_batch_made_by_hand_is_read_and_built_again() {
+fn reference_batch_is_parsed_and_rebuilt() {
     let header = BatchHeader::parse(&GOLDEN).unwrap();
     let time = Timestamp(1_700_000_000_000);
     assert_eq!(
@@ -55,7 +55,7 @@ fn a_batch_made_by_hand_is_read_and_built_again() {
 }
 
 #[test]
-fn any_flipped_bit_behind_the_checksum_is_found() {
+fn checksum_detects_a_flipped_bit_in_the_covered_bytes() {
     for at in 17..GOLDEN.len() {
         let mut batch = GOLDEN;
         batch[at] ^= 0x10;
@@ -69,7 +69,7 @@ fn any_flipped_bit_behind_the_checksum_is_found() {
 }
 
 #[test]
-fn too_few_bytes_are_partial_unless_they_are_wrong_already() {
+fn short_input_is_partial_unless_already_invalid() {
     for end in 0..HEADER_SIZE {
         assert_eq!(
             BatchHeader::parse(&GOLDEN[..end]),
@@ -94,7 +94,7 @@ fn too_few_bytes_are_partial_unless_they_are_wrong_already() {
 }
 
 #[test]
-fn a_sequence_wraps_behind_the_greatest_number() {
+fn sequence_wraps_after_i32_max() {
     let mut header = BatchHeader::parse(&GOLDEN).unwrap();
     header.last_offset_delta = 2;
     for (base, last) in [
@@ -111,7 +111,7 @@ fn a_sequence_wraps_behind_the_greatest_number() {
 }
 
 #[test]
-fn attribute_bits_are_where_kafka_has_them() {
+fn attribute_bits_match_kafka() {
     let bits = |attributes: i16| Attributes(attributes);
     assert_eq!(bits(4).codec(), Ok(Codec::Zstd));
     assert_eq!(bits(6).codec(), Err(6));
@@ -125,7 +125,7 @@ fn attribute_bits_are_where_kafka_has_them() {
 }
 
 #[test]
-fn a_record_has_its_own_time_or_that_of_the_append() {
+fn record_timestamp_depends_on_the_timestamp_type() {
     let mut header = BatchHeader::parse(&GOLDEN).unwrap();
     header.max_timestamp = Timestamp(5);
     assert_eq!(

@@ -1,7 +1,7 @@
-//! Walking over batches that lie one behind the other, as in a segment or a fetched range.
+//! Iterates over consecutive batches, as in a segment or a fetch response.
 //!
-//! Called by `storage` (recovery, follower appends) and by `api`. Invariant: every batch handed out
-//! is whole; nothing is said about its checksum or its records.
+//! Called by `storage` (recovery, follower appends) and by `api`. Every yielded batch is complete,
+//! but neither its checksum nor its records are verified.
 
 use super::batch_header::{BatchError, BatchHeader};
 
@@ -14,7 +14,7 @@ pub fn batches(bytes: &[u8]) -> Batches<'_> {
     }
 }
 
-/// Whole batches, one after the other. Ends at a partial one, and behind the first error.
+/// An iterator over complete batches. It ends at a partial batch, and after the first error.
 #[derive(Debug, Clone)]
 pub struct Batches<'a> {
     bytes: &'a [u8],
@@ -23,12 +23,13 @@ pub struct Batches<'a> {
 }
 
 impl<'a> Batches<'a> {
-    /// How many bytes were whole batches so far: where a torn tail would be cut.
+    /// Returns the total size of the batches yielded so far, which is where a torn tail is
+    /// truncated.
     pub fn whole_bytes(&self) -> usize {
         self.position
     }
 
-    /// The bytes not handed out yet; behind the last batch, the torn tail.
+    /// Returns the unconsumed bytes. After the last batch, these are the torn tail.
     pub fn rest(&self) -> &'a [u8] {
         &self.bytes[self.position..]
     }
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_batches_come_out_and_a_torn_tail_stays() {
+    fn iteration_stops_at_a_torn_tail() {
         let first = batch(&["a"]);
         let second = batch(&["b", "c"]);
         let bytes = [first.as_slice(), &second, &first].concat();
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_length_ends_the_walk_with_an_error() {
+    fn invalid_length_ends_iteration_with_an_error() {
         let mut bytes = batch(&["a"]);
         let whole = bytes.len();
         bytes.extend_from_slice(&[0; 100]);
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_beyond_the_bytes_is_a_tail() {
+    fn length_beyond_the_input_is_a_torn_tail() {
         let mut bytes = batch(&["a"]);
         bytes[8..12].copy_from_slice(&i32::MAX.to_be_bytes());
         assert!(batches(&bytes).next().is_none());

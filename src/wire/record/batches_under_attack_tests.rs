@@ -1,9 +1,10 @@
-//! Truncations, mutations, lying numbers and bombs: nothing panics, nothing is believed, and memory
-//! stays bounded.
+//! Truncated and mutated batches, false lengths and decompression bombs must be rejected without a
+//! panic and with bounded memory.
 
 use bytes::Bytes;
 
 use crate::model::Timestamp;
+use crate::random::SplitMix64;
 
 use super::batch_header::{compute_crc, seal};
 use super::*;
@@ -39,7 +40,8 @@ fn batch(codec: Codec) -> Vec<u8> {
     builder.build().unwrap().to_vec()
 }
 
-/// Reads whatever can be read of a batch that may be anything.
+/// Reads all records and headers of an arbitrary batch. Returns their number, or `None` on an
+/// error.
 fn drain(bytes: &[u8], scratch: &mut Scratch) -> Option<usize> {
     let header = BatchHeader::parse(bytes).ok()?;
     let mut reader = records(&header, bytes, BYTES_MAX, scratch).ok()?;
@@ -50,20 +52,8 @@ fn drain(bytes: &[u8], scratch: &mut Scratch) -> Option<usize> {
     Some(seen)
 }
 
-/// A fixed sequence of numbers that look random (xorshift).
-struct Numbers(u64);
-
-impl Numbers {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        usize::try_from(self.0 % bound as u64).unwrap()
-    }
-}
-
 #[test]
-fn no_truncation_is_valid() {
+fn truncated_batches_are_rejected() {
     let mut scratch = Scratch::new();
     for codec in Codec::ALL {
         let whole = batch(codec);
@@ -71,7 +61,7 @@ fn no_truncation_is_valid() {
             let cut = Bytes::copy_from_slice(&whole[..end]);
             assert!(validate_produce(cut, &rules(), &mut scratch).is_err());
             drain(&whole[..end], &mut scratch);
-            // With a length and a checksum that fit what is left.
+            // Also with a length and checksum that match the truncated batch.
             if end > HEADER_SIZE {
                 let mut sealed = whole[..end].to_vec();
                 seal(BatchHeader::parse(&whole).unwrap(), &mut sealed);
@@ -84,7 +74,7 @@ fn no_truncation_is_valid() {
 }
 
 #[test]
-fn no_single_byte_can_change_unseen_behind_the_checksum() {
+fn changing_any_byte_but_the_leader_epoch_is_rejected() {
     let mut scratch = Scratch::new();
     for codec in Codec::ALL {
         let whole = batch(codec);
@@ -94,7 +84,7 @@ fn no_single_byte_can_change_unseen_behind_the_checksum() {
                 changed[at] ^= flip;
                 drain(&changed, &mut scratch);
                 let result = validate_produce(changed.into(), &rules(), &mut scratch);
-                // The leader epoch alone is nobody's business here: the log writes its own.
+                // The leader epoch is not validated, because the log overwrites it.
                 assert_eq!(
                     result.is_ok(),
                     (12..16).contains(&at),
@@ -106,22 +96,22 @@ fn no_single_byte_can_change_unseen_behind_the_checksum() {
 }
 
 #[test]
-fn whatever_is_validated_can_be_read_back() {
-    let mut numbers = Numbers(0x9e37_79b9_7f4a_7c15);
+fn mutated_batches_that_pass_validation_are_readable() {
+    let mut random = SplitMix64::new(1);
     let mut scratch = Scratch::new();
     let mut accepted = 0;
     for round in 0..5000 {
         let mut changed = batch(Codec::ALL[round % 5]);
-        for _ in 0..1 + numbers.below(3) {
-            let at = 21 + numbers.below(changed.len() - 21);
-            changed[at] = match numbers.below(3) {
+        for _ in 0..1 + random.index(3) {
+            let at = 21 + random.index(changed.len() - 21);
+            changed[at] = match random.index(3) {
                 0 => changed[at].wrapping_add(1),
                 1 => 0xff,
-                _ => numbers.below(256) as u8,
+                _ => random.index(256) as u8,
             };
         }
-        if numbers.below(4) == 0 {
-            changed.truncate(HEADER_SIZE + numbers.below(changed.len() - HEADER_SIZE));
+        if random.index(4) == 0 {
+            changed.truncate(HEADER_SIZE + random.index(changed.len() - HEADER_SIZE));
             let header = BatchHeader::parse(&batch(Codec::None)).unwrap();
             seal(header, &mut changed);
         }
@@ -139,13 +129,13 @@ fn whatever_is_validated_can_be_read_back() {
 }
 
 #[test]
-fn random_bytes_behind_a_header_never_panic() {
-    let mut numbers = Numbers(88_172_645_463_325_252);
+fn random_record_bytes_never_panic() {
+    let mut random = SplitMix64::new(2);
     let mut scratch = Scratch::new();
     for round in 0..3000 {
         let mut bytes: Vec<u8> = batch(Codec::None)[..HEADER_SIZE].to_vec();
-        for _ in 0..numbers.below(200) {
-            bytes.push(numbers.below(256) as u8);
+        for _ in 0..random.index(200) {
+            bytes.push(random.index(256) as u8);
         }
         let mut header = BatchHeader::parse(&bytes).unwrap();
         header.attributes.0 = round % 8;
@@ -155,7 +145,7 @@ fn random_bytes_behind_a_header_never_panic() {
     }
 }
 
-/// A batch of one record with `value` compressed, claiming `count` records.
+/// Builds a compressed batch with one record whose value is `size` zero bytes.
 fn bomb(codec: Codec, size: usize) -> Bytes {
     let mut builder = BatchBuilder::new().codec(codec);
     builder.append(Timestamp(0), None, Some(&vec![0; size]), &[]);
@@ -163,7 +153,7 @@ fn bomb(codec: Codec, size: usize) -> Bytes {
 }
 
 #[test]
-fn bombs_are_refused_and_leave_no_memory_behind() {
+fn decompression_bombs_are_rejected_and_buffers_released() {
     let mut scratch = Scratch::new();
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let harmless = bomb(codec, BYTES_MAX - 100);
@@ -190,7 +180,7 @@ fn bombs_are_refused_and_leave_no_memory_behind() {
 }
 
 #[test]
-fn a_bomb_of_many_empty_records_is_refused_at_its_limit() {
+fn decompression_bomb_of_empty_records_is_rejected() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let mut compressor = super::compression::Compressor::new(codec, None, vec![0; 61]).unwrap();
         for _ in 0..1000 {
@@ -198,7 +188,8 @@ fn a_bomb_of_many_empty_records_is_refused_at_its_limit() {
         }
         let mut bytes = compressor.finish().unwrap();
         let mut header = BatchHeader::parse(&batch(codec)).unwrap();
-        (header.records_count, header.last_offset_delta) = (i32::MAX, i32::MAX - 1);
+        header.records_count = i32::MAX;
+        header.last_offset_delta = i32::MAX - 1;
         seal(header, &mut bytes);
         let error = validate_produce(bytes.into(), &rules(), &mut Scratch::new()).unwrap_err();
         assert!(matches!(error, InvalidBatch::InvalidRecord { .. }));
@@ -206,7 +197,7 @@ fn a_bomb_of_many_empty_records_is_refused_at_its_limit() {
 }
 
 #[test]
-fn lying_lengths_inside_compressed_records_allocate_nothing() {
+fn huge_lengths_inside_compressed_records_are_rejected() {
     // A record length, a key length and a header count of two billion each.
     let huge = [0xfe, 0xff, 0xff, 0xff, 0x0f];
     let key = [&[100, 0, 0, 0][..], &huge].concat();
@@ -220,7 +211,8 @@ fn lying_lengths_inside_compressed_records_allocate_nothing() {
             compressor.write(&[0; 60]).unwrap();
             let mut bytes = compressor.finish().unwrap();
             let mut header = BatchHeader::parse(&batch(codec)).unwrap();
-            (header.records_count, header.last_offset_delta) = (1, 0);
+            header.records_count = 1;
+            header.last_offset_delta = 0;
             seal(header, &mut bytes);
             assert_eq!(drain(&bytes, &mut scratch), None);
             assert!(validate_produce(bytes.into(), &rules(), &mut scratch).is_err());

@@ -1,7 +1,7 @@
-//! Building batches: for our own topics, control records, the client and tests.
+//! Builds record batches for the internal topics, control records, the producer and tests.
 //!
-//! Called by whoever writes records of its own; what producers send is never rebuilt with this.
-//! Invariant: what it builds is valid by `validation`, unless it was told to be a control batch.
+//! Batches from produce requests are never rebuilt with it. Invariant: a built batch passes
+//! `validation`, unless it is a control batch.
 
 use bytes::Bytes;
 
@@ -13,36 +13,36 @@ use super::closed_batch::ClosedBatch;
 use super::compression::Compressor;
 use super::varint::{put_varint, put_varlong, varint_size};
 
-/// A batch larger than its length field can say is not built.
-/// Incompressible bytes grow a little, for which there is room.
+/// The maximum uncompressed size of a batch. Half the range of the length field leaves room for
+/// incompressible data, which grows slightly.
 pub(super) const BATCH_BYTES_MAX: usize = i32::MAX as usize / 2;
 
 /// Why a batch could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// More bytes, or more records, than a batch can have.
+    /// The batch has too many bytes or records.
     #[error("a batch of {bytes} bytes and {records} records is too large")]
     TooLarge {
-        /// Bytes of the records, uncompressed.
+        /// The uncompressed size of the records.
         bytes: usize,
-        /// How many records.
+        /// The number of records.
         records: usize,
     },
-    /// The codec failed, as it does without memory.
+    /// The compressor failed, for example for lack of memory.
     #[error("the records cannot be compressed as {codec}: {reason}")]
     Compression {
         /// The codec's name.
         codec: &'static str,
-        /// What the compressor says.
+        /// The compressor's error message.
         reason: String,
     },
 }
 
-/// Collects records, then makes the batch of them.
+/// Accumulates records and builds a batch from them.
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     header: BatchHeader,
-    /// Room for the header, then the records, uncompressed.
+    /// Space for the header, followed by the uncompressed records.
     batch: Vec<u8>,
     records: usize,
     log_append_time: Option<Timestamp>,
@@ -62,7 +62,7 @@ impl BatchBuilder {
         BatchBuilder::with_capacity(HEADER_SIZE)
     }
 
-    /// The same with room for so many bytes, which are not moved while the batch grows to them.
+    /// Like [`Self::new`], but with a buffer of `bytes` preallocated.
     pub fn with_capacity(bytes: usize) -> BatchBuilder {
         let mut batch = Vec::with_capacity(bytes.max(HEADER_SIZE));
         batch.resize(HEADER_SIZE, 0);
@@ -101,7 +101,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes it a batch of an idempotent producer.
+    /// Sets the id, epoch and base sequence of an idempotent producer.
     pub fn producer(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: i32) -> Self {
         self.header.producer_id = id;
         self.header.producer_epoch = epoch;
@@ -109,37 +109,37 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes it part of a transaction.
+    /// Marks the batch as transactional.
     pub fn transactional(mut self) -> Self {
         self.header.attributes = self.header.attributes.with_transactional(true);
         self
     }
 
-    /// Makes it a batch of control records.
+    /// Marks the batch as a control batch.
     pub fn control(mut self) -> Self {
         self.header.attributes = self.header.attributes.with_control(true);
         self
     }
 
-    /// Compresses the records, at the codec's own level.
+    /// Sets the compression codec, at its default level.
     pub fn codec(mut self, codec: Codec) -> Self {
         self.codec = codec;
         self
     }
 
-    /// Compresses at this level, where the codec has levels.
+    /// Sets the compression level. Ignored by codecs without levels.
     pub fn compression_level(mut self, level: i32) -> Self {
         self.level = Some(level);
         self
     }
 
-    /// Gives all records the time of append instead of their own.
+    /// Sets the timestamp type to `LogAppendTime`, with this time for all records.
     pub fn log_append_time(mut self, timestamp: Timestamp) -> Self {
         self.log_append_time = Some(timestamp);
         self
     }
 
-    /// Adds a record; a header is a key and a value that may be null. Keys may come twice.
+    /// Appends a record. A header is a key and a nullable value; header keys may repeat.
     pub fn append(
         &mut self,
         timestamp: Timestamp,
@@ -150,8 +150,8 @@ impl BatchBuilder {
         self.append_within(usize::MAX, timestamp, key, value, headers);
     }
 
-    /// Adds a record, unless the batch has others already and would have more than `bytes_max` with it,
-    /// uncompressed; whether it is in.
+    /// Appends a record unless the uncompressed batch would exceed `bytes_max`. The first record is
+    /// always appended. Returns whether the record was appended.
     pub fn append_within(
         &mut self,
         bytes_max: usize,
@@ -186,17 +186,17 @@ impl BatchBuilder {
         true
     }
 
-    /// How many records were added.
+    /// Returns the number of records appended.
     pub fn records(&self) -> usize {
         self.records
     }
 
-    /// Bytes of the batch so far, uncompressed, header included.
+    /// Returns the uncompressed size of the batch, including the header.
     pub fn size(&self) -> usize {
         self.batch.len()
     }
 
-    /// Bytes of the batch if this record were added as well, uncompressed, header included.
+    /// Returns the value that [`Self::size`] would have after appending this record.
     pub fn size_with(
         &self,
         timestamp: Timestamp,
@@ -209,25 +209,27 @@ impl BatchBuilder {
         self.size() + varint_size(length_of(size).into()) + size
     }
 
-    /// What the next record says of its timestamp and offset.
+    /// Returns the timestamp delta and offset delta of the next record.
     fn deltas(&self, timestamp: Timestamp) -> (i64, i32) {
         let base = match self.records {
             0 => timestamp,
             _ => self.header.base_timestamp,
         };
-        // What does not fit is caught by `build`, which looks at the totals.
+        // `build` rejects a record count that overflows.
         let offset_delta = i32::try_from(self.records).unwrap_or(i32::MAX);
         (timestamp.0.wrapping_sub(base.0), offset_delta)
     }
 
-    /// Makes the batch. Without records it is a bare header, as compaction leaves them.
+    /// Builds the batch. Without records the result is a bare header, like those left by
+    /// compaction.
     pub fn build(self) -> Result<Bytes, BuildError> {
         self.close().map(ClosedBatch::seal)
     }
 
-    /// Compresses the records. Who produces them can still be told.
+    /// Compresses the records. The producer fields can still be set on the result.
     pub fn close(self) -> Result<ClosedBatch, BuildError> {
-        let (mut header, mut batch) = (self.header, self.batch);
+        let mut header = self.header;
+        let mut batch = self.batch;
         let too_large = BuildError::TooLarge {
             bytes: batch.len() - HEADER_SIZE,
             records: self.records,
@@ -243,7 +245,7 @@ impl BatchBuilder {
                 .attributes
                 .with_timestamp_type(TimestampType::LogAppendTime);
         }
-        // A batch without records has nothing to compress: its header says so, as Kafka's do.
+        // As in Kafka, an empty batch is marked as uncompressed.
         if self.codec != Codec::None && self.records > 0 {
             header.attributes = header.attributes.with_codec(self.codec);
             batch = compress(self.codec, self.level, &batch[HEADER_SIZE..]).map_err(|reason| {
@@ -257,14 +259,14 @@ impl BatchBuilder {
     }
 }
 
-/// A batch of these records, its header still to be written.
+/// Returns space for a header followed by the compressed records.
 fn compress(codec: Codec, level: Option<i32>, records: &[u8]) -> Result<Vec<u8>, String> {
     let mut compressor = Compressor::new(codec, level, vec![0; HEADER_SIZE])?;
     compressor.write(records)?;
     compressor.finish()
 }
 
-/// Bytes of a record behind its length.
+/// Returns the size of a record without its length prefix.
 fn body_size(
     timestamp_delta: i64,
     offset_delta: i32,
@@ -272,17 +274,19 @@ fn body_size(
     value: Option<&[u8]>,
     headers: &[(&[u8], Option<&[u8]>)],
 ) -> usize {
-    let headers_size = headers.iter();
-    let headers_size = headers_size.map(|(key, value)| bytes_size(Some(key)) + bytes_size(*value));
+    let headers_size: usize = headers
+        .iter()
+        .map(|(key, value)| bytes_size(Some(key)) + bytes_size(*value))
+        .sum();
     1 + varint_size(timestamp_delta)
         + varint_size(offset_delta.into())
         + bytes_size(key)
         + bytes_size(value)
         + varint_size(length_of(headers.len()).into())
-        + headers_size.sum::<usize>()
+        + headers_size
 }
 
-/// Lengths beyond the range make a batch beyond the range, which `build` refuses.
+/// Saturates on overflow; `build` then rejects the batch as too large.
 fn length_of(length: usize) -> i32 {
     i32::try_from(length).unwrap_or(i32::MAX)
 }
@@ -308,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_takes_records_up_to_its_limit_and_the_first_one_always() {
+    fn append_within_enforces_the_limit_except_for_the_first_record() {
         let mut batch = BatchBuilder::new();
         let headers: &[(&[u8], Option<&[u8]>)] = &[(b"a", Some(b"1")), (b"b", None)];
         for (timestamp, key, value) in [

@@ -1,11 +1,11 @@
-//! The checksum of a batch that is read piece by piece.
+//! Incremental verification of a batch's checksum.
 //!
-//! Called by whoever checks segments without holding a whole batch in memory. Invariant: the same
-//! verdict as `verify_crc` over the whole batch.
+//! Used to check segments without holding a whole batch in memory. The result equals that of
+//! `verify_crc`.
 
 use super::batch_header::{BatchHeader, CRC_COVERS_FROM};
 
-/// See the module.
+/// A running CRC-32C over the bytes of one batch.
 pub struct BatchChecksum {
     digest: crc_fast::Digest,
 }
@@ -23,22 +23,22 @@ impl Default for BatchChecksum {
 }
 
 impl BatchChecksum {
-    /// Where in a batch the bytes begin that the checksum covers.
+    /// The position in a batch of the first byte that the checksum covers.
     pub const COVERS_FROM: usize = CRC_COVERS_FROM;
 
-    /// Of no bytes yet.
+    /// Creates a checksum over no bytes.
     pub fn new() -> BatchChecksum {
         BatchChecksum {
             digest: crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi),
         }
     }
 
-    /// Takes the next bytes of the batch, the first ones from [`Self::COVERS_FROM`] on.
+    /// Adds the next bytes of the batch, starting at [`Self::COVERS_FROM`].
     pub fn update(&mut self, bytes: &[u8]) {
         self.digest.update(bytes);
     }
 
-    /// Whether the bytes are those the header was written for.
+    /// Whether the checksum of the bytes so far equals the one in `header`.
     pub fn fits(&self, header: &BatchHeader) -> bool {
         self.digest.finalize() == u64::from(header.crc)
     }
@@ -51,7 +51,7 @@ mod tests {
     use crate::record::{BatchBuilder, verify_crc};
 
     #[test]
-    fn pieces_have_the_checksum_of_the_whole() {
+    fn incremental_checksum_agrees_with_verify_crc() {
         let mut builder = BatchBuilder::new();
         builder.append(Timestamp(7), Some(b"key"), Some(&[5; 300]), &[]);
         let mut batch = builder.build().unwrap().to_vec();

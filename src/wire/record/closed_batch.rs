@@ -1,19 +1,19 @@
-//! A batch whose records are final, while who produces them may still change.
+//! Batches whose records are final but whose producer fields can still change.
 //!
-//! Made by the builder. A producer learns its id, epoch and sequence only when a batch is sent, and may
-//! have to send it again under another epoch (KIP-360). Invariant: what is given out has the checksum of
-//! its bytes.
+//! A producer assigns the producer id, epoch and sequence only when it sends a batch, and may have
+//! to resend the batch with a bumped epoch (KIP-360). Invariant: the returned bytes have a valid
+//! checksum.
 
 use bytes::Bytes;
 
 use super::batch_header::{BatchHeader, seal};
 use crate::model::{ProducerEpoch, ProducerId};
 
-/// See the module.
+/// A compressed batch whose header has not been written yet. Created by `BatchBuilder::close`.
 #[derive(Debug, Clone)]
 pub struct ClosedBatch {
     header: BatchHeader,
-    /// Room for the header, then the records, compressed.
+    /// Space for the header, followed by the compressed records.
     batch: Vec<u8>,
 }
 
@@ -22,31 +22,30 @@ impl ClosedBatch {
         ClosedBatch { header, batch }
     }
 
-    /// How many records it has.
+    /// Returns the number of records.
     pub fn records(&self) -> i32 {
         self.header.records_count
     }
 
-    /// Bytes of the whole batch, compressed.
+    /// Returns the compressed size of the batch, including the header.
     pub fn size(&self) -> usize {
         self.batch.len()
     }
 
-    /// The batch of an idempotent producer.
+    /// Writes the header with these producer fields and returns the batch.
     pub fn seal_for(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: i32) -> Bytes {
         self.header = produced_by(self.header, id, epoch, base_sequence);
         self.seal()
     }
 
-    /// The batch of whoever the builder was told.
+    /// Writes the header with the builder's producer fields and returns the batch.
     pub fn seal(mut self) -> Bytes {
         seal(self.header, &mut self.batch);
         self.batch.into()
     }
 }
 
-/// The same batch, of another producer or in another place of its sequence. None if the bytes are no
-/// batch.
+/// Returns a copy of `batch` with new producer fields, or `None` if its header is invalid.
 pub fn produced_again(
     batch: &[u8],
     id: ProducerId,
@@ -80,7 +79,7 @@ mod tests {
     use crate::record::{BatchBuilder, Codec, verify_crc};
 
     #[test]
-    fn a_batch_gets_its_producer_last_and_can_get_another_one() {
+    fn producer_fields_can_be_set_late_and_replaced() {
         let mut builder = BatchBuilder::new().codec(Codec::Lz4).transactional();
         builder.append(Timestamp(7), Some(b"key"), Some(&[5; 300]), &[]);
         let closed = builder.clone().close().unwrap();

@@ -1,7 +1,7 @@
-//! Records as a program reads them, taken out of the batches they are stored in.
+//! Decodes fetched batches into the records that an application receives.
 //!
-//! Made by whoever fetched them: consumers, `Fetched::consumer_records` and `RecordStream`. Invariant: records come out in the order
-//! of their offsets, one at a time, and nothing of them is copied but the keys of headers.
+//! Used by the consumer, `Fetched::consumer_records` and `RecordStream`. Invariant: records are
+//! yielded in offset order, and only their header keys are copied.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,90 +11,89 @@ use bytes::{Buf, Bytes};
 use super::{BatchHeader, RecordFault, Scratch, SharedRecords, TimestampType, batches, verify_crc};
 use crate::model::{LeaderEpoch, Offset, ProducerId, Timestamp, TopicPartition};
 
-/// A record that was read, with everything its producer gave it.
+/// A record read from a partition.
 ///
-/// Key, value and headers are parts of what was read from the log, which stays in memory as long as
-/// one of them does; copy what is kept for long.
+/// The key, value and header values are slices of the fetched buffer and keep all of it in memory.
+/// Copy them if you hold them for long.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumerRecord {
-    /// Its topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// Its partition.
+    /// The partition index.
     pub partition: i32,
-    /// Its place in the partition.
+    /// The record's offset in the partition.
     pub offset: Offset,
-    /// When it was written, by its producer's clock or by the broker's, as the topic wants it
-    /// (`message.timestamp.type`).
+    /// The create time or the log append time, depending on the topic's `message.timestamp.type`.
     pub timestamp: Timestamp,
-    /// Which of the two that is.
+    /// The type of `timestamp`.
     pub timestamp_type: TimestampType,
-    /// Its key; `None` is null, which is not the same as empty.
+    /// The key; `None` is null, which differs from empty.
     pub key: Option<Bytes>,
-    /// Its value; `None` is null, which makes it a tombstone on a compacted topic.
+    /// The value; `None` is null, which is a tombstone in a compacted topic.
     pub value: Option<Bytes>,
-    /// Its headers, in the order in which they were added; a key may come more than once.
+    /// The headers in their original order. Keys may repeat.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// The epoch of the leader that took it.
+    /// The epoch of the leader that appended the record.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl ConsumerRecord {
-    /// The value of the last header of this key, as Kafka's `Headers.lastHeader` has it. `None` when
-    /// there is no such header, or its value is null.
+    /// Returns the value of the last header with this key, like Kafka's `Headers.lastHeader`.
+    /// Returns `None` if there is no such header or its value is null.
     pub fn header(&self, key: &str) -> Option<&Bytes> {
-        let mut last_first = self.headers.iter().rev();
-        let (_, value) = last_first.find(|(name, _)| name == key)?;
+        let (_, value) = self.headers.iter().rfind(|(name, _)| name == key)?;
         value.as_ref()
     }
 }
 
-/// Transactions that were aborted, as the log of a partition is read from its front.
+/// Tracks aborted transactions while batches are read in offset order.
 #[derive(Debug, Default)]
-struct Aborted {
-    /// Those that begin further on, the last one first.
-    to_come: Vec<(ProducerId, Offset)>,
-    /// Whose transaction is open where the reader is.
+struct AbortedTransactions {
+    /// Aborted transactions that start after the current position, in descending order of first
+    /// offset.
+    upcoming: Vec<(ProducerId, Offset)>,
+    /// The producers with an aborted transaction that spans the current position.
     open: Vec<ProducerId>,
 }
 
-impl Aborted {
-    /// Whether the records of a batch were taken back. To be asked of each batch in its turn.
-    fn hides(&mut self, header: &BatchHeader) -> bool {
+impl AbortedTransactions {
+    /// Whether a batch belongs to an aborted transaction. Must be called for every batch, in order.
+    fn is_aborted(&mut self, header: &BatchHeader) -> bool {
         let last_offset = header.last_offset();
-        while let Some((producer, _)) = self.to_come.pop_if(|(_, first)| *first <= last_offset) {
+        while let Some((producer, _)) = self.upcoming.pop_if(|(_, first)| *first <= last_offset) {
             self.open.push(producer);
         }
         if header.is_control() {
-            // A marker ends what its producer had open; those of committed transactions find nothing.
+            // A marker ends its producer's transaction. A commit marker finds no entry.
             self.open.retain(|producer| *producer != header.producer_id);
         }
         header.is_transactional() && self.open.contains(&header.producer_id)
     }
 }
 
-/// The records of whole batches, from an offset on, without those that the broker wrote for itself.
-/// Behind a batch that cannot be read, which is one error, comes the next.
+/// An iterator over the records of complete batches from a start offset, skipping control records.
+/// An unreadable batch yields one error, and iteration continues with the next batch.
 #[derive(Debug, Default)]
 pub struct ConsumerRecords {
     topic: Arc<str>,
     partition: i32,
-    /// The batches that were not begun yet.
+    /// The batches that have not been opened yet.
     bytes: Bytes,
     batch: Option<(BatchHeader, SharedRecords)>,
     position: Offset,
-    /// That of the last batch from which something came out or was passed over.
+    /// The leader epoch of the last batch that was read or skipped.
     leader_epoch: LeaderEpoch,
     end: Offset,
     decompressed_bytes_max: usize,
-    aborted: Aborted,
+    aborted: AbortedTransactions,
     trusts_checksums: bool,
     scratch: Scratch,
 }
 
 impl ConsumerRecords {
-    /// The records of `bytes` from `offsets.start` on; `offsets.end` is where the log goes on behind
-    /// them.
+    /// Iterates over the records of `bytes` from `offsets.start`. `offsets.end` is the position
+    /// after all of them.
     #[doc(hidden)]
     pub fn new(
         partition: &TopicPartition,
@@ -111,7 +110,7 @@ impl ConsumerRecords {
         }
     }
 
-    /// No records, from an offset up to another.
+    /// Returns an iterator without records that advances from `position` to `end`.
     #[doc(hidden)]
     pub fn behind(position: Offset, end: Offset) -> Self {
         ConsumerRecords {
@@ -122,28 +121,29 @@ impl ConsumerRecords {
         }
     }
 
-    /// The same without the records of these transactions, which were aborted.
+    /// Skips the records of these aborted transactions, given as producer id and first offset.
     #[doc(hidden)]
     pub fn without_aborted(mut self, mut aborted: Vec<(ProducerId, Offset)>) -> Self {
         aborted.sort_unstable_by_key(|(_, first)| std::cmp::Reverse(*first));
-        self.aborted.to_come = aborted;
+        self.aborted.upcoming = aborted;
         self
     }
 
-    /// The same without a look at the checksums.
+    /// Disables checksum verification.
     #[doc(hidden)]
     pub fn trusting_checksums(mut self) -> Self {
         self.trusts_checksums = true;
         self
     }
 
-    /// The leader epoch of what came out last; [`LeaderEpoch::NONE`] as long as nothing did.
+    /// Returns the leader epoch of the last consumed batch, or [`LeaderEpoch::NONE`] before the
+    /// first.
     #[doc(hidden)]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// The first offset that neither came out nor was passed over.
+    /// Returns the first offset that has been neither yielded nor skipped.
     #[doc(hidden)]
     pub fn position(&self) -> Offset {
         self.position
@@ -160,20 +160,21 @@ impl ConsumerRecords {
         Ok(None)
     }
 
-    /// Opens the next batch; false behind the last one.
+    /// Opens the next batch. Returns false if there is none.
     fn begin_batch(&mut self) -> Result<bool, RecordFault> {
         let Some(found) = batches(&self.bytes).next() else {
             return Ok(false);
         };
         let Ok((header, batch)) = found else {
-            // Nobody knows where the next one begins.
-            (self.bytes, self.position) = (Bytes::new(), self.end);
+            // Without a valid header the next batch cannot be located.
+            self.bytes = Bytes::new();
+            self.position = self.end;
             return Err(RecordFault::Malformed("the header of its batch"));
         };
         let batch = self.bytes.slice_ref(batch);
         self.bytes.advance(batch.len());
         self.batch = Some((header, SharedRecords::default()));
-        if self.aborted.hides(&header) || header.is_control() {
+        if self.aborted.is_aborted(&header) || header.is_control() {
             return Ok(true);
         }
         if !self.trusts_checksums && !verify_crc(&batch) {
@@ -198,7 +199,6 @@ impl ConsumerRecords {
             self.leader_epoch = header.partition_leader_epoch;
             let part = |field: &[u8]| bytes.slice_ref(field);
             let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
-            let headers = record.headers();
             return Ok(Some(ConsumerRecord {
                 topic: Arc::clone(&self.topic),
                 partition: self.partition,
@@ -207,7 +207,8 @@ impl ConsumerRecords {
                 timestamp_type: header.timestamp_type(),
                 key: record.key.map(part),
                 value: record.value.map(part),
-                headers: headers
+                headers: record
+                    .headers()
                     .map(|header| (text(header.key), header.value.map(part)))
                     .collect(),
                 leader_epoch: header.partition_leader_epoch,

@@ -1,8 +1,8 @@
-//! Control records: the marks of the log itself, which consumers never see.
+//! Control records, such as transaction markers. Consumers never return them.
 //!
-//! Written by `actors::log` for coordinators of transactions, read by `storage`. Key: version and type;
-//! value: by type. Invariant: what is newer than this version is read
-//! by the fields it shares with it, and told apart as unknown where it is a new type.
+//! Written by `actors::log` for transaction coordinators and read by `storage`. The key is a
+//! version and a type; the value depends on the type. For forward compatibility, newer versions are
+//! read by their known fields and new types become [`ControlType::Unknown`].
 
 use bytes::Bytes;
 
@@ -23,12 +23,12 @@ pub enum ControlError {
     /// The value is missing, too short or of a negative version.
     #[error("the value of an end-of-transaction marker is malformed")]
     Value,
-    /// The record marks something else than the end of a transaction.
+    /// The control record is not a transaction marker.
     #[error("a control record of type {0} does not end a transaction")]
     OtherType(i16),
 }
 
-/// What a control record marks (Kafka's `ControlRecordType`).
+/// The type of a control record (Kafka's `ControlRecordType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ControlType {
     /// The producer's transaction was aborted.
@@ -45,7 +45,7 @@ pub enum ControlType {
     KraftVersion,
     /// The voters of a KRaft quorum.
     KraftVoters,
-    /// Something newer; to be ignored.
+    /// A type that this version does not know, which must be ignored.
     Unknown(i16),
 }
 
@@ -69,7 +69,7 @@ impl ControlType {
         })
     }
 
-    /// The number in the key.
+    /// Returns the type's id in the record key.
     pub fn number(self) -> i16 {
         match self {
             ControlType::Abort => 0,
@@ -95,9 +95,10 @@ impl ControlType {
 /// The end of a producer's transaction on a partition (KIP-98, Kafka's `EndTransactionMarker`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndTransactionMarker {
-    /// Committed, or else aborted.
+    /// True for a commit marker, false for an abort marker.
     pub committed: bool,
-    /// The epoch of the coordinator that decided; a lower one than seen before is a zombie's.
+    /// The epoch of the coordinator that wrote the marker. A lower epoch than a previous one
+    /// identifies a zombie coordinator.
     pub coordinator_epoch: i32,
 }
 
@@ -121,7 +122,7 @@ impl EndTransactionMarker {
         })
     }
 
-    /// The batch that writes the marker: one record, transactional and control, without a sequence.
+    /// Builds the marker's batch: a transactional control batch with one record and no sequence.
     pub fn batch(
         self,
         producer_id: ProducerId,
@@ -156,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marker_is_read_back_from_its_batch() {
+    fn marker_round_trips_through_its_batch() {
         for committed in [false, true] {
             let marker = EndTransactionMarker {
                 committed,
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_none_are_refused_and_new_types_are_told_apart() {
+    fn malformed_keys_are_rejected_and_new_types_are_unknown() {
         assert_eq!(ControlType::parse(None), Err(ControlError::Key));
         assert_eq!(ControlType::parse(Some(&[0, 0, 0])), Err(ControlError::Key));
         assert_eq!(

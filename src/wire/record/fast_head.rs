@@ -1,22 +1,25 @@
-//! The usual record, read in a few steps: without headers, every length in three bytes at the most.
+//! The fast path of record validation: records without headers whose varints have at most three
+//! bytes.
 //!
-//! Called by validation before it reads a record field by field. Invariant: what is found here is
-//! what the careful reading finds; whatever is unusual or wrong is left to that reading.
+//! Validation tries it first and falls back to the field-by-field parser for all other records,
+//! including invalid ones. Invariant: whenever the fast path returns a result, it equals that
+//! parser's.
 
 use super::varint::unzigzag32;
 use super::window::RecordHead;
 
-/// Bytes that hold everything in front of a record's key, and the value's length when there is no
-/// key: five numbers of up to three bytes and the attributes.
+/// Enough bytes for all fields before the key, plus the value length if the key is null: five
+/// varints of up to three bytes, and the attributes.
 const WINDOW_BYTES: usize = 16;
-/// The attributes of a record, which are unused.
+/// The size of a record's attributes, which are unused.
 const ATTRIBUTES_BYTES: usize = 1;
-/// A length of -1, as it is written.
+/// The zigzag encoding of the length -1.
 const NULL: u32 = 1;
 
-/// What validation wants to know of the record at the front of `bytes`, and where the record ends.
+/// Parses the record at the start of `bytes`. Returns its head and size, or `None` if the fast path
+/// does not apply.
 #[inline(always)]
-pub(super) fn usual_head(bytes: &[u8]) -> Option<(RecordHead, usize)> {
+pub(super) fn parse_head_fast(bytes: &[u8]) -> Option<(RecordHead, usize)> {
     let window = bytes.first_chunk()?;
     let mut at = 0;
     let body_bytes = length(number(window, &mut at)?)?;
@@ -38,7 +41,7 @@ pub(super) fn usual_head(bytes: &[u8]) -> Option<(RecordHead, usize)> {
     };
     let value_bytes = if value == NULL { 0 } else { length(value)? };
     let headers_at = at + value_bytes;
-    // The count of headers, zero, is the last byte of the record.
+    // The last byte of the record must be a header count of zero.
     if headers_at + 1 != end || *bytes.get(headers_at)? != 0 {
         return None;
     }
@@ -50,14 +53,14 @@ pub(super) fn usual_head(bytes: &[u8]) -> Option<(RecordHead, usize)> {
     Some((head, end))
 }
 
-/// A length that is not negative.
+/// Decodes a zigzag-encoded length, or returns `None` if it is negative.
 #[inline(always)]
 fn length(raw: u32) -> Option<usize> {
     (raw & 1 == 0).then_some(raw as usize >> 1)
 }
 
-/// The number at `at` as it is written, if it has three bytes at the most; moves `at` behind it. No
-/// record gets beyond the window: the mask only spares a comparison.
+/// Reads a varint of at most three bytes at `at`, without zigzag decoding, and advances `at`. The
+/// index never exceeds the window; the modulo only removes the bounds check.
 #[inline(always)]
 fn number(window: &[u8; WINDOW_BYTES], at: &mut usize) -> Option<u32> {
     let mut next = || {
@@ -104,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn usual_records_are_found_and_others_left_alone() {
+    fn fast_path_parses_common_records_and_declines_others() {
         let usual = [
             record((0, 0), None, Some(&[7; 100])),
             record((-3, 9_000), Some(b"key"), Some(&[7; 1024])),
@@ -113,14 +116,14 @@ mod tests {
         ];
         for bytes in usual {
             let followed = [&bytes[..], &[9; 16]].concat();
-            let (careful, rest) = take_head(&followed).unwrap();
-            assert_eq!(usual_head(&followed), Some((careful, bytes.len())));
+            let (expected, rest) = take_head(&followed).unwrap();
+            assert_eq!(parse_head_fast(&followed), Some((expected, bytes.len())));
             assert_eq!(rest, [9; 16]);
         }
         let mut with_header = record((0, 0), None, Some(&[7; 100]));
         *with_header.last_mut().unwrap() = 2;
         for unusual in [with_header, record((0, 1 << 20), None, Some(&[7; 100]))] {
-            assert_eq!(usual_head(&unusual), None);
+            assert_eq!(parse_head_fast(&unusual), None);
         }
     }
 
@@ -128,7 +131,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
 
         #[test]
-        fn what_is_found_is_what_the_careful_reading_finds(
+        fn fast_path_agrees_with_the_full_parser(
             times: (i32, i32),
             shifts in (0u32..32, 0u32..32),
             sizes in (0usize..200, 0usize..200),
@@ -136,7 +139,8 @@ mod tests {
             damage in proptest::option::of((0usize..80, any::<u8>())),
             cut in 0usize..40,
         ) {
-            let (key, value) = (vec![0; sizes.0], vec![0; sizes.1]);
+            let key = vec![0; sizes.0];
+            let value = vec![0; sizes.1];
             let key = (!nulls.0).then_some(&key[..]);
             let value = (!nulls.1).then_some(&value[..]);
             let times = (i64::from(times.0 >> shifts.0), i64::from(times.1 >> shifts.1));
@@ -146,7 +150,7 @@ mod tests {
                 bytes[at] = byte;
             }
             bytes.truncate(bytes.len() - cut.min(bytes.len()));
-            if let Some((head, end)) = usual_head(&bytes) {
+            if let Some((head, end)) = parse_head_fast(&bytes) {
                 prop_assert_eq!(take_head(&bytes), Ok((head, &bytes[end..])));
             }
         }

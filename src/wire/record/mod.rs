@@ -1,17 +1,17 @@
 //! Record batches, version 2 of Kafka's message format, over borrowed bytes.
 //!
-//! Owns the 61-byte batch header, the records behind it in all five compressions, the building of
-//! batches and the rules a produced batch must keep. Called by `storage` (headers, checksums,
-//! iteration), by `api` (validation of what clients send) and by whoever writes records of its own.
-//! Invariant: nothing found in a batch is believed before it was checked against the bytes that are
-//! there, and no number found in one decides an allocation.
+//! Owns the 61-byte batch header, record parsing for all five codecs, batch building, and the
+//! validation of produced batches. Called by `storage` (headers, checksums, iteration), by `api`
+//! (validation), and by the coordinators and clients. Invariant: every length and count in a batch
+//! is checked against the available bytes before use, and none of them determines the size of an
+//! allocation.
 //!
 //! Layout, big-endian (Kafka's `DefaultRecordBatch`):
 //!
 //! | from | field | | from | field |
 //! |--:|---|---|--:|---|
 //! | 0 | base offset, i64 | | 27 | base timestamp, i64 |
-//! | 8 | length behind this field, i32 | | 35 | max timestamp, i64 |
+//! | 8 | length after this field, i32 | | 35 | max timestamp, i64 |
 //! | 12 | partition leader epoch, i32 | | 43 | producer id, i64 |
 //! | 16 | magic 2, i8 | | 51 | producer epoch, i16 |
 //! | 17 | CRC-32C of 21..end, u32 | | 53 | base sequence, i32 |

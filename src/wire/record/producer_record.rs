@@ -1,7 +1,7 @@
-//! A record as a program sends it: value, key, headers and timestamp, lent or given away.
+//! The records that an application sends, with borrowed or owned contents.
 //!
-//! Made by programs, taken by producers and by `PartitionHandle::send`. Invariant: a null
-//! key or value is never mistaken for an empty one.
+//! Accepted by the producer and by `PartitionHandle::send`. A null key or value is distinct from an
+//! empty one.
 
 use bytes::Bytes;
 
@@ -10,8 +10,8 @@ use crate::model::Timestamp;
 
 /// The bytes of a key, a value or a header, or Kafka's null.
 ///
-/// Made from whatever has bytes: `&str`, `&[u8]`, `String`, `Vec<u8>`, [`Bytes`] and references to
-/// them, none of which is copied before it is written into a batch. An [`Option`] of them may be null.
+/// Converts from `&str`, `&[u8]`, `String`, `Vec<u8>`, [`Bytes`] and references to them, without a
+/// copy until the record is written into a batch. `None` converts to null.
 ///
 /// ```
 /// # use milena_wire as milena;
@@ -22,50 +22,50 @@ use crate::model::Timestamp;
 /// assert_eq!(Payload::from(None::<&str>).as_bytes(), None);
 /// ```
 #[derive(Debug, Clone, Default)]
-pub struct Payload<'a>(Held<'a>);
+pub struct Payload<'a>(Repr<'a>);
 
 #[derive(Debug, Clone, Default)]
-enum Held<'a> {
+enum Repr<'a> {
     #[default]
     Null,
-    Lent(&'a [u8]),
+    Borrowed(&'a [u8]),
     Owned(Vec<u8>),
     Shared(Bytes),
 }
 
 impl Payload<'_> {
-    /// The bytes; `None` is null.
+    /// Returns the bytes, or `None` for null.
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match &self.0 {
-            Held::Null => None,
-            Held::Lent(bytes) => Some(bytes),
-            Held::Owned(bytes) => Some(bytes),
-            Held::Shared(bytes) => Some(bytes),
+            Repr::Null => None,
+            Repr::Borrowed(bytes) => Some(bytes),
+            Repr::Owned(bytes) => Some(bytes),
+            Repr::Shared(bytes) => Some(bytes),
         }
     }
 }
 
 impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a T> for Payload<'a> {
     fn from(bytes: &'a T) -> Payload<'a> {
-        Payload(Held::Lent(bytes.as_ref()))
+        Payload(Repr::Borrowed(bytes.as_ref()))
     }
 }
 
 impl From<String> for Payload<'_> {
     fn from(text: String) -> Self {
-        Payload(Held::Owned(text.into_bytes()))
+        Payload(Repr::Owned(text.into_bytes()))
     }
 }
 
 impl From<Vec<u8>> for Payload<'_> {
     fn from(bytes: Vec<u8>) -> Self {
-        Payload(Held::Owned(bytes))
+        Payload(Repr::Owned(bytes))
     }
 }
 
 impl From<Bytes> for Payload<'_> {
     fn from(bytes: Bytes) -> Self {
-        Payload(Held::Shared(bytes))
+        Payload(Repr::Shared(bytes))
     }
 }
 
@@ -75,8 +75,8 @@ impl<'a, T: Into<Payload<'a>>> From<Option<T>> for Payload<'a> {
     }
 }
 
-/// A record to be sent to a partition with `PartitionHandle::send`.
-/// Without a timestamp it gets that of now; a text or bytes alone become a record with this value.
+/// A record to send with a producer or `PartitionHandle::send`. The timestamp defaults to the
+/// current time. A string or bytes convert into a record with that value.
 ///
 /// ```
 /// # use milena_wire as milena;
@@ -113,7 +113,7 @@ impl<'a> ProducerRecord<'a> {
         }
     }
 
-    /// A record with this key and a null value, with which compaction forgets the key.
+    /// A record with this key and a null value, which makes compaction delete the key.
     pub fn tombstone(key: impl Into<Payload<'a>>) -> ProducerRecord<'a> {
         ProducerRecord::new(None::<&str>).key(key)
     }
@@ -126,7 +126,7 @@ impl<'a> ProducerRecord<'a> {
         }
     }
 
-    /// Adds a header behind those it has; a key may come more than once.
+    /// Appends a header. Keys may repeat.
     pub fn header(mut self, key: &'a str, value: impl Into<Payload<'a>>) -> ProducerRecord<'a> {
         self.headers.push((key, value.into()));
         self
@@ -147,15 +147,18 @@ impl<'a, T: Into<Payload<'a>>> From<T> for ProducerRecord<'a> {
     }
 }
 
-/// The same record once more: key, value, headers and timestamp.
+/// Borrows the key, value, headers and timestamp of a consumed record, to produce it again.
 impl<'a> From<&'a ConsumerRecord> for ProducerRecord<'a> {
     fn from(record: &'a ConsumerRecord) -> ProducerRecord<'a> {
-        let headers = record.headers.iter();
-        let headers = headers.map(|(key, value)| (key.as_str(), value.as_ref().into()));
+        let headers = record
+            .headers
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.as_ref().into()))
+            .collect();
         ProducerRecord {
             key: record.key.as_ref().into(),
             value: record.value.as_ref().into(),
-            headers: headers.collect(),
+            headers,
             timestamp: Some(record.timestamp),
         }
     }

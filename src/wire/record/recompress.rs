@@ -1,7 +1,7 @@
-//! Storing a batch in another codec than it came in.
+//! Converts a produced batch to the codec that its topic requires.
 //!
-//! Called by validation, for batches it has found valid. Invariant: the records come out byte for
-//! byte as they went in; only their compression changes.
+//! Called by validation after the batch has passed. Invariant: the uncompressed record bytes are
+//! unchanged.
 
 use super::attributes::Codec;
 use super::batch_header::HEADER_SIZE;
@@ -9,7 +9,7 @@ use super::compression::Compressor;
 use super::record_reader::{RecordBytes, Scratch, open};
 use super::rules::{InvalidBatch, ProduceRules, TopicCompression};
 
-/// The records of `batch` in the codec `target`, behind room for a header.
+/// Returns space for a header followed by the records of `batch`, compressed with `target`.
 pub(super) fn recompress(
     batch: &[u8],
     source: Codec,
@@ -39,7 +39,7 @@ pub(super) fn recompress(
     Ok(rebuilt)
 }
 
-/// Refuses a batch larger than the topic takes.
+/// Rejects a batch larger than the topic's `max.message.bytes`.
 pub(super) fn check_size(size: usize, rules: &ProduceRules) -> Result<(), InvalidBatch> {
     if size > rules.max_message_bytes {
         return Err(InvalidBatch::TooLarge {

@@ -1,22 +1,22 @@
 //! Reading the records of a batch one by one, compressed or not, without an allocation per record.
 //!
-//! Called by whoever looks into records: compaction, lookups by timestamp, the loading of internal
-//! topics, dumps and tests. Invariant: exactly as many records come out as the header counts, or an
-//! error; and never more bytes than the caller allows.
+//! Used by compaction, timestamp lookups, coordinator loading, dumps and tests. Invariant: the
+//! reader yields exactly the header's record count or fails, and never decompresses more than the
+//! caller's limit.
 
 use super::attributes::Codec;
 use super::batch_header::{BatchHeader, HEADER_SIZE};
 use super::compression::{CodecScratch, Decompressor};
-use super::fast_head::usual_head;
+use super::fast_head::parse_head_fast;
 use super::record_view::{RecordFault, RecordView};
 use super::varint::take_varint;
 use super::window::{RecordHead, WINDOW_BYTES, Window};
 
-/// A window larger than this is not kept from batch to batch.
+/// A window larger than this is released between batches.
 const WINDOW_BYTES_KEPT_MAX: usize = 1 << 20;
 
-/// Buffers that are used again from batch to batch; one for each thread of work is enough. Empty
-/// until a compressed batch comes.
+/// Decompression buffers that are reused across batches; one per thread is enough. Nothing is
+/// allocated until the first compressed batch.
 #[derive(Default)]
 pub struct Scratch {
     window: Vec<u8>,
@@ -37,8 +37,8 @@ impl Scratch {
         Scratch::default()
     }
 
-    /// Gives back what only an unusually large batch needed. Validation does it by itself; readers
-    /// of batches may do it between batches.
+    /// Releases buffers that have grown unusually large. Validation calls this itself; other
+    /// readers may call it between batches.
     pub fn trim(&mut self) {
         if self.window.len() > WINDOW_BYTES_KEPT_MAX {
             self.window = vec![0; WINDOW_BYTES];
@@ -47,10 +47,10 @@ impl Scratch {
     }
 }
 
-/// The bytes behind a header: records as they are, or a window over what they decompress to.
+/// The records of a batch: a slice if they are uncompressed, otherwise a decompression window.
 #[allow(
     clippy::large_enum_variant,
-    reason = "one for each batch, on the stack of whoever walks over it"
+    reason = "one per batch, on the caller's stack"
 )]
 pub(super) enum RecordBytes<'a> {
     /// Uncompressed.
@@ -59,8 +59,8 @@ pub(super) enum RecordBytes<'a> {
     Stream(Window<'a>),
 }
 
-/// Opens the bytes behind the header of `batch`, which is whole. At most `bytes_max` bytes come out
-/// of compressed ones.
+/// Opens the records of a complete `batch`. Compressed records may expand to at most `bytes_max`
+/// bytes.
 pub(super) fn open<'a>(
     codec: Codec,
     batch: &'a [u8],
@@ -74,8 +74,8 @@ pub(super) fn open<'a>(
     }
 }
 
-/// A reader over the records of `batch`, whose header is `header`. Compressed ones may come to at
-/// most `decompressed_bytes_max` bytes. The checksum is the caller's business.
+/// Returns a reader over the records of `batch`, whose header is `header`. Compressed records may
+/// expand to at most `decompressed_bytes_max` bytes. The checksum is not verified.
 pub fn records<'a>(
     header: &BatchHeader,
     batch: &'a [u8],
@@ -98,7 +98,7 @@ pub fn records<'a>(
     })
 }
 
-/// Lends the records of a batch, one at a time.
+/// A lending iterator over the records of a batch.
 pub struct RecordReader<'a> {
     left: i32,
     bytes: RecordBytes<'a>,
@@ -113,10 +113,10 @@ impl std::fmt::Debug for RecordReader<'_> {
 }
 
 impl RecordReader<'_> {
-    /// The next record, or None behind the last one. After an error there is nothing more to ask.
+    /// Returns the next record, or `None` after the last one. Do not call it again after an error.
     #[allow(
         clippy::should_implement_trait,
-        reason = "lends from the reader, which Iterator cannot say"
+        reason = "the item borrows from the reader, which Iterator cannot express"
     )]
     pub fn next(&mut self) -> Result<Option<RecordView<'_>>, RecordFault> {
         if self.left == 0 {
@@ -137,12 +137,12 @@ impl RecordReader<'_> {
     }
 }
 
-/// The heads of records, in their order: what validation walks over.
+/// A source of record heads, in order, for validation.
 pub(super) trait Heads {
-    /// The next one; asked as often as the header counts records.
+    /// Parses the next record. Called once for each record in the header's count.
     fn next(&mut self) -> Result<RecordHead, RecordFault>;
 
-    /// Makes sure that nothing follows.
+    /// Checks that no bytes follow the last record.
     fn finish(&mut self) -> Result<(), RecordFault>;
 }
 
@@ -150,7 +150,7 @@ impl Heads for &[u8] {
     #[inline(always)]
     fn next(&mut self) -> Result<RecordHead, RecordFault> {
         let bytes: &[u8] = self;
-        let (head, rest) = match usual_head(bytes) {
+        let (head, rest) = match parse_head_fast(bytes) {
             Some((head, end)) => (head, bytes.get(end..).ok_or(RecordFault::Truncated)?),
             None => take_head(bytes)?,
         };
@@ -173,8 +173,8 @@ impl Heads for &mut Window<'_> {
     }
 }
 
-/// Takes a record from the front of `bytes`, field by field, and says what follows it. By value, so
-/// that whoever walks over records keeps its place in registers.
+/// Parses the record at the start of `bytes` field by field, and returns the remaining bytes. The
+/// slice is passed by value so that the caller's loop can keep its position in registers.
 #[inline(never)]
 pub(super) fn take_head(mut bytes: &[u8]) -> Result<(RecordHead, &[u8]), RecordFault> {
     let body = take_body(&mut bytes)?;
@@ -190,8 +190,8 @@ pub(super) fn take_body<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], RecordFault
     let size = take_varint(rest)
         .and_then(|size| usize::try_from(size).ok())
         .ok_or(RecordFault::Malformed("length"))?;
-    let (body, behind) = rest.split_at_checked(size).ok_or(RecordFault::Truncated)?;
-    *rest = behind;
+    let (body, tail) = rest.split_at_checked(size).ok_or(RecordFault::Truncated)?;
+    *rest = tail;
     Ok(body)
 }
 

@@ -1,38 +1,38 @@
-//! One record, lent from the bytes it lies in.
+//! A borrowed view of one record.
 //!
-//! Made by the reader and by validation; read by whoever looks into records. Invariant: a view that
-//! exists was walked through to its last header, and its fields fill its bytes exactly.
+//! Invariant: a view is fully validated, including its headers, and its fields fill the record's
+//! length exactly.
 
 use super::varint::{take_varint, take_varlong};
 
-/// Why the records of a batch cannot be read. The batch is at fault, not the bytes' way here: its
-/// checksum covers them.
+/// The reason why the records of a batch cannot be read. The checksum covers these bytes, so the
+/// error is in the batch as it was written, not in its transport.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
-    /// The records end before as many were read as the header counts.
-    #[error("the records end before the count of the header is reached")]
+    /// There are fewer records than the header's count.
+    #[error("the batch has fewer records than its header declares")]
     Truncated,
-    /// A field of a record does not fit the format or the record's length.
+    /// A field of a record violates the format or exceeds the record's length.
     #[error("a record is malformed: {0}")]
     Malformed(&'static str),
-    /// Bytes are left behind the last record the header counts.
-    #[error("bytes are left behind the last record")]
+    /// Bytes remain after the header's count of records.
+    #[error("unexpected bytes after the last record")]
     TrailingBytes,
     /// The attributes name a codec that does not exist.
     #[error("compression codec {0} does not exist")]
     UnknownCodec(u8),
-    /// The compressed bytes are not what their codec produces.
+    /// The compressed data is invalid for its codec.
     #[error("the records cannot be decompressed as {codec}: {reason}")]
     Decompression {
         /// The codec's name.
         codec: &'static str,
-        /// What the decompressor says.
+        /// The decompressor's error message.
         reason: String,
     },
     /// The records decompress to more than is allowed.
     #[error("the records decompress to more than {bytes_max} bytes")]
     DecompressedTooLarge {
-        /// The most bytes allowed.
+        /// The limit in bytes.
         bytes_max: usize,
     },
 }
@@ -53,10 +53,10 @@ pub struct RecordView<'a> {
 }
 
 impl<'a> RecordView<'a> {
-    /// Reads the body of a record, which is what follows its length. The error names the field.
+    /// Parses the body of a record, without its length prefix. The error names the invalid field.
     #[inline(always)]
     pub(super) fn parse(body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
-        // The attributes of a record are unused, and whatever is there is kept, as in Kafka.
+        // As in Kafka, the unused attributes byte is not checked.
         let (_, mut rest) = body.split_first().ok_or("no attributes")?;
         let timestamp_delta = take_varlong(&mut rest).ok_or("timestamp delta")?;
         let offset_delta = take_varint(&mut rest).ok_or("offset delta")?;
@@ -80,7 +80,7 @@ impl<'a> RecordView<'a> {
         })
     }
 
-    /// The headers in their order; a key may come more than once.
+    /// Returns the headers in order. Keys may repeat.
     pub fn headers(&self) -> Headers<'a> {
         Headers {
             left: self.headers_count,
@@ -92,7 +92,7 @@ impl<'a> RecordView<'a> {
 /// A header of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HeaderView<'a> {
-    /// The key: UTF-8 by agreement, unchecked as in Kafka.
+    /// The key. UTF-8 by convention, but not validated, as in Kafka.
     pub key: &'a [u8],
     /// The value, if it has one.
     pub value: Option<&'a [u8]>,
@@ -119,8 +119,8 @@ impl<'a> Iterator for Headers<'a> {
     }
 }
 
-/// Reads a length and as many bytes; -1 is null. Other negative lengths, which Kafka takes for null
-/// too and no client writes, are refused: not every consumer would read them back.
+/// Reads a length-prefixed field, where -1 is null. Other negative lengths are rejected although
+/// Kafka treats them as null: no client writes them, and not every consumer can read them.
 #[inline(always)]
 fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = take_varint(bytes)?;
@@ -136,7 +136,7 @@ fn skip_headers(count: i32, rest: &mut &[u8]) -> Result<(), &'static str> {
     if count < 0 {
         return Err("negative header count");
     }
-    // Ends early when the bytes do, whatever the count says: a header has two bytes at least.
+    // A false count cannot prolong the loop: each header consumes at least two bytes.
     for _ in 0..count {
         match take_bytes(rest) {
             Some(Some(_)) => {}
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_with_headers_is_read_in_place() {
+    fn record_with_headers_is_parsed_in_place() {
         let body = [0, 3, 4, 2, b'k', 1, 6, 2, b'a', 2, b'1', 2, b'a', 1, 0, 0];
         let record = RecordView::parse(&body).unwrap();
         assert_eq!((record.timestamp_delta, record.offset_delta), (-2, 2));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_do_not_fit_are_named() {
+    fn errors_name_the_invalid_field() {
         for (body, field) in [
             (&[][..], "no attributes"),
             (&[0], "timestamp delta"),

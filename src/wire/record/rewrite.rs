@@ -1,8 +1,9 @@
-//! Batches as compaction leaves them: some of the records taken out, or all, nothing else changed.
+//! Rewrites batches for compaction, with some or all records removed (Kafka's
+//! `MemoryRecords.filterTo`).
 //!
-//! Called by the cleaner of `storage`. Invariant: offsets, sequences, the codec, the kind of the batch
-//! and the bytes of every record that stays are those of the batch it is made from; timestamps are,
-//! too, though what they count from may change (Kafka's `MemoryRecords.filterTo`).
+//! Called by the log cleaner. Invariant: offsets, sequences, the codec, the flags, and the contents
+//! and timestamps of retained records are preserved. Only the base of the timestamp deltas may
+//! change.
 
 use std::ops::Range;
 
@@ -16,11 +17,11 @@ use super::record_reader::{RecordBytes, Scratch, finish_plain, open, take_body};
 use super::record_view::{RecordFault, RecordView};
 use super::varint::{VARLONG_BYTES_MAX, put_varint, put_varlong, take_varlong};
 
-/// What is kept of the bytes of an unusually large batch.
+/// The decompression buffer is shrunk to this capacity between batches.
 const PLAIN_BYTES_KEPT_MAX: usize = 4 << 20;
 
-/// The records of a batch, uncompressed and in one piece: the batch's own bytes, or those that it
-/// decompresses to, at most `bytes_max`, in `plain`.
+/// Returns the records of a batch as one uncompressed slice. Compressed records are decompressed
+/// into `plain`, up to `bytes_max` bytes.
 pub fn plain_records<'a>(
     header: &BatchHeader,
     batch: &'a [u8],
@@ -52,7 +53,7 @@ pub fn plain_records<'a>(
     })
 }
 
-/// Walks over uncompressed records, which may be walked over again.
+/// An iterator over uncompressed records. Clone it to iterate again.
 #[derive(Debug, Clone)]
 pub struct PlainRecords<'a> {
     bytes: &'a [u8],
@@ -61,15 +62,16 @@ pub struct PlainRecords<'a> {
 }
 
 impl<'a> PlainRecords<'a> {
-    /// All bytes, which the ranges of [`Self::next`] are in.
+    /// Returns the bytes that the ranges from [`Self::next`] index into.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The next record, and where it lies with its length; None behind the last one.
+    /// Returns the next record and its byte range, including the length prefix, or `None` after the
+    /// last one.
     #[allow(
         clippy::should_implement_trait,
-        reason = "a fault ends it, which callers ask for with `?`"
+        reason = "an error ends the iteration, and callers propagate it with `?`"
     )]
     #[inline]
     pub fn next(&mut self) -> Result<Option<(RecordView<'a>, Range<usize>)>, RecordFault> {
@@ -86,24 +88,24 @@ impl<'a> PlainRecords<'a> {
     }
 }
 
-/// What stays of a batch.
+/// The records of a batch that compaction retains.
 #[derive(Debug, Default)]
 pub struct KeptRecords {
-    /// Where the records lie that stay, in order; neighbours in one range.
+    /// The byte ranges of the retained records, in order, with adjacent ranges merged.
     runs: Vec<Range<usize>>,
     records: i32,
     max_timestamp: Timestamp,
 }
 
 impl KeptRecords {
-    /// Nothing stays so far.
+    /// Resets the set for the next batch.
     pub fn clear(&mut self) {
         self.runs.clear();
         self.records = 0;
         self.max_timestamp = Timestamp::NONE;
     }
 
-    /// This record stays.
+    /// Retains the record in this byte range.
     #[inline]
     pub fn keep(&mut self, place: Range<usize>, timestamp: Timestamp) {
         self.records += 1;
@@ -114,17 +116,17 @@ impl KeptRecords {
         }
     }
 
-    /// How many records stay.
+    /// Returns the number of retained records.
     pub fn records(&self) -> i32 {
         self.records
     }
 }
 
-/// Appends what stays of a batch to `out`: at least one record. `bytes` are all its records, plain.
-/// With a delete horizon the base timestamp is that from now on (KIP-534).
+/// Appends a batch of the `kept` records, at least one, to `out`. `bytes` are the uncompressed
+/// records of the original batch. A `delete_horizon` becomes the new base timestamp (KIP-534).
 ///
 /// # Errors
-/// When the batch would be too large, or the codec fails; `out` is then as it was.
+/// If the batch would be too large or the codec fails. `out` is then unchanged.
 pub fn rewrite_batch(
     header: &BatchHeader,
     bytes: &[u8],
@@ -185,7 +187,7 @@ fn append_records(
     Ok(seal(*header, &mut out[start..]))
 }
 
-/// Appends records, each with another timestamp delta. They were walked over before.
+/// Appends already validated records, adding `change` to each timestamp delta.
 fn shift_records(mut run: &[u8], change: i64, out: &mut Vec<u8>) {
     let mut moved = Vec::with_capacity(VARLONG_BYTES_MAX);
     while let Ok(body) = take_body(&mut run) {
@@ -216,8 +218,8 @@ fn compress(codec: Codec, records: &[u8]) -> Result<Vec<u8>, BuildError> {
     })
 }
 
-/// The bare header that stays of a batch whose records are all gone, for its last offset, its
-/// producer and its sequences (Kafka's `writeEmptyHeader`).
+/// Returns a header-only batch that preserves the last offset, producer and sequences of a batch
+/// whose records were all removed (Kafka's `writeEmptyHeader`).
 pub fn empty_batch(header: &BatchHeader) -> (BatchHeader, [u8; HEADER_SIZE]) {
     let attributes = Attributes::default()
         .with_timestamp_type(header.timestamp_type())

@@ -1,4 +1,4 @@
-//! Batches with records taken out, against the batches they were made from.
+//! Compares rewritten batches with their originals.
 
 use crate::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -7,7 +7,7 @@ use super::*;
 
 const BYTES_MAX: usize = 1 << 20;
 
-/// Everything of a record: offset, timestamp, key, value, headers.
+/// A record's offset, timestamp, key, value and header count.
 type Whole = (i64, i64, Vec<u8>, Option<Vec<u8>>, usize);
 
 fn batch(codec: Codec, appended: Option<Timestamp>) -> Vec<u8> {
@@ -61,7 +61,8 @@ fn rewritten(
     horizon: Option<Timestamp>,
 ) -> (Vec<u8>, BatchHeader) {
     let header = BatchHeader::parse(bytes).unwrap();
-    let (mut scratch, mut plain) = (Scratch::new(), Vec::new());
+    let mut scratch = Scratch::new();
+    let mut plain = Vec::new();
     let mut walk = plain_records(&header, bytes, BYTES_MAX, &mut scratch, &mut plain).unwrap();
     let mut kept = KeptRecords::default();
     kept.clear();
@@ -77,18 +78,18 @@ fn rewritten(
 }
 
 #[test]
-fn the_records_that_stay_are_as_they_were_in_every_codec() {
+fn retained_records_are_unchanged_in_every_codec() {
     for codec in Codec::ALL {
         for appended in [None, Some(Timestamp(5000))] {
             for horizon in [None, Some(Timestamp(1_000_000)), Some(Timestamp(3))] {
                 let original = batch(codec, appended);
                 let (before, mut all) = read(&original);
                 let keeps = |delta: i32| delta % 3 == 1;
-                let (bytes, told) = rewritten(&original, keeps, horizon);
+                let (bytes, actual) = rewritten(&original, keeps, horizon);
                 let (after, found) = read(&bytes);
                 all.retain(|record| keeps(i32::try_from(record.0 - 100).unwrap()));
                 assert_eq!(found, all);
-                assert_eq!(after, told);
+                assert_eq!(after, actual);
                 let max = appended.map_or(1000 + 19 * 7, |time| time.0);
                 let horizon_base = horizon.unwrap_or(before.base_timestamp);
                 let expected = BatchHeader {
@@ -108,7 +109,7 @@ fn the_records_that_stay_are_as_they_were_in_every_codec() {
 }
 
 #[test]
-fn a_horizon_that_is_there_stays_when_more_records_go() {
+fn existing_delete_horizon_survives_another_rewrite() {
     let (first, _) = rewritten(&batch(Codec::Lz4, None), |_| true, Some(Timestamp(77)));
     let (second, header) = rewritten(&first, |delta| delta < 2, None);
     assert!(header.attributes.has_delete_horizon());
@@ -118,13 +119,13 @@ fn a_horizon_that_is_there_stays_when_more_records_go() {
 }
 
 #[test]
-fn all_records_that_stay_uncompressed_give_the_same_bytes() {
+fn retaining_all_uncompressed_records_gives_identical_bytes() {
     let original = batch(Codec::None, None);
     assert_eq!(rewritten(&original, |_| true, None).0, original);
 }
 
 #[test]
-fn an_empty_batch_keeps_offsets_and_sequences_and_is_its_own_empty_batch() {
+fn empty_batch_preserves_offsets_and_sequences_and_is_idempotent() {
     let original = batch(Codec::Zstd, None);
     let before = BatchHeader::parse(&original).unwrap();
     let (header, bytes) = empty_batch(&before);
@@ -139,10 +140,11 @@ fn an_empty_batch_keeps_offsets_and_sequences_and_is_its_own_empty_batch() {
 }
 
 #[test]
-fn records_beyond_the_limit_or_the_count_are_faults() {
+fn size_limit_and_wrong_record_count_are_errors() {
     let original = batch(Codec::Gzip, None);
     let mut header = BatchHeader::parse(&original).unwrap();
-    let (mut scratch, mut plain) = (Scratch::new(), Vec::new());
+    let mut scratch = Scratch::new();
+    let mut plain = Vec::new();
     let over = plain_records(&header, &original, 100, &mut scratch, &mut plain);
     assert!(matches!(
         over,
@@ -153,8 +155,8 @@ fn records_beyond_the_limit_or_the_count_are_faults() {
         (21, RecordFault::Truncated),
     ] {
         header.records_count = count;
-        let walk = plain_records(&header, &original, BYTES_MAX, &mut scratch, &mut plain);
-        let mut walk = walk.unwrap();
+        let mut walk =
+            plain_records(&header, &original, BYTES_MAX, &mut scratch, &mut plain).unwrap();
         let end = loop {
             match walk.next() {
                 Ok(Some(_)) => {}

@@ -1,4 +1,4 @@
-//! What is built is what is read, in every codec, whatever the sizes and the order.
+//! Round-trip tests of building and reading batches in every codec.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -23,7 +23,7 @@ fn field(bytes: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Field> 
     option::weighted(0.8, bytes)
 }
 
-/// Bytes that compress, of sizes around those of windows and blocks.
+/// Generates compressible values with sizes around the window and block sizes.
 fn value() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         20 => vec(any::<u8>(), 0..200),
@@ -104,7 +104,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn records_built_are_the_records_read_and_are_valid(sent in vec(record(), 1..30)) {
+    fn built_batches_round_trip_and_validate(sent in vec(record(), 1..30)) {
         let mut scratch = Scratch::new();
         let latest = sent.iter().map(|record| record.timestamp).max().unwrap();
         for codec in Codec::ALL {
@@ -114,13 +114,13 @@ proptest! {
             let valid = validate_produce(batch.clone(), &rules(), &mut scratch).unwrap();
             prop_assert_eq!(valid.bytes, batch);
             prop_assert_eq!(valid.header.max_timestamp.0, latest);
-            let of_max = &sent[valid.offset_delta_of_max_timestamp as usize];
-            prop_assert_eq!(of_max.timestamp, latest);
+            let max_timestamp_index = &sent[valid.offset_delta_of_max_timestamp as usize];
+            prop_assert_eq!(max_timestamp_index.timestamp, latest);
         }
     }
 
     #[test]
-    fn recompressed_records_are_the_same_records(sent in vec(record(), 1..10)) {
+    fn recompression_preserves_records(sent in vec(record(), 1..10)) {
         let mut scratch = Scratch::new();
         for source in Codec::ALL {
             let batch = build(source, &sent);
@@ -147,7 +147,7 @@ fn a_bare_header_is_a_batch_without_records() {
 }
 
 #[test]
-fn a_record_of_many_windows_is_read_and_validated() {
+fn record_larger_than_the_window_is_read_and_validated() {
     let large = Record {
         timestamp: 1,
         key: Some(vec![7; 100_000]),
@@ -170,7 +170,7 @@ fn a_record_of_many_windows_is_read_and_validated() {
 }
 
 #[test]
-fn another_library_reads_what_is_built_and_is_read_itself() {
+fn batches_interoperate_with_the_kafka_protocol_crate() {
     use kafka_protocol::records::{
         Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions,
     };
@@ -184,7 +184,7 @@ fn another_library_reads_what_is_built_and_is_read_itself() {
     builder.append(Timestamp(2_000_000), Some(b""), None, &[]);
     let built = builder.build().unwrap();
     let set = RecordBatchDecoder::decode(&mut built.clone()).unwrap();
-    let told: Vec<_> = set
+    let actual: Vec<_> = set
         .records
         .iter()
         .map(|record| {
@@ -200,7 +200,7 @@ fn another_library_reads_what_is_built_and_is_read_itself() {
         .collect();
     let bytes = |bytes: &'static [u8]| Some(Bytes::from_static(bytes));
     assert_eq!(
-        told,
+        actual,
         [
             ((0, 0, 9), 1_000_000, bytes(b"key"), bytes(b"value"), 2),
             ((1, 1, 9), 999_000, None, bytes(b""), 0),

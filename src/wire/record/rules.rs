@@ -1,7 +1,8 @@
-//! What a produced batch is judged by, and what comes out: a valid batch, or why it was refused.
+//! The inputs and results of produce validation.
 //!
-//! Made by `api` (rules of a topic) and read by `api` (errors) and `storage` (valid batches).
-//! Invariant: a `ValidBatch` comes from `validation`, whoever made the batch.
+//! `api` builds the rules from the topic configuration and maps the errors to error codes;
+//! `storage` appends the valid batches. Invariant: every `ValidBatch` has passed `validation`,
+//! including those that the broker built itself.
 
 use bytes::Bytes;
 
@@ -10,24 +11,24 @@ use crate::model::Timestamp;
 use super::attributes::{Codec, TimestampType};
 use super::batch_header::BatchHeader;
 
-/// What a topic demands of the batches produced to it, and what the request allows.
+/// The constraints on a produced batch, from the topic configuration and the request version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProduceRules {
     /// The largest batch, in bytes as stored (`max.message.bytes`).
     pub max_message_bytes: usize,
     /// How batches are stored (`compression.type` and its level).
     pub compression: TopicCompression,
-    /// Whose timestamps count (`message.timestamp.type`).
+    /// The topic's `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// How far a record's timestamp may lie behind `now` (`message.timestamp.before.max.ms`).
+    /// How far a record's timestamp may be before `now` (`message.timestamp.before.max.ms`).
     pub timestamp_before_max_ms: i64,
-    /// How far a record's timestamp may lie ahead of `now` (`message.timestamp.after.max.ms`).
+    /// How far a record's timestamp may be after `now` (`message.timestamp.after.max.ms`).
     pub timestamp_after_max_ms: i64,
     /// Whether every record needs a key, as on a compacted topic.
     pub key_required: bool,
     /// Whether the request may use zstd: Produce version 7 and later (KIP-110).
     pub zstd_allowed: bool,
-    /// The most bytes the records of one batch may decompress to.
+    /// The maximum decompressed size of the records of one batch.
     pub decompressed_bytes_max: usize,
     /// The wall time of the append.
     pub now: Timestamp,
@@ -41,17 +42,18 @@ pub enum TopicCompression {
     Producer,
     /// Uncompressed.
     Uncompressed,
-    /// With this codec, whatever came.
+    /// With this codec, regardless of the producer's.
     Codec {
         /// Gzip, snappy, LZ4 or zstd.
         codec: Codec,
-        /// The codec's own scale (`compression.gzip.level` and the like); ignored where it has none.
+        /// The compression level, such as `compression.gzip.level`. Ignored by codecs without
+        /// levels.
         level: i32,
     },
 }
 
 impl TopicCompression {
-    /// The codec in which a batch that came in `codec` is stored.
+    /// Returns the codec in which a batch produced with `codec` is stored.
     pub fn target(self, codec: Codec) -> Codec {
         match self {
             TopicCompression::Producer => codec,
@@ -64,26 +66,27 @@ impl TopicCompression {
 /// A batch that may be appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidBatch {
-    /// The header of `bytes`; base offset 0, leader epoch whatever the producer wrote.
+    /// The header of `bytes`. The base offset is 0, and the leader epoch is as the producer sent
+    /// it.
     pub header: BatchHeader,
-    /// The whole batch: as it came, or rebuilt where time of append, recompression or a wrong max
-    /// timestamp demanded it.
+    /// The complete batch. It is unchanged unless the log append time, recompression or a wrong max
+    /// timestamp required a rewrite.
     pub bytes: Bytes,
-    /// Which record is the first with the max timestamp; 0 when the time of append counts.
+    /// The index of the first record with the max timestamp; 0 with `LogAppendTime`.
     pub offset_delta_of_max_timestamp: i32,
 }
 
-/// Why a produced batch was refused, by the error code that says so.
+/// The reason why a produced batch was rejected. Each variant maps to one error code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidBatch {
-    /// CORRUPT_MESSAGE: the bytes are damaged; sending them again may help.
+    /// CORRUPT_MESSAGE: the bytes are damaged, so a retry may succeed.
     #[error("{message}")]
     Corrupt {
-        /// What is damaged.
+        /// A description of the damage.
         message: String,
     },
     /// MESSAGE_TOO_LARGE.
-    #[error("the batch has {size} bytes, the topic takes at most {size_max}")]
+    #[error("the batch has {size} bytes, but the topic's max.message.bytes is {size_max}")]
     TooLarge {
         /// Bytes of the batch as it would be stored.
         size: usize,
@@ -93,29 +96,30 @@ pub enum InvalidBatch {
     /// INVALID_RECORD: the batch breaks the format or the topic's rules.
     #[error("{message}")]
     InvalidRecord {
-        /// What is wrong with the batch.
+        /// A description of the error.
         message: String,
-        /// What is wrong with single records, if it is their fault; the first of them only.
+        /// The errors of individual records, if any; at most the first 100.
         record_errors: Vec<RecordError>,
     },
     /// INVALID_TIMESTAMP.
     #[error("{message}")]
     InvalidTimestamp {
-        /// What is wrong with the batch.
+        /// A description of the error.
         message: String,
-        /// The records with wrong timestamps, or other errors beside; the first of them only.
+        /// The records with invalid timestamps or other errors; at most the first 100.
         record_errors: Vec<RecordError>,
     },
     /// UNSUPPORTED_COMPRESSION_TYPE.
     #[error("{message}")]
     UnsupportedCompression {
-        /// Which compression, and what it needs.
+        /// Names the codec and why it cannot be used.
         message: String,
     },
 }
 
 impl InvalidBatch {
-    /// The records at fault (KIP-467); empty when the whole batch is.
+    /// Returns the errors of individual records (KIP-467); empty if the batch as a whole is
+    /// invalid.
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             InvalidBatch::InvalidRecord { record_errors, .. }
@@ -125,11 +129,11 @@ impl InvalidBatch {
     }
 }
 
-/// A record that was refused (KIP-467).
+/// The error of one rejected record (KIP-467).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordError {
-    /// Which record of the batch, from 0.
+    /// The record's index in the batch.
     pub index: i32,
-    /// What is wrong with it.
+    /// A description of the error.
     pub message: String,
 }

@@ -1,7 +1,7 @@
-//! The records of a batch as parts of shared bytes, for readers who keep what they read.
+//! Reads the records of a batch as slices of shared [`Bytes`], for callers that keep them.
 //!
-//! Called by `broker`, for programs that have a broker inside. Invariant: what is taken out is not
-//! copied: it keeps the batch it came in, or what that decompressed to, in memory.
+//! Used by `ConsumerRecords`. Fields are not copied, so each one keeps its batch, or the
+//! decompressed buffer, in memory.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use super::record_reader::{Scratch, finish_plain, take_body};
 use super::record_view::{RecordFault, RecordView};
 use super::rewrite::plain_records;
 
-/// Walks over the records of one batch.
+/// A lending iterator over the records of one batch.
 #[derive(Debug, Clone, Default)]
 pub struct SharedRecords {
     bytes: Bytes,
@@ -20,11 +20,11 @@ pub struct SharedRecords {
 }
 
 impl SharedRecords {
-    /// The records of `batch`, whose header is `header`. Compressed ones may come to at most
-    /// `decompressed_bytes_max` bytes.
+    /// Opens the records of `batch`, whose header is `header`. Compressed records may expand to at
+    /// most `decompressed_bytes_max` bytes.
     ///
     /// # Errors
-    /// When they cannot be decompressed.
+    /// If the records cannot be decompressed.
     pub fn new(
         header: &BatchHeader,
         batch: &Bytes,
@@ -44,11 +44,11 @@ impl SharedRecords {
         })
     }
 
-    /// The next record, and the bytes its fields are parts of (see [`Bytes::slice_ref`]); None behind
-    /// the last one.
+    /// Returns the next record and the buffer that its fields point into (see
+    /// [`Bytes::slice_ref`]), or `None` after the last one.
     #[allow(
         clippy::should_implement_trait,
-        reason = "lends from the reader, which Iterator cannot say"
+        reason = "the item borrows from the reader, which Iterator cannot express"
     )]
     pub fn next(&mut self) -> Result<Option<(RecordView<'_>, &Bytes)>, RecordFault> {
         let mut rest = self.bytes.get(self.position..).unwrap_or_default();
@@ -70,7 +70,7 @@ mod tests {
     use crate::model::Timestamp;
 
     #[test]
-    fn fields_are_parts_of_the_batch_or_of_what_it_decompresses_to() {
+    fn fields_are_slices_of_the_returned_buffer() {
         for codec in [Codec::None, Codec::Lz4] {
             let mut builder = BatchBuilder::new().codec(codec);
             builder.append(Timestamp(1), None, Some(b"a"), &[]);

@@ -1,11 +1,12 @@
-//! Whether a produced batch may be appended, and what is stored of it.
+//! Validates produced batches and converts them to their stored form.
 //!
-//! Called by `api` for each partition of a Produce request. The rules are those of Kafka's
+//! Called by `api` for each partition of a Produce request. The checks are those of Kafka's
 //! `ProduceRequest.validateRecords`, `UnifiedLog.analyzeAndValidateRecords` and `LogValidator`, in
-//! their order, and stricter in these: bytes behind the batch, offset deltas that do not count up
-//! from zero, a producer id without an epoch, and time of append claimed by a producer are refused
-//! with INVALID_RECORD or INVALID_TIMESTAMP, where Kafka cuts, renumbers or ignores them.
-//! Invariant: every record is looked at once, and nothing is allocated for it unless it is wrong.
+//! the same order. Four cases that Kafka truncates, renumbers or ignores are rejected with
+//! INVALID_RECORD or INVALID_TIMESTAMP: bytes after the batch, offset deltas that do not count up
+//! from zero, a producer id without an epoch, and `LogAppendTime` set by a producer.
+//!
+//! Invariant: each record is parsed once, and a valid record causes no allocation.
 
 use bytes::{Bytes, BytesMut};
 
@@ -18,12 +19,12 @@ use super::record_reader::{Heads, RecordBytes, Scratch, open};
 use super::record_view::RecordFault;
 use super::rules::{InvalidBatch, ProduceRules, RecordError, TopicCompression, ValidBatch};
 
-/// How many records at fault are told; a batch may hold a hundred thousand.
+/// The maximum number of record errors reported; a batch can have 100,000 records.
 const RECORD_ERRORS_MAX: usize = 100;
 
-/// Checks what a producer sent for one partition, which must be exactly one batch, and makes it what
-/// the topic stores: the same bytes, unless time of append, `compression.type` or a wrong max
-/// timestamp in the header demand others.
+/// Validates the records produced to one partition, which must be exactly one batch, and returns
+/// the batch to store. The bytes are unchanged unless `LogAppendTime`, `compression.type` or a
+/// wrong max timestamp in the header requires a rewrite.
 pub fn validate_produce(
     batch: Bytes,
     rules: &ProduceRules,
@@ -32,8 +33,8 @@ pub fn validate_produce(
     validate_produce_within(batch, rules, usize::MAX, scratch)
 }
 
-/// As [`validate_produce`], and a compressed batch may hold no record that has more than
-/// `record_bytes_max` bytes unpacked (`max.decompressed.message.bytes`).
+/// Like [`validate_produce`], but also rejects a compressed batch with a record that decompresses
+/// to more than `record_bytes_max` bytes (`max.decompressed.message.bytes`).
 pub fn validate_produce_within(
     batch: Bytes,
     rules: &ProduceRules,
@@ -45,7 +46,7 @@ pub fn validate_produce_within(
         RecordBytes::Plain(records) => check_records(records, &header, rules),
         RecordBytes::Stream(mut window) => {
             let summary = check_records(&mut window, &header, rules);
-            // A record that is too large is told before what else is wrong, as in Kafka.
+            // As in Kafka, an oversized record takes precedence over other errors.
             check_record_size(window.largest_record(), record_bytes_max).and(summary)
         }
     };
@@ -55,8 +56,8 @@ pub fn validate_produce_within(
 }
 
 impl ValidBatch {
-    /// Takes a batch this broker built itself, such as an end-of-transaction marker. The format is
-    /// checked; what only producers may not do, control records for one, is allowed.
+    /// Validates a batch that the broker built itself, such as a transaction marker. The format is
+    /// checked, but restrictions on producers, such as the ban on control records, do not apply.
     pub fn from_builder(batch: Bytes, scratch: &mut Scratch) -> Result<ValidBatch, InvalidBatch> {
         let header = check_frame(&batch)?;
         check_crc(&header, &batch)?;
@@ -88,17 +89,17 @@ impl ValidBatch {
     }
 }
 
-/// Everything about the batch but its records.
+/// Validates everything except the records.
 fn check_batch(batch: &[u8], rules: &ProduceRules) -> Result<(BatchHeader, Codec), InvalidBatch> {
     let header = check_frame(batch)?;
     if header.codec() == Ok(Codec::Zstd) && !rules.zstd_allowed {
         return Err(InvalidBatch::UnsupportedCompression {
-            message: "zstd needs version 7 of the Produce request".to_owned(),
+            message: "zstd requires Produce version 7 or later".to_owned(),
         });
     }
     if header.base_offset != Offset::ZERO {
-        return refuse(format!(
-            "the base offset of a produced batch is 0, not {}",
+        return reject(format!(
+            "the base offset of a produced batch must be 0, not {}",
             header.base_offset
         ));
     }
@@ -109,12 +110,12 @@ fn check_batch(batch: &[u8], rules: &ProduceRules) -> Result<(BatchHeader, Codec
     Ok((header, codec))
 }
 
-/// Exactly one whole batch of version 2.
+/// Checks that the input is exactly one complete batch with magic 2.
 fn check_frame(batch: &[u8]) -> Result<BatchHeader, InvalidBatch> {
     let header = match BatchHeader::parse(batch) {
         Ok(header) => header,
         Err(error @ (BatchError::Partial { .. } | BatchError::Magic(0 | 1))) => {
-            return refuse(error.to_string());
+            return reject(error.to_string());
         }
         Err(error) => {
             return Err(InvalidBatch::Corrupt {
@@ -127,11 +128,11 @@ fn check_frame(batch: &[u8]) -> Result<BatchHeader, InvalidBatch> {
             available: batch.len(),
             needed: header.size(),
         };
-        return refuse(error.to_string());
+        return reject(error.to_string());
     }
     if header.size() < batch.len() {
-        return refuse(format!(
-            "{} bytes follow the batch; a partition takes exactly one",
+        return reject(format!(
+            "{} bytes follow the batch; exactly one batch per partition is allowed",
             batch.len() - header.size()
         ));
     }
@@ -150,33 +151,34 @@ fn check_crc(header: &BatchHeader, batch: &[u8]) -> Result<(), InvalidBatch> {
     })
 }
 
-/// What the header says about offsets, producer and kind.
+/// Validates the header's record count, producer fields and attributes.
 fn check_header(header: &BatchHeader) -> Result<(), InvalidBatch> {
-    let (count, last) = (header.records_count, header.last_offset_delta);
+    let count = header.records_count;
+    let last = header.last_offset_delta;
     if count <= 0 || last != count - 1 {
-        return refuse(format!(
-            "a count of {count} records does not fit a last offset delta of {last}"
+        return reject(format!(
+            "a count of {count} records does not match a last offset delta of {last}"
         ));
     }
     if header.is_control() {
-        return refuse("producers may not write control records".to_owned());
+        return reject("producers may not write control records".to_owned());
     }
     if header.has_producer_id() && (header.base_sequence < 0 || header.producer_epoch.0 < 0) {
-        return refuse(format!(
+        return reject(format!(
             "producer id {} needs an epoch and a sequence, not {} and {}",
             header.producer_id, header.producer_epoch.0, header.base_sequence
         ));
     }
     if header.timestamp_type() == TimestampType::LogAppendTime {
         return Err(InvalidBatch::InvalidTimestamp {
-            message: "producers may not claim the time of append".to_owned(),
+            message: "producers may not set the timestamp type LogAppendTime".to_owned(),
             record_errors: Vec::new(),
         });
     }
     Ok(())
 }
 
-/// What the records add up to.
+/// The largest timestamp among the records of a batch.
 struct Summary {
     max_timestamp: Timestamp,
     offset_delta_of_max_timestamp: i32,
@@ -190,8 +192,9 @@ fn check_records(
     let checks_timestamps = rules.timestamp_type == TimestampType::CreateTime;
     let earliest = rules.now.0.saturating_sub(rules.timestamp_before_max_ms);
     let latest = rules.now.0.saturating_add(rules.timestamp_after_max_ms);
-    let mut faults = Faults::default();
-    let (mut max_timestamp, mut of_max) = (Timestamp::NONE.0, 0);
+    let mut record_errors = RecordErrors::default();
+    let mut max_timestamp = Timestamp::NONE.0;
+    let mut max_timestamp_index = 0;
     for index in 0..header.records_count {
         let head = heads.next()?;
         if head.offset_delta != index {
@@ -203,22 +206,23 @@ fn check_records(
             .checked_add(head.timestamp_delta)
             .ok_or(RecordFault::Malformed("timestamp delta"))?;
         if timestamp > max_timestamp {
-            (max_timestamp, of_max) = (timestamp, index);
+            max_timestamp = timestamp;
+            max_timestamp_index = index;
         }
         if rules.key_required && !head.has_key {
-            faults.add_missing_key(index);
+            record_errors.add_missing_key(index);
         } else if checks_timestamps
             && !(earliest..=latest).contains(&timestamp)
             && timestamp != Timestamp::NONE.0
         {
-            faults.add_timestamp(index, timestamp, earliest, latest);
+            record_errors.add_timestamp(index, timestamp, earliest, latest);
         }
     }
     heads.finish()?;
-    faults.into_result()?;
+    record_errors.into_result()?;
     Ok(Summary {
         max_timestamp: Timestamp(max_timestamp),
-        offset_delta_of_max_timestamp: of_max,
+        offset_delta_of_max_timestamp: max_timestamp_index,
     })
 }
 
@@ -226,24 +230,24 @@ fn check_record_size(largest: usize, bytes_max: usize) -> Result<(), InvalidBatc
     if largest <= bytes_max {
         return Ok(());
     }
-    refuse(format!(
-        "a record has {largest} bytes unpacked, and max.decompressed.message.bytes is {bytes_max}"
+    reject(format!(
+        "a record has {largest} bytes when decompressed, but max.decompressed.message.bytes is {bytes_max}"
     ))
 }
 
-/// The records at fault, counted all and told up to a limit.
+/// Counts invalid records and keeps the first [`RECORD_ERRORS_MAX`] errors.
 #[derive(Default)]
-struct Faults {
+struct RecordErrors {
     errors: Vec<RecordError>,
     count: usize,
     timestamps: bool,
 }
 
-impl Faults {
+impl RecordErrors {
     #[cold]
     fn add_missing_key(&mut self, index: i32) {
         self.add(index, || {
-            "a compacted topic takes no record without a key".to_owned()
+            "a compacted topic requires a key in every record".to_owned()
         });
     }
 
@@ -251,7 +255,7 @@ impl Faults {
     fn add_timestamp(&mut self, index: i32, timestamp: i64, earliest: i64, latest: i64) {
         self.timestamps = true;
         self.add(index, || {
-            format!("timestamp {timestamp} lies outside of {earliest} to {latest}")
+            format!("timestamp {timestamp} is outside the allowed range {earliest} to {latest}")
         });
     }
 
@@ -265,13 +269,13 @@ impl Faults {
         }
     }
 
-    /// One wrong timestamp makes it INVALID_TIMESTAMP, whatever else is wrong, as in Kafka.
+    /// As in Kafka, any invalid timestamp makes the result INVALID_TIMESTAMP.
     fn into_result(self) -> Result<(), InvalidBatch> {
         if self.count == 0 {
             return Ok(());
         }
         let first = self.errors.first().map_or("", |error| &error.message);
-        let message = format!("{} of the records were refused: {first}", self.count);
+        let message = format!("{} of the records were rejected: {first}", self.count);
         let record_errors = self.errors;
         Err(if self.timestamps {
             InvalidBatch::InvalidTimestamp {
@@ -287,7 +291,7 @@ impl Faults {
     }
 }
 
-/// Makes of a batch found valid what the topic stores.
+/// Converts a validated batch to the topic's codec and timestamp type.
 fn store(
     batch: Bytes,
     header: BatchHeader,
@@ -302,10 +306,11 @@ fn store(
         .attributes
         .with_timestamp_type(rules.timestamp_type)
         .with_codec(target);
-    let mut of_max = summary.offset_delta_of_max_timestamp;
+    let mut max_timestamp_index = summary.offset_delta_of_max_timestamp;
     stored.max_timestamp = summary.max_timestamp;
     if rules.timestamp_type == TimestampType::LogAppendTime {
-        (stored.max_timestamp, of_max) = (rules.now, 0);
+        stored.max_timestamp = rules.now;
+        max_timestamp_index = 0;
     }
     let (header, bytes) = if target != codec {
         let mut rebuilt = recompress(&batch, codec, target, rules, scratch)?;
@@ -319,11 +324,11 @@ fn store(
     Ok(ValidBatch {
         header,
         bytes,
-        offset_delta_of_max_timestamp: of_max,
+        offset_delta_of_max_timestamp: max_timestamp_index,
     })
 }
 
-fn refuse<T>(message: String) -> Result<T, InvalidBatch> {
+fn reject<T>(message: String) -> Result<T, InvalidBatch> {
     Err(InvalidBatch::InvalidRecord {
         message,
         record_errors: Vec::new(),

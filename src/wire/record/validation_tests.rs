@@ -1,4 +1,4 @@
-//! What is stored of a produced batch, and with which words one is refused.
+//! Tests the stored form of valid batches and the error messages for invalid ones.
 
 use crate::model::{ProducerEpoch, ProducerId};
 
@@ -25,7 +25,7 @@ fn validate(batch: &Bytes, rules: &ProduceRules) -> Result<ValidBatch, InvalidBa
     validate_produce(batch.clone(), rules, &mut Scratch::new())
 }
 
-/// Records at `NOW` plus each of `times`, the value of each a few hundred bytes.
+/// Builds a batch with a record at `NOW` plus each of `times`. Values have about 200 bytes.
 fn batch(codec: Codec, times: &[i64]) -> Bytes {
     let mut builder = BatchBuilder::new().codec(codec);
     for time in times {
@@ -37,7 +37,7 @@ fn batch(codec: Codec, times: &[i64]) -> Bytes {
     builder.build().unwrap()
 }
 
-/// The batch with its header changed, under a checksum that fits.
+/// Returns the batch with a modified header and a recomputed checksum.
 fn with_header(batch: &Bytes, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
     let mut header = BatchHeader::parse(batch).unwrap();
     change(&mut header);
@@ -46,7 +46,7 @@ fn with_header(batch: &Bytes, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
     copy.into()
 }
 
-/// A batch of one record whose bytes behind the header are these.
+/// Builds a batch that claims `count` records and has `bytes` after its header.
 fn raw(count: i32, bytes: &[u8]) -> Bytes {
     let mut head = batch(Codec::None, &[0]).to_vec();
     head.truncate(super::super::HEADER_SIZE);
@@ -73,7 +73,7 @@ fn read_all(batch: &Bytes) -> Vec<(i64, i32, Vec<u8>)> {
     all
 }
 
-fn refusal(result: Result<ValidBatch, InvalidBatch>) -> String {
+fn rejection(result: Result<ValidBatch, InvalidBatch>) -> String {
     match result.unwrap_err() {
         InvalidBatch::Corrupt { message } => format!("corrupt: {message}"),
         InvalidBatch::TooLarge { size, .. } => format!("too large: {size}"),
@@ -84,7 +84,7 @@ fn refusal(result: Result<ValidBatch, InvalidBatch>) -> String {
 }
 
 #[test]
-fn a_valid_batch_is_stored_as_it_came_without_a_copy() {
+fn valid_batch_is_stored_without_a_copy() {
     for codec in Codec::ALL {
         let sent = batch(codec, &[0, 5, 3]);
         let valid = validate(&sent, &rules()).unwrap();
@@ -96,7 +96,7 @@ fn a_valid_batch_is_stored_as_it_came_without_a_copy() {
 }
 
 #[test]
-fn a_wrong_max_timestamp_is_put_right() {
+fn wrong_max_timestamp_is_corrected() {
     for codec in Codec::ALL {
         let right = batch(codec, &[0, 5, 3]);
         let wrong = with_header(&right, |header| header.max_timestamp = Timestamp(7));
@@ -108,14 +108,14 @@ fn a_wrong_max_timestamp_is_put_right() {
 }
 
 #[test]
-fn time_of_append_changes_the_header_alone() {
+fn log_append_time_changes_only_the_header() {
     for codec in Codec::ALL {
         let sent = batch(codec, &[-9_000_000, 9_000_000]);
-        let demands = ProduceRules {
+        let topic_rules = ProduceRules {
             timestamp_type: TimestampType::LogAppendTime,
             ..rules()
         };
-        let valid = validate(&sent, &demands).unwrap();
+        let valid = validate(&sent, &topic_rules).unwrap();
         assert_eq!(valid.header.timestamp_type(), TimestampType::LogAppendTime);
         assert_eq!(valid.header.max_timestamp, Timestamp(NOW));
         assert_eq!(valid.header.codec(), Ok(codec));
@@ -127,7 +127,7 @@ fn time_of_append_changes_the_header_alone() {
 }
 
 #[test]
-fn a_topic_with_a_codec_of_its_own_recompresses() {
+fn batch_is_recompressed_to_the_topic_codec() {
     for source in Codec::ALL {
         let sent = batch(source, &[1, 2, 3, 4]);
         for target in Codec::ALL {
@@ -135,11 +135,11 @@ fn a_topic_with_a_codec_of_its_own_recompresses() {
                 Codec::None => TopicCompression::Uncompressed,
                 codec => TopicCompression::Codec { codec, level: 1 },
             };
-            let demands = ProduceRules {
+            let topic_rules = ProduceRules {
                 compression,
                 ..rules()
             };
-            let valid = validate(&sent, &demands).unwrap();
+            let valid = validate(&sent, &topic_rules).unwrap();
             assert_eq!(valid.header.codec(), Ok(target));
             assert_eq!(valid.header, BatchHeader::parse(&valid.bytes).unwrap());
             assert_eq!(valid.header.size(), valid.bytes.len());
@@ -151,7 +151,7 @@ fn a_topic_with_a_codec_of_its_own_recompresses() {
 }
 
 #[test]
-fn a_batch_too_large_before_or_after_recompression_is_refused() {
+fn batch_too_large_before_or_after_recompression_is_rejected() {
     let sent = batch(Codec::Zstd, &[0; 100]);
     let limit = |max_message_bytes, compression| ProduceRules {
         max_message_bytes,
@@ -161,93 +161,99 @@ fn a_batch_too_large_before_or_after_recompression_is_refused() {
     let producer = TopicCompression::Producer;
     assert!(validate(&sent, &limit(sent.len(), producer)).is_ok());
     assert_eq!(
-        refusal(validate(&sent, &limit(sent.len() - 1, producer))),
+        rejection(validate(&sent, &limit(sent.len() - 1, producer))),
         format!("too large: {}", sent.len())
     );
     let plain = TopicCompression::Uncompressed;
-    let refused = validate(&sent, &limit(sent.len(), plain));
-    assert!(refusal(refused).starts_with("too large: "));
+    let rejected = validate(&sent, &limit(sent.len(), plain));
+    assert!(rejection(rejected).starts_with("too large: "));
 }
 
 #[test]
 fn the_frame_is_checked_before_everything_else() {
     let sent = batch(Codec::None, &[0]);
-    let (rules, size) = (rules(), sent.len());
-    let refused = |bytes: Vec<u8>| refusal(validate(&bytes.into(), &rules));
+    let rules = rules();
+    let size = sent.len();
+    let rejected = |bytes: Vec<u8>| rejection(validate(&bytes.into(), &rules));
     assert_eq!(
-        refused(Vec::new()),
-        "record: 0 bytes are there of a batch of at least 61"
+        rejected(Vec::new()),
+        "record: the batch is truncated: 0 bytes of at least 61"
     );
     assert_eq!(
-        refused(sent[..size - 1].to_vec()),
+        rejected(sent[..size - 1].to_vec()),
         format!(
-            "record: {} bytes are there of a batch of at least {size}",
+            "record: the batch is truncated: {} bytes of at least {size}",
             size - 1
         )
     );
     assert_eq!(
-        refused([&sent[..], &sent[..]].concat()),
-        format!("record: {size} bytes follow the batch; a partition takes exactly one")
+        rejected([&sent[..], &sent[..]].concat()),
+        format!(
+            "record: {size} bytes follow the batch; exactly one batch per partition is allowed"
+        )
     );
     let mut other = sent.to_vec();
     other[16] = 1;
     assert_eq!(
-        refused(other.clone()),
-        "record: magic 1 is not served, only 2"
+        rejected(other.clone()),
+        "record: magic 1 is not supported; only magic 2 is"
     );
     other[16] = 3;
-    assert_eq!(refused(other), "corrupt: magic 3 is not served, only 2");
+    assert_eq!(
+        rejected(other),
+        "corrupt: magic 3 is not supported; only magic 2 is"
+    );
     let mut short = sent.to_vec();
     short[8..12].copy_from_slice(&48i32.to_be_bytes());
     assert_eq!(
-        refused(short),
+        rejected(short),
         "corrupt: a batch length of 48 is less than that of an empty batch"
     );
     let mut damaged = sent.to_vec();
     damaged[size - 1] ^= 1;
-    assert!(refused(damaged).starts_with("corrupt: the batch does not have the checksum"));
+    assert!(rejected(damaged).starts_with("corrupt: the batch does not have the checksum"));
 }
 
 #[test]
-fn headers_that_contradict_themselves_are_refused() {
+fn inconsistent_headers_are_rejected() {
     let sent = batch(Codec::None, &[0, 1]);
-    let refused =
-        |change: fn(&mut BatchHeader)| refusal(validate(&with_header(&sent, change), &rules()));
+    let rejected =
+        |change: fn(&mut BatchHeader)| rejection(validate(&with_header(&sent, change), &rules()));
     assert_eq!(
-        refused(|header| header.base_offset = Offset(1)),
-        "record: the base offset of a produced batch is 0, not 1"
+        rejected(|header| header.base_offset = Offset(1)),
+        "record: the base offset of a produced batch must be 0, not 1"
     );
     assert_eq!(
-        refused(|header| header.last_offset_delta = 2),
-        "record: a count of 2 records does not fit a last offset delta of 2"
+        rejected(|header| header.last_offset_delta = 2),
+        "record: a count of 2 records does not match a last offset delta of 2"
     );
     assert_eq!(
-        refused(|header| {
+        rejected(|header| {
             header.records_count = i32::MIN;
             header.last_offset_delta = i32::MAX;
         }),
-        "record: a count of -2147483648 records does not fit a last offset delta of 2147483647"
+        "record: a count of -2147483648 records does not match a last offset delta of 2147483647"
     );
     assert_eq!(
-        refused(|header| header.attributes = header.attributes.with_control(true)),
+        rejected(|header| header.attributes = header.attributes.with_control(true)),
         "record: producers may not write control records"
     );
     assert_eq!(
-        refused(|header| header.attributes.0 |= 6),
+        rejected(|header| header.attributes.0 |= 6),
         "record: compression codec 6 does not exist"
     );
     assert_eq!(
-        refused(|header| header.attributes.0 |= 8),
-        "timestamp: producers may not claim the time of append"
+        rejected(|header| header.attributes.0 |= 8),
+        "timestamp: producers may not set the timestamp type LogAppendTime"
     );
     assert_eq!(
-        refused(|header| header.producer_id = ProducerId(5)),
+        rejected(|header| header.producer_id = ProducerId(5)),
         "record: producer id 5 needs an epoch and a sequence, not -1 and -1"
     );
 }
 
 #[test]
-fn producers_are_told_by_their_id_alone() {
+fn only_the_producer_id_makes_a_batch_idempotent() {
     let sent = batch(Codec::None, &[0]);
     // kafkajs writes epoch 0 and sequence 0 without having an id.
     let odd = with_header(&sent, |header| {
@@ -265,20 +271,20 @@ fn producers_are_told_by_their_id_alone() {
 }
 
 #[test]
-fn zstd_needs_a_request_that_knows_it() {
+fn zstd_requires_produce_v7() {
     let old = ProduceRules {
         zstd_allowed: false,
         ..rules()
     };
     assert_eq!(
-        refusal(validate(&batch(Codec::Zstd, &[0]), &old)),
-        "compression: zstd needs version 7 of the Produce request"
+        rejection(validate(&batch(Codec::Zstd, &[0]), &old)),
+        "compression: zstd requires Produce version 7 or later"
     );
     assert!(validate(&batch(Codec::Lz4, &[0]), &old).is_ok());
 }
 
 #[test]
-fn timestamps_out_of_range_are_told_one_by_one() {
+fn out_of_range_timestamps_are_reported_per_record() {
     let range = ProduceRules {
         timestamp_before_max_ms: 10,
         timestamp_after_max_ms: 20,
@@ -293,7 +299,7 @@ fn timestamps_out_of_range_are_told_one_by_one() {
         assert_eq!(
             error.record_errors()[1].message,
             format!(
-                "timestamp {} lies outside of {} to {}",
+                "timestamp {} is outside the allowed range {} to {}",
                 NOW + 21,
                 NOW - 10,
                 NOW + 20
@@ -303,7 +309,7 @@ fn timestamps_out_of_range_are_told_one_by_one() {
 }
 
 #[test]
-fn a_batch_without_timestamps_is_accepted_and_stays_without() {
+fn batch_without_timestamps_is_accepted_unchanged() {
     let sent = batch(Codec::None, &[-NOW - 1, -NOW - 1]);
     let valid = validate(&sent, &rules()).unwrap();
     assert_eq!(valid.bytes, sent);
@@ -312,7 +318,7 @@ fn a_batch_without_timestamps_is_accepted_and_stays_without() {
 }
 
 #[test]
-fn a_record_too_large_unpacked_is_refused_in_a_compressed_batch_alone() {
+fn record_size_limit_applies_only_to_compressed_batches() {
     let limited = |batch: &Bytes, record_bytes_max| {
         validate_produce_within(
             batch.clone(),
@@ -321,23 +327,23 @@ fn a_record_too_large_unpacked_is_refused_in_a_compressed_batch_alone() {
             &mut Scratch::new(),
         )
     };
-    // Each record has a value of 160 bytes; none is larger than 200, all are together.
+    // Each record has a value of 160 bytes: below the limit of 200 alone, above it together.
     let packed = batch(Codec::Zstd, &[0, 1, 2]);
     assert!(packed.len() < 200);
     assert!(limited(&packed, 200).is_ok());
-    let told = refusal(limited(&packed, 100));
+    let actual = rejection(limited(&packed, 100));
     assert_eq!(
-        told,
-        "record: a record has 174 bytes unpacked, and max.decompressed.message.bytes is 100"
+        actual,
+        "record: a record has 174 bytes when decompressed, but max.decompressed.message.bytes is 100"
     );
     assert!(limited(&batch(Codec::None, &[0]), 100).is_ok());
-    // Its timestamp is wrong, too, but the record is not looked into.
+    // The timestamp is also invalid, but the size error takes precedence.
     let late = batch(Codec::Gzip, &[i64::from(i32::MAX)]);
-    assert!(refusal(limited(&late, 100)).starts_with("record: "));
+    assert!(rejection(limited(&late, 100)).starts_with("record: "));
 }
 
 #[test]
-fn compacted_topics_want_keys_and_no_list_of_errors_is_endless() {
+fn compacted_topics_require_keys_and_record_errors_are_capped() {
     let compacted = ProduceRules {
         key_required: true,
         ..rules()
@@ -355,30 +361,30 @@ fn compacted_topics_want_keys_and_no_list_of_errors_is_endless() {
         assert_eq!(error.record_errors()[0].index, 1);
         assert_eq!(
             error.to_string(),
-            "500 of the records were refused: a compacted topic takes no record without a key"
+            "500 of the records were rejected: a compacted topic requires a key in every record"
         );
     }
 }
 
 #[test]
-fn records_that_break_the_format_are_refused() {
-    let refused = |count, bytes: &[u8]| refusal(validate(&raw(count, bytes), &rules()));
+fn malformed_records_are_rejected() {
+    let rejected = |count, bytes: &[u8]| rejection(validate(&raw(count, bytes), &rules()));
     let record = [14, 0, 0, 0, 1, 2, b'v', 0];
     assert!(validate(&raw(1, &record), &rules()).is_ok());
     assert_eq!(
-        refused(2, &record),
-        "record: the records end before the count of the header is reached"
+        rejected(2, &record),
+        "record: the batch has fewer records than its header declares"
     );
     assert_eq!(
-        refused(i32::MAX, &record),
-        "record: the records end before the count of the header is reached"
+        rejected(i32::MAX, &record),
+        "record: the batch has fewer records than its header declares"
     );
     assert_eq!(
-        refused(1, &[&record[..], &[0]].concat()),
-        "record: bytes are left behind the last record"
+        rejected(1, &[&record[..], &[0]].concat()),
+        "record: unexpected bytes after the last record"
     );
     assert_eq!(
-        refused(2, &[record, record].concat()),
+        rejected(2, &[record, record].concat()),
         "record: record 1 has offset delta 0"
     );
     for (bytes, field) in [
@@ -393,7 +399,7 @@ fn records_that_break_the_format_are_refused() {
         ),
     ] {
         assert_eq!(
-            refused(1, bytes),
+            rejected(1, bytes),
             format!("record: a record is malformed: {field}")
         );
     }
@@ -401,7 +407,7 @@ fn records_that_break_the_format_are_refused() {
         header.base_timestamp = Timestamp(i64::MAX);
     });
     assert_eq!(
-        refusal(validate(
+        rejection(validate(
             &overflow,
             &ProduceRules {
                 timestamp_type: TimestampType::LogAppendTime,
@@ -413,7 +419,7 @@ fn records_that_break_the_format_are_refused() {
 }
 
 #[test]
-fn batches_of_our_own_may_be_control_batches_but_not_damaged() {
+fn from_builder_accepts_control_batches_and_rejects_corruption() {
     let mut scratch = Scratch::new();
     let marker = super::super::EndTransactionMarker {
         committed: true,
@@ -430,10 +436,10 @@ fn batches_of_our_own_may_be_control_batches_but_not_damaged() {
         builder.append(Timestamp(time), None, None, &[]);
     }
     let timed = builder.clone().log_append_time(Timestamp(77));
-    for (builder, of_max) in [(builder, 1), (timed, 0)] {
+    for (builder, max_timestamp_index) in [(builder, 1), (timed, 0)] {
         let built = builder.build().unwrap();
         let valid = ValidBatch::from_builder(built, &mut scratch).unwrap();
-        assert_eq!(valid.offset_delta_of_max_timestamp, of_max);
+        assert_eq!(valid.offset_delta_of_max_timestamp, max_timestamp_index);
     }
     let empty = BatchBuilder::new().codec(Codec::Gzip).build().unwrap();
     assert!(ValidBatch::from_builder(empty, &mut scratch).is_ok());

@@ -1,15 +1,13 @@
-//! Variable-length integers as Kafka's records hold them: seven bits a byte, low ones first, zig-zag.
+//! Zigzag-encoded variable-length integers, as in Kafka's records: seven bits per byte, least
+//! significant first.
 //!
-//! Called by the readers and the builder of this module. Invariant: reading never goes beyond the
-//! slice, nor beyond 5 bytes for 32 bits and 10 for 64.
+//! Invariant: a read never goes past the slice, or past 5 bytes for 32 bits and 10 bytes for 64.
 
-/// The most bytes of a 32-bit number.
 pub(super) const VARINT_BYTES_MAX: usize = 5;
-/// The most bytes of a 64-bit number.
 pub(super) const VARLONG_BYTES_MAX: usize = 10;
 
-/// Reads a 32-bit number from the front of `bytes` and moves behind it. None when the bytes end
-/// early or the number has more than 32 bits.
+/// Reads a varint from the front of `bytes` and advances the slice. Returns `None` if the input is
+/// truncated or the value exceeds 32 bits.
 #[inline(always)]
 pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<i32> {
     if let Some(short) = take_short(bytes) {
@@ -19,8 +17,8 @@ pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<i32> {
     u32::try_from(long).ok().map(unzigzag32)
 }
 
-/// Reads a 64-bit number from the front of `bytes` and moves behind it. None when the bytes end
-/// early or the number has more than 64 bits.
+/// Reads a varlong from the front of `bytes` and advances the slice. Returns `None` if the input is
+/// truncated or the value exceeds 64 bits.
 #[inline(always)]
 pub(super) fn take_varlong(bytes: &mut &[u8]) -> Option<i64> {
     if let Some(short) = take_short(bytes) {
@@ -29,7 +27,7 @@ pub(super) fn take_varlong(bytes: &mut &[u8]) -> Option<i64> {
     take_long(bytes, VARLONG_BYTES_MAX).map(unzigzag64)
 }
 
-/// A number of up to three bytes, as nearly all are; None leaves the bytes to `take_long`.
+/// The fast path for values of up to three bytes. On `None`, `bytes` is unchanged.
 #[inline(always)]
 fn take_short(bytes: &mut &[u8]) -> Option<u32> {
     match **bytes {
@@ -83,7 +81,7 @@ pub(super) fn put_varlong(out: &mut Vec<u8>, number: i64) {
     out.push(rest as u8);
 }
 
-/// Bytes a number takes.
+/// Returns the encoded size of a number.
 pub(super) fn varint_size(number: i64) -> usize {
     let bits = 64 - (zigzag64(number) | 1).leading_zeros() as usize;
     bits.div_ceil(7)
@@ -93,7 +91,6 @@ fn zigzag64(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)).cast_unsigned()
 }
 
-/// The number that is written as `raw`.
 #[inline(always)]
 pub(super) fn unzigzag32(raw: u32) -> i32 {
     (raw >> 1).cast_signed() ^ -(raw & 1).cast_signed()
@@ -110,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_the_bytes_the_format_gives_them() {
+    fn varints_have_the_expected_encoding() {
         for (number, bytes) in [
             (0, vec![0]),
             (-1, vec![1]),
@@ -130,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_end_early_or_are_too_long_are_none() {
+    fn truncated_and_overlong_varints_are_rejected() {
         for bytes in [
             &[][..],
             &[0x80],
@@ -151,7 +148,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(256))]
 
         #[test]
-        fn a_number_written_is_the_number_read(long: i64, shift in 0u32..64, follower: u8) {
+        fn varints_round_trip(long: i64, shift in 0u32..64, follower: u8) {
             let long = long >> shift;
             let mut out = Vec::new();
             put_varlong(&mut out, long);

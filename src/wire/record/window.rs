@@ -1,16 +1,16 @@
-//! A sliding window over decompressed records, with a bound on all that passes through it.
+//! A sliding window over decompressed records, with a limit on the total decompressed size.
 //!
-//! Called by the reader, which needs whole records, and by validation and recompression, which do
-//! not. Invariant: the window grows only for the reader, and only as bytes arrive that fill it.
+//! The record reader needs each record in one piece; validation and recompression do not.
+//! Invariant: the window grows only for the reader, and only as decompressed bytes fill it.
 
 use super::compression::Decompressor;
 use super::record_view::{RecordFault, RecordView};
 use super::varint::{VARINT_BYTES_MAX, VARLONG_BYTES_MAX, take_varint, take_varlong};
 
-/// Bytes of a window that has not grown. Records larger than it are validated piece by piece.
+/// The initial size of the window. Larger records are validated piece by piece.
 pub(super) const WINDOW_BYTES: usize = 64 * 1024;
 
-/// What validation needs to know of a record.
+/// The fields of a record that validation checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordHead {
     pub(super) timestamp_delta: i64,
@@ -30,20 +30,20 @@ impl RecordHead {
     }
 }
 
-/// Decompressed bytes, in order, once.
+/// A buffered, forward-only reader of decompressed bytes.
 pub(super) struct Window<'a> {
     source: Decompressor<'a>,
     buffer: &'a mut Vec<u8>,
     start: usize,
     end: usize,
-    /// Bytes that may still come.
+    /// The number of bytes that may still be decompressed.
     left: usize,
     bytes_max: usize,
     largest_record: usize,
 }
 
 impl<'a> Window<'a> {
-    /// A window that lets at most `bytes_max` bytes through.
+    /// Creates a window that decompresses at most `bytes_max` bytes.
     pub(super) fn new(
         source: Decompressor<'a>,
         bytes_max: usize,
@@ -63,14 +63,15 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// The size of the largest record so far, also of one that is not whole.
+    /// Returns the largest declared record size so far, including that of a truncated record.
     pub(super) fn largest_record(&self) -> usize {
         self.largest_record
     }
 
-    /// The next bytes, whatever number of them; None at the end.
+    /// Returns the next chunk of decompressed bytes, or `None` at the end.
     pub(super) fn next_chunk(&mut self) -> Result<Option<&[u8]>, RecordFault> {
-        (self.start, self.end) = (0, 0);
+        self.start = 0;
+        self.end = 0;
         if !self.fill()? {
             return Ok(None);
         }
@@ -78,7 +79,7 @@ impl<'a> Window<'a> {
         Ok(Some(&self.buffer[..self.end]))
     }
 
-    /// The head of the next record, without keeping its contents together.
+    /// Parses the next record's head without growing the window.
     pub(super) fn next_head(&mut self) -> Result<RecordHead, RecordFault> {
         let size = self.take_record_size()?;
         if size > self.buffer.len() {
@@ -94,7 +95,7 @@ impl<'a> Window<'a> {
         RecordHead::parse(body)
     }
 
-    /// The next record, whole; the window grows as far as that takes.
+    /// Returns the next record, growing the window to hold it.
     pub(super) fn next_record(&mut self) -> Result<RecordView<'_>, RecordFault> {
         let size = self.take_record_size()?;
         while self.available() < size {
@@ -111,7 +112,7 @@ impl<'a> Window<'a> {
         RecordView::parse(body).map_err(RecordFault::Malformed)
     }
 
-    /// Makes sure that nothing follows.
+    /// Checks that no bytes follow the last record.
     pub(super) fn finish(&mut self) -> Result<(), RecordFault> {
         if self.available() > 0 || self.fill()? {
             return Err(RecordFault::TrailingBytes);
@@ -123,7 +124,8 @@ impl<'a> Window<'a> {
         self.end - self.start
     }
 
-    /// Reads more into the window, which is not full; false when there is no more.
+    /// Decompresses more bytes into the window, which must not be full. Returns false at the end of
+    /// the stream.
     fn fill(&mut self) -> Result<bool, RecordFault> {
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
@@ -139,7 +141,8 @@ impl<'a> Window<'a> {
         Ok(count > 0)
     }
 
-    /// Reads until `bytes` are there or the end is reached, and lends what is there.
+    /// Fills the window until `bytes` are available or the stream ends, and returns the buffered
+    /// bytes.
     fn peek(&mut self, bytes: usize) -> Result<&[u8], RecordFault> {
         while self.available() < bytes && self.fill()? {}
         Ok(&self.buffer[self.start..self.end])
@@ -164,7 +167,7 @@ impl<'a> Window<'a> {
         Ok(size)
     }
 
-    /// Walks through a record that is larger than the window.
+    /// Parses a record that is larger than the window, skipping its contents.
     fn skim(&mut self, size: usize) -> Result<RecordHead, RecordFault> {
         let mut left = size;
         self.skip(1, &mut left)?;
@@ -194,7 +197,7 @@ impl<'a> Window<'a> {
         })
     }
 
-    /// Reads a number that lies within the `left` bytes of a record.
+    /// Reads a varint within the `left` remaining bytes of a record.
     fn take_number<N>(
         &mut self,
         left: &mut usize,
@@ -211,7 +214,7 @@ impl<'a> Window<'a> {
         Ok(number)
     }
 
-    /// Skips a length and as many bytes; whether it was not null.
+    /// Skips a length-prefixed field. Returns whether it is non-null.
     fn skip_bytes(&mut self, left: &mut usize, field: &'static str) -> Result<bool, RecordFault> {
         let length = self.take_number(left, take_varint, field)?;
         if length == -1 {
@@ -225,7 +228,7 @@ impl<'a> Window<'a> {
         Ok(true)
     }
 
-    /// Skips bytes of a record that has at least as many left.
+    /// Skips `bytes` of a record, which must not exceed `left`.
     fn skip(&mut self, mut bytes: usize, left: &mut usize) -> Result<(), RecordFault> {
         *left -= bytes;
         loop {

@@ -244,7 +244,7 @@ with check("the first user comes with storage format, and milena's own command l
         has(milena("configs", "--entity-type", "users", *at, file), "'bob'", "'alice'")
         has(milena("topics", "--list", *at, properties("SCRAM-SHA-256", "bob", "b0b")), "letters")
         wrong = milena("topics", "--list", *at, properties("SCRAM-SHA-256", "bob", "wrong"), status=1)
-        has(wrong, "do not belong together")
+        has(wrong, "invalid user name or password")
         logged = (HERE / "formatted.log").read_text()
         true("b0b" not in logged and "geheim" not in logged, "a password is in the log")
     finally:

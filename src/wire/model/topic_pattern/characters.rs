@@ -1,11 +1,11 @@
-//! Sets of the characters a topic's name may have, and the classes that patterns name.
+//! Character classes, restricted to the characters that are legal in topic names.
 //!
-//! Invariant: a set holds nothing else, so that the opposite of a set is again one.
+//! Invariant: a set never contains other characters, so negation is relative to the legal ones.
 
 use std::fmt::{self, Display, Write};
 use std::ops::{BitOr, BitOrAssign, Not};
 
-/// Characters of topic names; bit n stands for the character n of ASCII.
+/// A set of legal topic name characters. Bit n represents the ASCII character n.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Characters(u128);
 
@@ -21,20 +21,19 @@ const DOT: Characters = Characters::between(b'.', b'.');
 const PUNCTUATION: Characters = Characters(UNDERSCORE.0 | DASH.0 | DOT.0);
 const WORD: Characters = Characters(LETTERS.0 | DIGITS.0 | UNDERSCORE.0);
 
-/// Letters outside of ASCII that are a letter of ASCII when case does not count: the long s and the
-/// sign for kelvin.
-const ALSO_LETTERS: [(u32, u8); 2] = [(0x17f, b's'), (0x212a, b'k')];
+/// Non-ASCII characters that case-fold to an ASCII letter: the long s and the Kelvin sign.
+const FOLDED_TO_ASCII: [(u32, u8); 2] = [(0x17f, b's'), (0x212a, b'k')];
 
 impl Characters {
     pub(super) const NONE: Characters = Characters(0);
     pub(super) const ALL: Characters = Characters(LETTERS.0 | DIGITS.0 | PUNCTUATION.0);
 
-    /// Both are included, and are characters of topic names.
+    /// Returns an inclusive range, which must contain only legal characters.
     const fn between(first: u8, last: u8) -> Characters {
         Characters((2 << last) - (1 << first))
     }
 
-    /// What lies between two code points, both included.
+    /// Returns the legal characters in an inclusive range of code points.
     pub(super) fn range(first: u32, last: u32, ignore_case: bool) -> Characters {
         let contains = |code_point: u32| (first..=last).contains(&code_point);
         let mut set = Characters::NONE;
@@ -43,7 +42,7 @@ impl Characters {
                 set.0 |= 1 << character;
             }
         }
-        for (other, letter) in ALSO_LETTERS {
+        for (other, letter) in FOLDED_TO_ASCII {
             if ignore_case && contains(other) {
                 set.0 |= 1 << letter | 1 << swap_case(letter);
             }
@@ -51,7 +50,7 @@ impl Characters {
         set
     }
 
-    /// The class of a letter behind a backslash.
+    /// Returns the Perl class for the letter after a backslash, as in `\d`.
     pub(super) fn perl(letter: char) -> Option<Characters> {
         Some(match letter {
             'd' => DIGITS,
@@ -64,10 +63,10 @@ impl Characters {
         })
     }
 
-    /// A class of POSIX, as in `[:alpha:]`.
+    /// Returns a POSIX class, as in `[:alpha:]`.
     pub(super) fn posix(name: &str, ignore_case: bool) -> Option<Characters> {
-        if let Some(opposite) = name.strip_prefix('^') {
-            return Characters::posix(opposite, ignore_case).map(Not::not);
+        if let Some(negated) = name.strip_prefix('^') {
+            return Characters::posix(negated, ignore_case).map(Not::not);
         }
         Some(match name {
             "lower" | "upper" if ignore_case => LETTERS,
@@ -85,13 +84,13 @@ impl Characters {
         })
     }
 
-    /// A category or script of Unicode, as in `\p{Lu}`.
+    /// Returns a Unicode category or script, as in `\p{Lu}`.
     pub(super) fn unicode(name: &str, ignore_case: bool) -> Option<Characters> {
         Some(match name {
             "Any" => Characters::ALL,
             "Lu" if ignore_case => LETTERS,
             "Lu" => UPPER,
-            // Kelvin's sign and the long s bring these two; RE2/J leaves the others out.
+            // RE2/J adds only these two, by folding the Kelvin sign and the long s.
             "Ll" if ignore_case => LOWER | Characters((1 << b'K') | (1 << b'S')),
             "Ll" => LOWER,
             "L" | "Latin" => LETTERS,
@@ -101,7 +100,7 @@ impl Characters {
             "Pd" => DASH,
             "Po" => DOT,
             "Common" => DIGITS | PUNCTUATION,
-            _ if CATEGORIES_ELSEWHERE.contains(&name) || SCRIPTS_ELSEWHERE.contains(&name) => {
+            _ if EMPTY_CATEGORIES.contains(&name) || EMPTY_SCRIPTS.contains(&name) => {
                 Characters::NONE
             }
             _ => return None,
@@ -118,9 +117,10 @@ impl Characters {
 }
 
 fn swap_case(character: u8) -> u8 {
-    match character.is_ascii_alphabetic() {
-        true => character ^ 0x20,
-        false => character,
+    if character.is_ascii_alphabetic() {
+        character ^ 0x20
+    } else {
+        character
     }
 }
 
@@ -146,7 +146,7 @@ impl Not for Characters {
     }
 }
 
-/// As the `regex` crate reads it.
+/// Formats the set in the syntax of the `regex` crate.
 impl Display for Characters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if *self == Characters::ALL {
@@ -170,14 +170,14 @@ impl Display for Characters {
     }
 }
 
-/// Categories of Unicode without a character of topic names.
-const CATEGORIES_ELSEWHERE: &[&str] = &[
+/// Unicode categories that contain no legal topic name character.
+const EMPTY_CATEGORIES: &[&str] = &[
     "C", "Cc", "Cf", "Co", "Cs", "Lm", "Lo", "Lt", "M", "Mc", "Me", "Mn", "Nl", "No", "Pe", "Pf",
     "Pi", "Ps", "S", "Sc", "Sk", "Sm", "So", "Z", "Zl", "Zp", "Zs",
 ];
 
-/// The same of scripts: those that RE2/J knows.
-const SCRIPTS_ELSEWHERE: &[&str] = &[
+/// The scripts known to RE2/J that contain no legal topic name character.
+const EMPTY_SCRIPTS: &[&str] = &[
     "Arabic",
     "Armenian",
     "Avestan",

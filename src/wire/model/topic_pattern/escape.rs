@@ -1,11 +1,11 @@
-//! Single characters behind a backslash, the same inside and outside of brackets.
+//! Parses single-character escape sequences, which are the same inside and outside a class.
 
 use super::PatternError;
 
 /// The largest code point.
 const CODE_POINT_MAX: u32 = 0x10_ffff;
 
-/// The code point that the text behind a backslash stands for, and the text behind that.
+/// Parses the escape sequence after a backslash. Returns its code point and the remaining text.
 pub(super) fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
     let mut rest = text.chars();
     let first = rest.next().ok_or(PatternError::TrailingBackslash)?;
@@ -18,7 +18,7 @@ pub(super) fn escaped(text: &str) -> Result<(u32, &str), PatternError> {
         'r' => 13,
         'x' => return hexadecimal(rest.as_str()),
         '0' => return Ok(octal(text)),
-        // One digit alone would be a reference to a group.
+        // A single digit would be a backreference.
         '1'..='7' if rest.as_str().starts_with(is_octal) => return Ok(octal(text)),
         letter if letter.is_ascii_alphanumeric() => return Err(PatternError::Escape),
         itself => itself.into(),
@@ -30,25 +30,25 @@ fn is_octal(digit: char) -> bool {
     digit.is_digit(8)
 }
 
-/// Up to three digits.
+/// Parses up to three octal digits.
 fn octal(text: &str) -> (u32, &str) {
     let digits = text
         .bytes()
         .take(3)
-        .take_while(|digit| is_octal(char::from(*digit)));
-    let digits = digits.count();
+        .take_while(|digit| is_octal(char::from(*digit)))
+        .count();
     let (number, rest) = text.split_at(digits);
     (u32::from_str_radix(number, 8).unwrap_or_default(), rest)
 }
 
-/// Two digits, or any number in braces.
+/// Parses two hexadecimal digits, or any number of them in braces.
 fn hexadecimal(text: &str) -> Result<(u32, &str), PatternError> {
     let (digits, rest) = match text.strip_prefix('{') {
         Some(braced) => braced.split_once('}'),
         None => text.split_at_checked(2),
     }
     .ok_or(PatternError::Escape)?;
-    // A sign before the digits would be read as well.
+    // `from_str_radix` would also accept a sign.
     if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return Err(PatternError::Escape);
     }

@@ -1,10 +1,9 @@
-//! Patterns of topic names: the syntax of RE2/J, which Kafka's brokers use (KIP-848), over what a
-//! topic may be called.
+//! Topic name patterns in the syntax of RE2/J, which Kafka's brokers use (KIP-848).
 //!
-//! Called by consumer groups, whose members subscribe by pattern, and by consumers that look for the topics themselves. A pattern is translated in one pass
-//! ([`translate`]) and matched by the `regex` crate, in time linear in the name. Invariant: a topic's
-//! name is made of 65 characters of ASCII, so a class is a set of these ([`characters`]), however large
-//! it would be in Unicode.
+//! Used by the group coordinator for regex subscriptions, and by consumers that resolve a pattern
+//! themselves. A pattern is translated in one pass ([`translate`]) and matched by the `regex` crate
+//! in time linear in the name. Topic names use only 65 ASCII characters, so every class is reduced
+//! to a subset of these ([`characters`]), however large it is in Unicode.
 
 mod characters;
 mod escape;
@@ -15,19 +14,19 @@ mod tests;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// How long a pattern may be, in bytes: what the key of its record can say.
+/// The maximum length of a pattern in bytes: the string limit in the key of its record.
 const BYTES_MAX: usize = i16::MAX as usize;
-/// How large a pattern may become when it is compiled, in bytes: so much for each byte of it, as a long
-/// list of names needs, and so much for what its repetitions stand for.
+/// The size limit of a compiled pattern has two parts: this many bytes per byte of the pattern,
+/// which a long list of names needs, plus [`REPEATED_BYTES_MAX`] for expanded repetitions.
 const COMPILED_BYTES_PER_BYTE: usize = 80;
 const REPEATED_BYTES_MAX: usize = 256 << 10;
-/// What matching may keep of the states it has met, in bytes: with less, names take a thousand times
-/// as long as soon as a pattern has more of them.
-const KEPT_STATES_BYTES_MAX: usize = 32 << 20;
-/// How deep groups and repetitions may nest.
+/// The size of the lazy DFA's state cache, in bytes. Matching is about a thousand times slower for
+/// a pattern whose states do not fit.
+const DFA_CACHE_BYTES_MAX: usize = 32 << 20;
+/// The maximum nesting depth of groups and repetitions.
 const NESTING_MAX: u32 = 250;
 
-/// Why a text is no pattern, in the words in which RE2/J says it.
+/// The reason why a pattern is invalid. The messages are RE2/J's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// `[b-a]`, `[[:letter:]]`, `\p{Letter}`.
@@ -74,7 +73,7 @@ pub enum PatternError {
     TooLarge,
 }
 
-/// A pattern, ready to match.
+/// A compiled pattern.
 #[derive(Debug)]
 pub struct TopicPattern(Regex);
 
@@ -88,11 +87,11 @@ impl TopicPattern {
         RegexBuilder::new(&format!(r"\A(?:{translated})\z"))
             .unicode(false)
             .size_limit(REPEATED_BYTES_MAX + COMPILED_BYTES_PER_BYTE * pattern.len())
-            .dfa_size_limit(KEPT_STATES_BYTES_MAX)
+            .dfa_size_limit(DFA_CACHE_BYTES_MAX)
             .nest_limit(NESTING_MAX)
             .build()
             .map(TopicPattern)
-            // The translation is always valid: what is left is its size.
+            // The translation is always valid syntax, so only a size limit can fail.
             .map_err(|_| PatternError::TooLarge)
     }
 

@@ -1,28 +1,29 @@
-//! Patterns, compared with what RE2/J says of them.
+//! Compares patterns with recorded results of RE2/J.
 
 use super::*;
 
-/// What `tests/clients/patterns.sh` printed: names that are tried, then a pattern a line with those
-/// it matches, or with why it is refused. `MILENA_PATTERNS` names another such file.
-const KEPT: &str = include_str!("re2j.txt");
+/// The output of `tests/clients/patterns.sh`: a line of topic names, then one line per pattern with
+/// the names that it matches or its error. `MILENA_PATTERNS` selects another such file.
+const RECORDED: &str = include_str!("re2j.txt");
 
-/// In the words of the table.
+/// Formats the result for `pattern` as the recorded table does.
 fn verdict(pattern: &str, names: &str) -> String {
     match TopicPattern::new(pattern) {
-        Ok(pattern) => {
-            let matched = names.split(' ').filter(|name| pattern.matches(name));
-            matched.collect::<Vec<_>>().join(" ")
-        }
+        Ok(pattern) => names
+            .split(' ')
+            .filter(|name| pattern.matches(name))
+            .collect::<Vec<_>>()
+            .join(" "),
         Err(PatternError::ClosedTwice) => "! regexp/syntax: internal error".to_owned(),
         Err(error) => format!("! {error}"),
     }
 }
 
 #[test]
-fn patterns_are_accepted_refused_and_matched_as_by_re2j() {
+fn patterns_behave_as_in_re2j() {
     let table = match std::env::var("MILENA_PATTERNS") {
         Ok(file) => std::fs::read_to_string(file).unwrap(),
-        Err(_) => KEPT.to_owned(),
+        Err(_) => RECORDED.to_owned(),
     };
     let mut lines = table.lines().map(|line| line.split_once('\t').unwrap());
     let (_, names) = lines.next().unwrap();
@@ -42,7 +43,7 @@ fn patterns_are_accepted_refused_and_matched_as_by_re2j() {
 }
 
 #[test]
-fn long_lists_of_names_and_everyday_repetitions_fit() {
+fn long_alternations_and_common_repetitions_compile() {
     let names: Vec<String> = (0..1_000)
         .map(|n| format!("orders-of-customer-{n:05}"))
         .collect();
@@ -52,7 +53,7 @@ fn long_lists_of_names_and_everyday_repetitions_fit() {
 }
 
 #[test]
-fn a_thousand_repetitions_are_as_many_as_the_longest_name_has() {
+fn repeat_counts_above_the_maximum_name_length_match_correctly() {
     let longest = "a".repeat(249);
     let matches = |pattern: &str| TopicPattern::new(pattern).unwrap().matches(&longest);
     assert!(matches("a{249}") && matches("a{2,1000}") && matches("(|a){1000}"));
@@ -62,7 +63,7 @@ fn a_thousand_repetitions_are_as_many_as_the_longest_name_has() {
 }
 
 #[test]
-fn what_repeats_or_nests_too_much_is_refused() {
+fn oversized_patterns_are_rejected() {
     let nested = format!("{}a{}", "(".repeat(1_000), ")".repeat(1_000));
     let repeated = format!("a{}", "*(?i)".repeat(1_000));
     for pattern in ["(a{1000}){1000}", &nested, &repeated] {

@@ -1,9 +1,9 @@
-//! From the syntax of RE2/J to that of the `regex` crate, in one pass.
+//! Translates RE2/J syntax to that of the `regex` crate in one pass.
 //!
-//! Only whole names are matched, so that it does not matter how greedy a repetition is, and names have
-//! no line breaks. Of the flags only `i` is left, and it is spent on the classes: what comes out has
-//! no flags, no names and no escapes but those of [`Characters`]. Invariant: an error is reported where
-//! RE2/J reports one, so that both know the same patterns.
+//! Only whole names are matched, and names have no line breaks, so greediness and all flags except
+//! `i` are irrelevant. `i` is applied to the classes during translation. The output has no flags,
+//! no group names and no escapes except those written by [`Characters`]. Invariant: the translator
+//! rejects the same patterns as RE2/J.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +11,14 @@ use super::PatternError;
 use super::characters::Characters;
 use super::escape::escaped;
 
-/// The most that a repetition may count to.
+/// The maximum repeat count that RE2/J accepts.
 const REPEATS_MAX: u32 = 1_000;
-/// A name has 249 characters at most. Of more repetitions than that one at least matches nothing, and
-/// then it makes no difference how many do: 1,000 are as good as these, and take four times the memory.
-const REPEATS_THAT_COUNT: u32 = 250;
+/// Repeat counts are clamped to this value. A name has at most 249 characters, so any further
+/// repetition must match the empty string. A count of 1,000 would give the same result with four
+/// times the memory.
+const EFFECTIVE_REPEATS_MAX: u32 = 250;
 
-/// Translates a pattern, or says why it is none.
+/// Translates a pattern, or returns its syntax error.
 pub(super) fn translate(pattern: &str) -> Result<String, PatternError> {
     let mut translator = Translator {
         rest: pattern,
@@ -31,9 +32,10 @@ pub(super) fn translate(pattern: &str) -> Result<String, PatternError> {
     while let Some(character) = translator.rest.chars().next() {
         translator.repetition_is_last = translator.step(character)?;
     }
-    match translator.groups.is_empty() {
-        true => Ok(translator.out),
-        false => Err(PatternError::OpenGroup),
+    if translator.groups.is_empty() {
+        Ok(translator.out)
+    } else {
+        Err(PatternError::OpenGroup)
     }
 }
 
@@ -41,31 +43,32 @@ struct Translator<'p> {
     rest: &'p str,
     out: String,
     ignore_case: bool,
-    /// Those that are open.
+    /// The open groups, innermost last.
     groups: Vec<Group>,
-    /// Of all groups so far.
+    /// The group names seen so far.
     names: BTreeSet<&'p str>,
-    /// What a repetition would repeat; `None` at the beginning of a group or branch.
+    /// The operand of a following repetition operator; `None` at the start of a group or branch.
     last: Option<Repeatable>,
-    /// Whether a repetition came just before, which must not be repeated itself.
+    /// Whether the previous token was a repetition, which must not be repeated directly.
     repetition_is_last: bool,
 }
 
 struct Group {
-    /// Where it begins in what is written.
+    /// The group's start position in the output.
     start: usize,
-    /// To be restored at its end.
+    /// The flag to restore when the group closes.
     ignore_case: bool,
 }
 
 struct Repeatable {
-    /// Where it begins in what is written.
+    /// The operand's start position in the output.
     start: usize,
     is_repeated: bool,
 }
 
 impl<'p> Translator<'p> {
-    /// Translates what begins with `character`. Gives whether it may not be repeated as it stands.
+    /// Translates the token that starts with `character`. Returns whether it counts as a
+    /// repetition.
     fn step(&mut self, character: char) -> Result<bool, PatternError> {
         match character {
             '(' => self.open()?,
@@ -85,7 +88,7 @@ impl<'p> Translator<'p> {
                     Some(counts) => self.repeat(&counts)?,
                     None => self.literal(character),
                 }
-                // RE2/J takes a brace for a repetition here, even where it is a literal.
+                // RE2/J treats a brace as a repetition here, even if it is a literal.
                 return Ok(true);
             }
             '^' => self.token(1, r"\A"),
@@ -113,7 +116,7 @@ impl<'p> Translator<'p> {
         rest.is_some()
     }
 
-    /// Writes something that can be repeated, in place of some bytes of the pattern.
+    /// Consumes `bytes` of the pattern and writes `translated` as a repeatable operand.
     fn token(&mut self, bytes: usize, translated: &str) {
         self.skip(bytes);
         self.last = Some(Repeatable {
@@ -158,16 +161,17 @@ impl<'p> Translator<'p> {
         match self.rest.split_once('>') {
             Some((name, rest)) if !name.is_empty() && is_word(name) => {
                 self.rest = rest;
-                match self.names.insert(name) {
-                    true => Ok(()),
-                    false => Err(PatternError::DuplicateName),
+                if self.names.insert(name) {
+                    Ok(())
+                } else {
+                    Err(PatternError::DuplicateName)
                 }
             }
             _ => Err(PatternError::NamedCapture),
         }
     }
 
-    /// Flags, as in `(?i-s)` and `(?i:`. Gives whether a group begins with them.
+    /// Parses flags, as in `(?i-s)` and `(?i:`. Returns whether they open a group.
     fn flags(&mut self) -> Result<bool, PatternError> {
         let mut ignore_case = self.ignore_case;
         let mut is_on = true;
@@ -176,7 +180,7 @@ impl<'p> Translator<'p> {
             self.skip(1);
             match flag {
                 b'i' => ignore_case = is_on,
-                // They tell of line breaks and of greed.
+                // These only affect line breaks and greediness.
                 b'm' | b's' | b'U' => {}
                 b'-' if is_on => {
                     is_on = false;
@@ -206,42 +210,45 @@ impl<'p> Translator<'p> {
         Ok(())
     }
 
-    /// The counts at the beginning of the rest, with their braces. A brace that begins none is a
-    /// literal.
+    /// Parses and translates a `{min,max}` repetition. Returns `None` if the brace is a literal.
     fn counts(&mut self) -> Result<Option<String>, PatternError> {
         let Some((counts, rest)) = self.rest[1..].split_once('}') else {
             return Ok(None);
         };
-        let (least, most) = match counts.split_once(',') {
-            Some((least, "")) => (number(least), Some(u32::MAX)),
-            Some((least, most)) => (number(least), number(most)),
+        let (min, max) = match counts.split_once(',') {
+            Some((min, "")) => (number(min), Some(u32::MAX)),
+            Some((min, max)) => (number(min), number(max)),
             None => (number(counts), number(counts)),
         };
-        let (Some(least), Some(most)) = (least, most) else {
+        let (Some(min), Some(max)) = (min, max) else {
             return Ok(None);
         };
         let is_open = counts.ends_with(',');
-        if least > REPEATS_MAX || most < least || most > REPEATS_MAX && !is_open {
+        if min > REPEATS_MAX || max < min || max > REPEATS_MAX && !is_open {
             return Err(PatternError::RepeatCount);
         }
         self.rest = rest;
-        let (least, most) = (least.min(REPEATS_THAT_COUNT), most.min(REPEATS_THAT_COUNT));
-        Ok(Some(match is_open {
-            true => format!("{{{least},}}"),
-            false => format!("{{{least},{most}}}"),
+        let min = min.min(EFFECTIVE_REPEATS_MAX);
+        let max = max.min(EFFECTIVE_REPEATS_MAX);
+        Ok(Some(if is_open {
+            format!("{{{min},}}")
+        } else {
+            format!("{{{min},{max}}}")
         }))
     }
 
     fn repeat(&mut self, operator: &str) -> Result<(), PatternError> {
-        // How greedy it is.
+        // Skip the non-greedy marker.
         self.skip_text("?");
         if self.repetition_is_last {
             return Err(PatternError::NestedRepetition);
         }
-        let last = self.last.as_mut();
-        let last = last.ok_or(PatternError::RepetitionOfNothing)?;
+        let last = self
+            .last
+            .as_mut()
+            .ok_or(PatternError::RepetitionOfNothing)?;
         if last.is_repeated {
-            // Something without a meaning of its own stands between the two.
+            // Two repetitions separated by a token without output, as in `a*(?i)*`.
             self.out.insert_str(last.start, "(?:");
             self.out.push(')');
         }
@@ -269,7 +276,7 @@ impl<'p> Translator<'p> {
         Ok(())
     }
 
-    /// Literals up to `\E` or the end.
+    /// Translates the literals up to `\E` or the end of the pattern.
     fn quoted(&mut self) {
         self.skip(2);
         let (quoted, rest) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
@@ -279,7 +286,7 @@ impl<'p> Translator<'p> {
         self.rest = rest;
     }
 
-    /// `\w`, `\pL`, `\p{Greek}` and their like, if one comes next.
+    /// Parses a class such as `\w`, `\pL` or `\p{Greek}`, if one comes next.
     fn named_class(&mut self) -> Result<Option<Characters>, PatternError> {
         let mut rest = self.rest.chars();
         if rest.next() != Some('\\') {
@@ -301,24 +308,25 @@ impl<'p> Translator<'p> {
         Ok(Some(class))
     }
 
-    /// The class at the beginning of a text, as `L` or `{^Greek}`, and the text behind it.
+    /// Parses a Unicode class name such as `L` or `{^Greek}`. Returns the class and the remaining
+    /// text.
     fn unicode_class(&self, text: &'p str) -> Result<(Characters, &'p str), PatternError> {
         let length = text.chars().next().map_or(0, char::len_utf8);
         let (name, rest) = match text.strip_prefix('{') {
             Some(braced) => braced.split_once('}').ok_or(PatternError::CharacterRange)?,
             None => text.split_at(length),
         };
-        let opposite = name.strip_prefix('^');
-        let class = Characters::unicode(opposite.unwrap_or(name), self.ignore_case);
-        let class = class.ok_or(PatternError::CharacterRange)?;
-        Ok((if opposite.is_some() { !class } else { class }, rest))
+        let negated = name.strip_prefix('^');
+        let class = Characters::unicode(negated.unwrap_or(name), self.ignore_case)
+            .ok_or(PatternError::CharacterRange)?;
+        Ok((if negated.is_some() { !class } else { class }, rest))
     }
 
-    /// What stands in brackets, behind the first.
+    /// Parses a bracketed class after its `[`.
     fn class(&mut self) -> Result<Characters, PatternError> {
-        let is_opposite = self.skip_text("^");
+        let is_negated = self.skip_text("^");
         let mut class = Characters::NONE;
-        // A bracket that comes first is a literal.
+        // A leading `]` is a literal.
         let mut is_first = true;
         while is_first || !self.skip_text("]") {
             is_first = false;
@@ -330,13 +338,13 @@ impl<'p> Translator<'p> {
                 },
             };
         }
-        Ok(if is_opposite { !class } else { class })
+        Ok(if is_negated { !class } else { class })
     }
 
-    /// `[:alpha:]` and its like, if one comes next.
+    /// Parses a POSIX class such as `[:alpha:]`, if one comes next.
     fn posix_class(&mut self) -> Result<Option<Characters>, PatternError> {
         let text = self.rest.strip_prefix("[:");
-        // `[:]` is taken for a class without a name.
+        // `[:]` is treated as a class with an empty name.
         let Some(end) = text.and_then(|_| self.rest.find(":]")) else {
             return Ok(None);
         };
@@ -346,7 +354,7 @@ impl<'p> Translator<'p> {
         class.ok_or(PatternError::CharacterRange).map(Some)
     }
 
-    /// One character, or two with a dash between them.
+    /// Parses a single character or a range such as `a-z`.
     fn range(&mut self) -> Result<Characters, PatternError> {
         let first = self.class_character()?;
         let is_range = self.rest.starts_with('-') && !self.rest.starts_with("-]");
@@ -374,7 +382,7 @@ impl<'p> Translator<'p> {
     }
 }
 
-/// A number as counts have it: without zeros in front. One that is too large is very large.
+/// Parses a repeat count without leading zeros, saturating at `u32::MAX`.
 fn number(digits: &str) -> Option<u32> {
     let is_number = digits.bytes().all(|digit| digit.is_ascii_digit())
         && !digits.is_empty()

@@ -1,5 +1,6 @@
-//! The values that say who has which partitions, and is to have which
-//! (`ConsumerGroupTargetAssignmentMemberValue.json`, `ConsumerGroupCurrentMemberAssignmentValue.json`).
+//! The target and current assignment of a consumer group member
+//! (`ConsumerGroupTargetAssignmentMemberValue.json`,
+//! `ConsumerGroupCurrentMemberAssignmentValue.json`).
 
 use std::collections::BTreeMap;
 
@@ -12,9 +13,9 @@ use crate::protocol::ProtocolError;
 use crate::protocol::cursor::Cursor;
 use crate::protocol::writer::put_count;
 
-/// The epochs of a topic's partitions (Kafka 4.3).
+/// The tag of the assignment epochs of a topic's partitions (Kafka 4.3).
 const EPOCHS_TAG: u32 = 0;
-/// An id, a count, tagged fields.
+/// The minimum size of a topic: its id, a partition count and a tagged field count.
 const TOPIC_BYTES_MIN: usize = 18;
 
 pub(super) fn parse_target(bytes: &[u8]) -> Result<Assignment, ProtocolError> {
@@ -83,8 +84,8 @@ pub(super) fn put_current(
     Ok(())
 }
 
-/// Topics with their partitions, and the epochs of those topics that have them. A topic that comes
-/// twice is taken as it came last, a partition that comes twice too, as in Kafka's maps.
+/// Parses the partitions by topic, and the assignment epochs of the topics that have them. As in
+/// Kafka, the last occurrence of a duplicate topic or partition wins.
 fn parse_topics(cursor: &mut Cursor<'_>) -> Result<(Assignment, Assignment), ProtocolError> {
     let mut assignment = Assignment::new();
     let mut epochs_by_topic = Assignment::new();
@@ -118,7 +119,7 @@ fn parse_epochs(field: &mut Cursor<'_>) -> Result<Option<Vec<i32>>, ProtocolErro
     }
 }
 
-/// Sorts partitions, and their epochs with them; epochs that do not fit the partitions are dropped.
+/// Sorts the partitions together with their epochs. The epochs are dropped if their number differs.
 fn in_order(partitions: Vec<i32>, epochs: Option<Vec<i32>>) -> (Vec<i32>, Option<Vec<i32>>) {
     match epochs {
         Some(epochs) if epochs.len() == partitions.len() => {

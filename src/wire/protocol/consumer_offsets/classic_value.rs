@@ -9,11 +9,11 @@ use crate::protocol::cursor::Cursor;
 use crate::protocol::writer::{put_count, put_nullable_string, put_string};
 
 const VERSION_MAX: i16 = 4;
-/// What Kafka 4.3 writes: the last that is not flexible.
+/// The version that Kafka 4.3 writes: the last non-flexible one.
 const VERSION: i16 = 3;
-/// The least a member takes in any version: four strings or byte strings and a number.
+/// A lower bound for the size of a member in any version.
 const MEMBER_BYTES_MIN: usize = 9;
-/// The rebalance timeout of a member that was stored before there was one.
+/// The rebalance timeout for version 0, which lacks the field.
 const NO_TIMEOUT: i32 = -1;
 
 pub(super) fn parse(bytes: &[u8]) -> Result<ClassicGroupValue, ProtocolError> {

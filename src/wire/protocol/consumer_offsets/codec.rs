@@ -1,6 +1,7 @@
-//! Records to bytes and back.
+//! Encodes and decodes whole `__consumer_offsets` records.
 //!
-//! [`encode`] serves the shard's appends, [`Decoder`] its loads and whoever dumps a log.
+//! The group coordinator uses [`encode`] for appends. [`Decoder`] is used for coordinator loads and
+//! log dumps.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,11 +12,11 @@ use super::key::{self, Key};
 use super::{Record, assignment_value, classic_value, consumer_value, offset_value};
 use crate::protocol::{EncodedRecord, ProtocolError};
 
-/// So many names are shared while loading; more are forgotten, not refused.
+/// The capacity of the decoder's name cache, which is cleared when it is full.
 const NAMES_MAX: usize = 65_536;
 
-/// Encodes a record with the versions a broker of Kafka 4.3 writes. Fails when a name is longer than
-/// the format can say (32,767 bytes in keys and in values of classic groups).
+/// Encodes a record in the versions that Kafka 4.3 writes. Fails if a string exceeds the format's
+/// limit (32,767 bytes in keys and in the values of classic groups).
 pub fn encode(record: &Record) -> Result<EncodedRecord, ProtocolError> {
     let mut buffer = BytesMut::with_capacity(128);
     Key::of(record).put(&mut buffer)?;
@@ -60,22 +61,21 @@ fn put_some<Value>(
     }
 }
 
-/// Decodes one record, see [`Decoder::decode`].
+/// Decodes a single record; see [`Decoder::decode`].
 pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, ProtocolError> {
     Decoder::default().decode(key, value)
 }
 
-/// Decodes the records of a log, and shares the names that come again: of groups and topics there are
-/// few beside their offsets.
+/// Decodes the records of a log and interns group and topic names, which repeat in many offset
+/// commits.
 #[derive(Debug, Default)]
 pub struct Decoder {
     names: HashSet<Arc<str>>,
 }
 
 impl Decoder {
-    /// Reads a record, of any version there ever was. `None` is a record of a schema this broker has
-    /// no use for, which is to be passed over: share and streams groups, those of other
-    /// brokers. Fails when the bytes are not what their schema says.
+    /// Decodes a record of any version. Returns `None` for a record type that the caller should
+    /// skip, such as those of share and streams groups. Fails if the bytes violate their schema.
     pub fn decode(
         &mut self,
         key: &[u8],

@@ -1,5 +1,5 @@
-//! The values of consumer groups (`ConsumerGroup*Value.json`): all of version 0, all flexible; what
-//! came later are tagged fields.
+//! The record values of consumer groups (`ConsumerGroup*Value.json`). All have version 0 and are
+//! flexible; later additions are tagged fields.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub(super) fn put_target_epoch(
     put_tagged_number(buffer, value.computed.0)
 }
 
-/// A number in a tagged field, which is left out when it is zero.
+/// Reads an `i64` tagged field, which is omitted when it is zero.
 fn tagged_number(cursor: &mut Cursor<'_>) -> Result<i64, ProtocolError> {
     let mut number = 0;
     cursor.tagged_fields(|tag, field| {
@@ -105,7 +105,7 @@ fn parse_names(cursor: &mut Cursor<'_>) -> Result<Vec<Arc<str>>, ProtocolError> 
         .collect()
 }
 
-/// A structure that may be null begins with a byte, which in a tagged field is 0 when it is.
+/// Parses a nullable struct, which in a tagged field starts with a byte that is 0 for null.
 fn parse_classic(field: &mut Cursor<'_>) -> Result<Option<ClassicMemberMetadata>, ProtocolError> {
     if field.i8()? <= 0 {
         return Ok(None);

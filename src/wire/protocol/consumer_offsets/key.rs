@@ -1,4 +1,4 @@
-//! The keys: a schema id and one or two names (`*Key.json`, version 0, not flexible).
+//! The record keys: a record type id and one or two names (`*Key.json`, version 0, not flexible).
 
 use bytes::{BufMut, BytesMut};
 
@@ -17,7 +17,7 @@ pub(super) const TARGET_MEMBER: i16 = 7;
 pub(super) const CURRENT_MEMBER: i16 = 8;
 pub(super) const REGULAR_EXPRESSION: i16 = 16;
 
-/// A key of a record that is of use here. `second` is the member, or the expression.
+/// The key of a supported record type. `second` is the member id or the regular expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Key<'a> {
     Offset {
@@ -37,8 +37,8 @@ pub(super) enum Key<'a> {
 }
 
 impl<'a> Key<'a> {
-    /// Reads a key; `None` for a schema that is not of use: what replaced the subscription metadata
-    /// of Kafka before 4.1 (4), share groups (9 to 15), streams groups (17 on), what is unknown.
+    /// Parses a key. Returns `None` for unsupported types: the subscription metadata of Kafka
+    /// before 4.1 (4), share groups (9 to 15), streams groups (17 and up) and unknown ids.
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Option<Key<'a>>, ProtocolError> {
         let mut cursor = Cursor::new(bytes);
         let id = cursor.i16()?;
@@ -61,7 +61,6 @@ impl<'a> Key<'a> {
         }))
     }
 
-    /// The key of a record.
     pub(super) fn of(record: &'a Record) -> Key<'a> {
         let part = |id, group, second| Key::Part { id, group, second };
         match record {

@@ -1,10 +1,10 @@
-//! The records of `__consumer_offsets`, in Kafka's own schemas: what a group coordinator writes and
-//! loads.
+//! The records of `__consumer_offsets`, in Kafka's schemas (`group-coordinator/…/message/*.json`).
 //!
-//! Keys are a schema id and non-flexible fields, values a version and fields (Kafka's
-//! `group-coordinator/…/message/*.json`). `coordination` plans and replays [`Record`]s; the shard's
-//! actor encodes them into batches and back. Invariant: whatever Kafka 4.3 wrote can be read here,
-//! and what is written here Kafka's `OffsetsMessageFormatter` and `GroupMetadataMessageFormatter` read.
+//! A key is a record type id and non-flexible fields; a value is a version and fields.
+//! `coordination` generates and replays [`Record`]s, and the shard actor converts them to and from
+//! batches. Invariant: everything that Kafka 4.3 writes can be read, and Kafka's
+//! `OffsetsMessageFormatter` and `GroupMetadataMessageFormatter` can read everything that is
+//! written here.
 
 mod assignment_value;
 mod classic_value;
@@ -29,81 +29,81 @@ use super::cursor::Cursor;
 use super::writer::{put_count, put_varint};
 use crate::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 
-/// One record. `value: None` is a tombstone: it takes the entry of that key away.
+/// A group coordinator record. `value: None` is a tombstone, which deletes the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     /// A committed offset (keys 0 and 1).
     Offset {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
         /// The topic's name.
         topic: Arc<str>,
-        /// The partition.
+        /// The partition index.
         partition: i32,
-        /// What was committed.
+        /// The offset and its metadata.
         value: Option<OffsetValue>,
     },
     /// A classic group as of its last completed rebalance (key 2).
     ClassicGroup {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
-        /// Its state.
+        /// The group's generation and members.
         value: Option<ClassicGroupValue>,
     },
     /// The epoch of a consumer group (key 3).
     ConsumerGroup {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
-        /// Its epoch.
+        /// The group epoch and metadata hash.
         value: Option<ConsumerGroupValue>,
     },
-    /// What a member of a consumer group asked for (key 5).
+    /// The subscription and client details of a consumer group member (key 5).
     Member {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
         /// The member's id.
         member: Arc<str>,
-        /// What it asked for.
+        /// The member's metadata.
         value: Option<MemberValue>,
     },
     /// The epoch of the target assignment (key 6).
     TargetEpoch {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
         /// The epoch, and when the assignment was computed.
         value: Option<TargetEpochValue>,
     },
-    /// The partitions a member is to have (key 7).
+    /// A member's target assignment (key 7).
     TargetMember {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
         /// The member's id.
         member: Arc<str>,
-        /// Its partitions.
+        /// The partitions that the member should own.
         value: Option<Assignment>,
     },
-    /// The partitions a member has (key 8).
+    /// A member's current assignment (key 8).
     CurrentMember {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
         /// The member's id.
         member: Arc<str>,
-        /// Where it stands.
+        /// The member's epoch, reconciliation state and partitions.
         value: Option<CurrentMemberValue>,
     },
     /// The topics a regular expression was resolved to (key 16).
     RegularExpression {
-        /// The group.
+        /// The group id.
         group: Arc<str>,
         /// The expression.
         expression: Arc<str>,
-        /// Its topics.
+        /// The matching topics.
         value: Option<RegularExpressionValue>,
     },
 }
 
 impl Record {
-    /// Whether it takes the entry of its key away.
+    /// Whether the record deletes its key.
     pub fn is_tombstone(&self) -> bool {
         match self {
             Record::Offset { value, .. } => value.is_none(),
@@ -117,7 +117,7 @@ impl Record {
         }
     }
 
-    /// The group it is about.
+    /// Returns the group id in the record's key.
     pub fn group(&self) -> &Arc<str> {
         match self {
             Record::Offset { group, .. }
@@ -131,7 +131,7 @@ impl Record {
         }
     }
 
-    /// The length of its key, in bytes, or a little more.
+    /// Returns a close upper bound for the size of the encoded key, in bytes.
     pub fn key_bytes_max(&self) -> usize {
         let second = match self {
             Record::Offset { topic, .. } => topic.len() + 4,
@@ -145,27 +145,27 @@ impl Record {
     }
 }
 
-/// Partitions by topic; the numbers of each topic in ascending order.
+/// Partition indexes by topic id, in ascending order.
 pub type Assignment = BTreeMap<TopicId, Vec<i32>>;
 
-/// See [`Record::Offset`].
+/// The value of a [`Record::Offset`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetValue {
-    /// The next record to be read.
+    /// The offset of the next record to consume.
     pub offset: Offset,
     /// The leader epoch of the last record read, [`LeaderEpoch::NONE`] if unknown.
     pub leader_epoch: LeaderEpoch,
-    /// What the committer noted.
+    /// The metadata string from the commit request.
     pub metadata: Arc<str>,
     /// When it was committed.
     pub committed: Timestamp,
-    /// When it expires, of commits with a retention time of their own (requests before version 5).
+    /// The expiry time of a commit with its own retention time (OffsetCommit before version 5).
     pub expires: Option<Timestamp>,
     /// The topic's id, [`TopicId::ZERO`] if unknown (value version 4).
     pub topic_id: TopicId,
 }
 
-/// See [`Record::ClassicGroup`].
+/// The value of a [`Record::ClassicGroup`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassicGroupValue {
     /// `consumer`, `connect` and so on; empty for a group that never had members.
@@ -176,7 +176,7 @@ pub struct ClassicGroupValue {
     pub protocol: Option<Arc<str>>,
     /// The leader's member id.
     pub leader: Option<Arc<str>>,
-    /// When the group came into its state.
+    /// The time of the group's last state change.
     pub state_since: Timestamp,
     /// The members.
     pub members: Vec<ClassicMemberValue>,
@@ -185,134 +185,135 @@ pub struct ClassicGroupValue {
 /// A member in a [`ClassicGroupValue`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassicMemberValue {
-    /// Its id.
+    /// The member id.
     pub member_id: Arc<str>,
-    /// `group.instance.id`, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: Arc<str>,
-    /// Its address, with a slash in front, as Kafka shows it.
+    /// The member's address, with a leading slash as in Kafka.
     pub client_host: Arc<str>,
-    /// Milliseconds.
+    /// How long the coordinator waits for the member to rejoin, in milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// Milliseconds.
+    /// The member's `session.timeout.ms`.
     pub session_timeout_ms: i32,
-    /// The metadata it sent for the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub subscription: Bytes,
-    /// What the leader assigned to it.
+    /// The assignment from the group leader.
     pub assignment: Bytes,
 }
 
-/// See [`Record::ConsumerGroup`].
+/// The value of a [`Record::ConsumerGroup`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerGroupValue {
     /// The group epoch.
     pub epoch: i32,
-    /// A hash of the subscribed topics as they were then; 0 when unknown (KIP-1101).
+    /// A hash of the subscribed topics' metadata at that epoch; 0 if unknown (KIP-1101).
     pub metadata_hash: i64,
 }
 
-/// See [`Record::Member`].
+/// The value of a [`Record::Member`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberValue {
-    /// `group.instance.id`, if it is static.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
     /// `client.rack`.
     pub rack_id: Option<Arc<str>>,
     /// `client.id`.
     pub client_id: Arc<str>,
-    /// Its address, with a slash in front.
+    /// The member's address, with a leading slash as in Kafka.
     pub client_host: Arc<str>,
-    /// The topics it subscribed to by name, sorted.
+    /// The subscribed topic names, sorted.
     pub subscribed_topics: Vec<Arc<str>>,
-    /// The expression it subscribed by.
+    /// The subscribed regular expression.
     pub subscribed_regex: Option<Arc<str>>,
     /// `max.poll.interval.ms`, milliseconds; -1 if unknown.
     pub rebalance_timeout_ms: i32,
-    /// The assignor it wants.
+    /// The member's preferred server-side assignor.
     pub server_assignor: Option<Arc<str>>,
-    /// What a member that speaks the classic protocol brought along (KIP-848, migration).
+    /// Set for a member that uses the classic protocol during a migration (KIP-848).
     pub classic: Option<ClassicMemberMetadata>,
 }
 
-/// See [`MemberValue::classic`].
+/// The JoinGroup details of a classic member in a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassicMemberMetadata {
-    /// Milliseconds.
+    /// The member's `session.timeout.ms`.
     pub session_timeout_ms: i32,
-    /// The protocols it supports, with their metadata, in its order.
+    /// The supported protocols with their metadata, in the member's order of preference.
     pub supported_protocols: Vec<(Arc<str>, Bytes)>,
 }
 
-/// See [`Record::TargetEpoch`].
+/// The value of a [`Record::TargetEpoch`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TargetEpochValue {
-    /// The group epoch it was computed for.
+    /// The group epoch for which the assignment was computed.
     pub epoch: i32,
-    /// When it was computed; `Timestamp(0)` when unknown (4.3).
+    /// When the assignment was computed; `Timestamp(0)` if unknown (added in Kafka 4.3).
     pub computed: Timestamp,
 }
 
-/// See [`Record::CurrentMember`].
+/// The value of a [`Record::CurrentMember`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CurrentMemberValue {
-    /// The epoch the member is at.
+    /// The member's current epoch.
     pub member_epoch: i32,
-    /// The one before, still accepted from a member that missed an answer.
+    /// The previous epoch, which is still accepted from a member that missed a response.
     pub previous_member_epoch: i32,
-    /// Where its reconciliation stands.
+    /// The reconciliation state.
     pub state: MemberState,
-    /// What it has.
+    /// The partitions that the member owns.
     pub assigned: Assignment,
-    /// What it must give up.
+    /// The partitions that the member must revoke.
     pub pending_revocation: Assignment,
-    /// Per partition of `assigned`, in its order, the epoch at which the member got it; commits
-    /// of an older epoch are checked against it. A topic that is missing was written before
-    /// Kafka 4.3: `member_epoch` counts for all its partitions.
+    /// For each partition in `assigned`, in the same order, the epoch at which it was assigned.
+    /// Offset commits with an older member epoch are checked against it. Topics in records from
+    /// before Kafka 4.3 have no entry, and `member_epoch` applies to all their partitions.
     pub assigned_epochs: Assignment,
     /// The same for `pending_revocation`.
     pub pending_revocation_epochs: Assignment,
 }
 
-/// Kafka's `MemberState`.
+/// The reconciliation state of a member (Kafka's `MemberState`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberState {
-    /// Has its target.
+    /// The member owns its target assignment.
     Stable,
-    /// Must give partitions up.
+    /// The member must revoke partitions.
     UnrevokedPartitions,
-    /// Waits for partitions that others have not given up.
+    /// The member waits for partitions that other members have not revoked yet.
     UnreleasedPartitions,
-    /// A number this version does not know.
+    /// A state id that this version does not know.
     Unknown(i8),
 }
 
-/// See [`Record::RegularExpression`].
+/// The value of a [`Record::RegularExpression`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegularExpressionValue {
-    /// The topics it matched, sorted.
+    /// The matching topics, sorted.
     pub topics: Vec<Arc<str>>,
-    /// The version of the metadata it was resolved with.
+    /// The version of the metadata image that the expression was resolved against.
     pub version: i64,
-    /// When.
+    /// When the expression was resolved.
     pub resolved: Timestamp,
 }
 
-/// The version a value begins with. Newer versions than are known would have other fields: Kafka
-/// adds nothing but tagged ones (KIP-915), so that this is not met in practice.
+/// Reads a value's version and rejects unknown ones. Kafka adds only tagged fields to these schemas
+/// (KIP-915), so newer versions are not expected.
 fn version(cursor: &mut Cursor<'_>, version_max: i16) -> Result<i16, ProtocolError> {
     let version = cursor.i16()?;
-    match (0..=version_max).contains(&version) {
-        true => Ok(version),
-        false => Err(cursor.malformed(&format!("value version {version}"))),
+    if !(0..=version_max).contains(&version) {
+        return Err(cursor.malformed(&format!("value version {version}")));
     }
+    Ok(version)
 }
 
-/// A name of its own; the empty one costs nothing.
+/// Copies a string, without allocating if it is empty.
 fn text(text: &str) -> Arc<str> {
-    match text.is_empty() {
-        true => Arc::default(),
-        false => Arc::from(text),
+    if text.is_empty() {
+        Arc::default()
+    } else {
+        Arc::from(text)
     }
 }
 
@@ -326,7 +327,7 @@ fn put_no_tags(buffer: &mut BytesMut) {
     buffer.put_u8(0);
 }
 
-/// The only tagged field of a structure.
+/// Writes a tagged fields section with exactly one field.
 fn put_tag(buffer: &mut BytesMut, tag: u32, field: &[u8]) -> Result<(), ProtocolError> {
     let length = i32::try_from(field.len())
         .map_err(|_| ProtocolError::Unencodable(format!("a field of {} bytes", field.len())))?;

@@ -10,9 +10,9 @@ use crate::protocol::cursor::Cursor;
 use crate::protocol::writer::put_string;
 
 const VERSION_MAX: i16 = 4;
-/// What Kafka 4.3 writes.
+/// The version that Kafka 4.3 writes.
 const VERSION: i16 = 4;
-/// What it writes of commits with an expiry of their own; no other version has room for that.
+/// The only version with an expiry timestamp, used for commits that have one.
 const VERSION_WITH_EXPIRY: i16 = 1;
 const TOPIC_ID_TAG: u32 = 0;
 

@@ -1,4 +1,5 @@
-//! The bytes Kafka 4.3.1 itself writes (its `GroupCoordinatorRecordSerde`), and bytes that nobody should.
+//! Tests against bytes written by Kafka 4.3.1's `GroupCoordinatorRecordSerde`, and against
+//! malformed input.
 
 use std::sync::Arc;
 
@@ -61,7 +62,7 @@ fn read(name: &str) -> Option<Record> {
     decode(&key, value.as_deref()).unwrap()
 }
 
-/// The record is written as Kafka writes it, and read as it was.
+/// Asserts that `record` encodes to Kafka's bytes and that these decode to `record`.
 fn assert_same_as_kafka(name: &str, record: &Record) {
     let (key, value) = golden(name);
     let encoded = encode(record).unwrap();
@@ -181,7 +182,7 @@ fn offsets_are_written_as_kafka_writes_them() {
 }
 
 #[test]
-fn an_offset_with_an_expiry_of_its_own_is_written_in_the_version_that_has_room_for_it() {
+fn offset_with_an_expiry_is_written_as_version_1() {
     let expiring = OffsetValue {
         leader_epoch: LeaderEpoch::NONE,
         expires: Some(Timestamp(1_700_000_600_000)),
@@ -300,7 +301,7 @@ fn a_member_whose_classic_metadata_kafka_wrote_as_null_is_read() {
     let record = member(plain_member());
     let EncodedRecord { key, value } = encode(&record).unwrap();
     let value = value.unwrap();
-    // In place of no tagged fields: one, of tag 0, with the single byte 0.
+    // Replace the empty tagged fields with one field: tag 0, containing the byte 0.
     let value = [&value[..value.len() - 1], &[1, 0, 1, 0]].concat();
     assert_eq!(decode(&key, Some(&value)), Ok(Some(record)));
 }
@@ -337,7 +338,7 @@ fn assignments_are_written_as_kafka_writes_them() {
 }
 
 #[test]
-fn records_of_other_kinds_of_groups_are_passed_over_and_not_taken_for_damage() {
+fn unsupported_record_types_are_skipped() {
     for other in ["subscription_metadata", "share_group", "streams_group"] {
         assert_eq!(read(other), None, "{other}");
     }
@@ -347,7 +348,7 @@ fn records_of_other_kinds_of_groups_are_passed_over_and_not_taken_for_damage() {
 }
 
 #[test]
-fn a_value_of_a_version_that_does_not_exist_is_refused() {
+fn unknown_value_version_is_rejected() {
     let (key, value) = golden("offset_v4");
     let mut value = value.unwrap();
     value[1] = 5;
@@ -357,7 +358,7 @@ fn a_value_of_a_version_that_does_not_exist_is_refused() {
 }
 
 #[test]
-fn a_name_that_does_not_fit_its_length_is_not_written() {
+fn oversized_group_id_is_unencodable() {
     let long = "g".repeat(32_768);
     let record = Record::ClassicGroup {
         group: Arc::from(long),
@@ -370,7 +371,7 @@ fn a_name_that_does_not_fit_its_length_is_not_written() {
 }
 
 #[test]
-fn names_that_come_again_are_shared() {
+fn decoder_interns_repeated_names() {
     let mut decoder = Decoder::default();
     let (key, value) = golden("offset_v4");
     let mut topics = vec![];
@@ -383,7 +384,7 @@ fn names_that_come_again_are_shared() {
     assert!(Arc::ptr_eq(&topics[0], &topics[1]));
 }
 
-/// Every golden record, cut off or with bytes changed.
+/// Generates golden records with truncated or mutated values.
 fn damaged() -> impl Strategy<Value = (Vec<u8>, Vec<u8>)> {
     let lines: Vec<&str> = GOLDEN.lines().collect();
     let bits = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
@@ -412,7 +413,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn what_is_read_of_damaged_bytes_is_read_again_when_written((key, value) in damaged()) {
+    fn mutated_records_that_decode_also_round_trip((key, value) in damaged()) {
         if let Ok(Some(record)) = decode(&key, Some(&value)) {
             let encoded = encode(&record).unwrap();
             let again = decode(&encoded.key, encoded.value.as_deref()).unwrap();
@@ -421,7 +422,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_are_too_strange(
+    fn arbitrary_bytes_never_panic(
         schema in 0i16..24,
         key in prop::collection::vec(any::<u8>(), 0..40),
         value in prop::collection::vec(any::<u8>(), 0..200),

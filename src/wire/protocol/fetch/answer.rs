@@ -1,4 +1,4 @@
-//! Reading the answer to a Fetch request, as followers and consumers do. Records share the frame.
+//! Decodes Fetch responses for followers and consumers. Records are slices of the frame.
 
 use bytes::Bytes;
 
@@ -8,42 +8,41 @@ use crate::protocol::error::ProtocolError;
 use crate::protocol::reader::Reader;
 use crate::protocol::{CurrentLeader, NodeEndpoint, api_key};
 
-/// A decoded answer.
+/// A decoded Fetch response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchResponse {
-    /// What is wrong with the request as a whole.
+    /// The top-level error code.
     pub error_code: ErrorCode,
-    /// The session, 0 for none.
+    /// The fetch session id, or 0 if there is no session.
     pub session_id: i32,
-    /// In the order of the answer.
+    /// The partitions, in response order.
     pub partitions: Vec<FetchedPartition>,
-    /// Where the leaders listen that are named in it (KIP-951).
+    /// The addresses of the leaders named in `current_leader` fields (KIP-951).
     pub endpoints: Vec<NodeEndpoint>,
 }
 
-/// What the answer says of one partition.
+/// One partition of a Fetch response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedPartition {
-    /// Its topic.
+    /// The topic id.
     pub topic_id: TopicId,
-    /// Its index.
+    /// The partition index.
     pub index: i32,
-    /// [`ErrorCode::None`] if it could be read.
+    /// [`ErrorCode::None`] if the read succeeded.
     pub error_code: ErrorCode,
-    /// Up to where records are replicated.
+    /// The partition's high watermark.
     pub high_watermark: Offset,
-    /// Where the log begins.
+    /// The partition's log start offset.
     pub log_start_offset: Offset,
-    /// Where the log of whoever asks and this one part (KIP-595).
+    /// Set if the fetcher's log has diverged from the leader's and must be truncated (KIP-595).
     pub diverging_epoch: Option<EpochEndOffset>,
-    /// Who leads it, if it was the wrong one to ask (KIP-951).
+    /// The current leader, set with a leadership error (KIP-951).
     pub current_leader: Option<CurrentLeader>,
-    /// The transactions in these records that were aborted, by their first offsets; none under
-    /// read-uncommitted.
+    /// The aborted transactions that overlap these records; empty with `read_uncommitted`.
     pub aborted_transactions: Vec<AbortedTransaction>,
-    /// The replica that a consumer should rather read from (KIP-392), or [`BrokerId::NONE`].
+    /// The replica that the consumer should fetch from instead (KIP-392), or [`BrokerId::NONE`].
     pub preferred_read_replica: BrokerId,
-    /// Batches, a slice of the frame; the last one may be cut off.
+    /// The record batches, as a slice of the frame. The last batch may be incomplete.
     pub records: Bytes,
 }
 
@@ -54,7 +53,7 @@ const ABORTED_BYTES_MIN: usize = 17;
 const ENDPOINT_BYTES_MIN: usize = 11;
 
 impl FetchResponse {
-    /// Reads the body of an answer.
+    /// Decodes the body of a response.
     ///
     /// # Errors
     /// [`ProtocolError::UnsupportedVersion`] below 13, whose topics have names, and above 18;
@@ -100,14 +99,16 @@ fn decode_partition(
     reader: &mut Reader,
     topic_id: TopicId,
 ) -> Result<FetchedPartition, ProtocolError> {
-    let (index, error_code) = (reader.i32()?, error_code(reader)?);
+    let index = reader.i32()?;
+    let error_code = error_code(reader)?;
     let high_watermark = Offset(reader.i64()?);
     let _last_stable_offset = reader.i64()?;
     let log_start_offset = Offset(reader.i64()?);
     let aborted_transactions = decode_aborted(reader)?;
     let preferred_read_replica = BrokerId(reader.i32()?);
     let records = reader.nullable_bytes(true)?.unwrap_or_default();
-    let (mut diverging_epoch, mut current_leader) = (None, None);
+    let mut diverging_epoch = None;
+    let mut current_leader = None;
     reader.tagged_fields(|tag, field| {
         match tag {
             0 => {
@@ -133,7 +134,7 @@ fn decode_partition(
         error_code,
         high_watermark,
         log_start_offset,
-        // The fields have defaults that stand for nothing.
+        // The default values of these fields mean "absent".
         diverging_epoch: diverging_epoch.filter(|end| end.end_offset >= Offset::ZERO),
         current_leader: current_leader.filter(|leader| leader.leader_id != BrokerId::NONE),
         aborted_transactions,
@@ -142,7 +143,7 @@ fn decode_partition(
     })
 }
 
-/// A code that only a newer broker knows is an error, too.
+/// Reads an error code. An unknown code becomes `UnknownServerError`.
 fn error_code(reader: &mut Reader) -> Result<ErrorCode, ProtocolError> {
     let code = ErrorCode::from_code(reader.i16()?);
     Ok(code.unwrap_or(ErrorCode::UnknownServerError))

@@ -1,4 +1,4 @@
-//! Reading a Fetch request.
+//! Decodes Fetch requests.
 
 use std::ops::Range;
 
@@ -11,69 +11,69 @@ use crate::protocol::messages::StrBytes;
 use crate::protocol::reader::Reader;
 use crate::protocol::{TopicKey, api_key};
 
-/// A decoded Fetch request. Partitions stand in one list, of which every topic has a range.
+/// A decoded Fetch request. All partitions are in one list, and each topic has a range of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchRequest {
-    /// The cluster a raft replica believes to be in.
+    /// The cluster id that a Raft replica expects.
     pub cluster_id: Option<StrBytes>,
-    /// The follower that asks, [`BrokerId::NONE`] for a consumer.
+    /// The follower's broker id, or [`BrokerId::NONE`] for a consumer.
     pub replica_id: BrokerId,
-    /// The follower's broker epoch, -1 if not told (KIP-903).
+    /// The follower's broker epoch, or -1 if absent (KIP-903).
     pub replica_epoch: i64,
     /// How long to wait for `min_bytes`, in milliseconds.
     pub max_wait_ms: i32,
     /// How many bytes to wait for.
     pub min_bytes: i32,
-    /// The limit of the whole answer.
+    /// The size limit of the whole response.
     pub max_bytes: i32,
     /// 0: read uncommitted, 1: read committed.
     pub isolation_level: i8,
-    /// The session, 0 for none.
+    /// The fetch session id, or 0 if there is no session.
     pub session_id: i32,
     /// The session's epoch: -1 for a request outside any session, 0 to begin one (KIP-227).
     pub session_epoch: i32,
-    /// Where the consumer is, to be sent to a near replica (KIP-392).
+    /// The consumer's rack, used to select a nearby replica (KIP-392).
     pub rack_id: StrBytes,
     topics: Vec<FetchTopic>,
     partitions: Vec<PartitionFetch>,
     forgotten: Vec<ForgottenTopic>,
 }
 
-/// A topic of the request; its partitions are asked of the request.
+/// A topic of a request. Its partitions are returned by [`FetchRequest::topics`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchTopic {
-    /// By name or by id.
+    /// The topic's name or id.
     pub topic: TopicKey,
     partitions: Range<usize>,
 }
 
-/// What is asked of one partition.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionFetch {
-    /// The partition.
+    /// The partition index.
     pub index: i32,
     /// The leader epoch the client knows, [`LeaderEpoch::NONE`] for any (KIP-320).
     pub current_leader_epoch: LeaderEpoch,
-    /// From where.
+    /// The first offset to read.
     pub fetch_offset: Offset,
-    /// The epoch of the last record the client has, [`LeaderEpoch::NONE`] if not told.
+    /// The epoch of the client's last fetched record, or [`LeaderEpoch::NONE`] if absent.
     pub last_fetched_epoch: LeaderEpoch,
-    /// Where the follower's log begins, [`Offset::NONE`] for a consumer.
+    /// The follower's log start offset, or [`Offset::NONE`] for a consumer.
     pub log_start_offset: Offset,
-    /// The limit of this partition's records.
+    /// The size limit of this partition's records.
     pub max_bytes: i32,
     /// The directory in which the follower keeps the replica (KIP-858).
     pub replica_directory_id: DirectoryId,
-    /// The high watermark the follower knows, `i64::MAX` if not told (KIP-1166).
+    /// The follower's high watermark, or `i64::MAX` if absent (KIP-1166).
     pub high_watermark: Offset,
 }
 
-/// Partitions to be taken out of the session.
+/// Partitions to remove from the fetch session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForgottenTopic {
-    /// By name or by id.
+    /// The topic's name or id.
     pub topic: TopicKey,
-    /// Which of its partitions.
+    /// The partition indexes.
     pub partitions: Vec<i32>,
 }
 
@@ -83,11 +83,11 @@ const PARTITION_BYTES_MIN: usize = 16;
 const FORGOTTEN_BYTES_MIN: usize = 3;
 
 impl FetchRequest {
-    /// Reads the body of a request.
+    /// Decodes the body of a request.
     ///
     /// # Errors
     /// [`ProtocolError::UnsupportedVersion`] outside 4 to 18, [`ProtocolError::Malformed`] if the
-    /// body is not well-formed . Bytes left over are ignored, as Kafka does.
+    /// body is not well-formed. As in Kafka, trailing bytes are ignored.
     pub fn decode(body: Bytes, api_version: i16) -> Result<FetchRequest, ProtocolError> {
         if !VERSIONS.contains(&api_version) {
             return Err(ProtocolError::UnsupportedVersion {
@@ -119,19 +119,19 @@ impl FetchRequest {
         Ok(request)
     }
 
-    /// The topics in the order of the request, each with its partitions.
+    /// Returns the topics in request order, each with its partitions.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = (&TopicKey, &[PartitionFetch])> {
         self.topics
             .iter()
             .map(|topic| (&topic.topic, &self.partitions[topic.partitions.clone()]))
     }
 
-    /// How many partitions the request names, over all topics.
+    /// Returns the total number of partitions in the request.
     pub fn partition_count(&self) -> usize {
         self.partitions.len()
     }
 
-    /// What is to be taken out of the session.
+    /// Returns the partitions to remove from the fetch session.
     pub fn forgotten(&self) -> &[ForgottenTopic] {
         &self.forgotten
     }
@@ -248,7 +248,7 @@ fn decode_forgotten(
     Ok(ForgottenTopic { topic, partitions })
 }
 
-/// The tagged fields at the end: the cluster id, and from version 15 who the replica is.
+/// Decodes the top-level tagged fields: the cluster id and, from version 15, the replica state.
 fn decode_tags(
     reader: &mut Reader,
     api_version: i16,

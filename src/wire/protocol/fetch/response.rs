@@ -1,4 +1,4 @@
-//! Writing the answer to a Fetch request.
+//! Encodes Fetch responses.
 
 use std::io;
 
@@ -10,39 +10,38 @@ use crate::protocol::error::ProtocolError;
 use crate::protocol::response::{FileRange, Response, Segment};
 use crate::protocol::topics::Topics;
 use crate::protocol::writer::{
-    begin_answer, put_count, put_endpoints_field, put_leader_field, put_size,
+    begin_response, put_count, put_endpoints_field, put_leader_field, put_size,
 };
 use crate::protocol::{CurrentLeader, NodeEndpoint, TopicKey, api_key};
 
-/// What an answer says about a partition before its records.
+/// All fields of a partition in a Fetch response except its records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionHead<'a> {
-    /// The partition.
+    /// The partition index.
     pub index: i32,
-    /// [`ErrorCode::None`] if it could be read.
+    /// [`ErrorCode::None`] if the read succeeded.
     pub error_code: ErrorCode,
-    /// Up to where records are replicated, [`Offset::NONE`] on an error.
+    /// The high watermark, or [`Offset::NONE`] on an error.
     pub high_watermark: Offset,
-    /// Up to where transactions are decided, [`Offset::NONE`] on an error.
+    /// The last stable offset, or [`Offset::NONE`] on an error.
     pub last_stable_offset: Offset,
-    /// Where the log begins, [`Offset::NONE`] on an error. Sent from version 5.
+    /// The log start offset, or [`Offset::NONE`] on an error. Sent from version 5.
     pub log_start_offset: Offset,
-    /// Where the client's log and ours part (KIP-595). Sent from version 12.
+    /// Set if the client's log has diverged from this one (KIP-595). Sent from version 12.
     pub diverging_epoch: Option<EpochEndOffset>,
-    /// Who leads, told with a leadership error. Sent from version 12.
+    /// The current leader, set with a leadership error. Sent from version 12.
     pub current_leader: Option<CurrentLeader>,
     /// The snapshot a raft replica must load first. Sent from version 12.
     pub snapshot_id: Option<SnapshotId>,
-    /// Transactions aborted within the records; `None` under read-uncommitted, which is null on
-    /// the wire.
+    /// The aborted transactions that overlap the records; `None` (null) with `read_uncommitted`.
     pub aborted_transactions: Option<&'a [AbortedTransaction]>,
-    /// The replica the consumer should rather read from, [`BrokerId::NONE`] for none. Sent from
+    /// The replica that the consumer should fetch from instead, or [`BrokerId::NONE`]. Sent from
     /// version 11.
     pub preferred_read_replica: BrokerId,
 }
 
 impl PartitionHead<'_> {
-    /// A head that tells of an error and nothing else.
+    /// Creates a head with only an error code.
     pub fn failed(index: i32, error_code: ErrorCode) -> PartitionHead<'static> {
         PartitionHead {
             index,
@@ -59,12 +58,12 @@ impl PartitionHead<'_> {
     }
 }
 
-/// The end of an epoch in our log.
+/// The end offset of a leader epoch in the leader's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEndOffset {
     /// The largest epoch not above the client's.
     pub epoch: LeaderEpoch,
-    /// Where it ends.
+    /// The first offset after that epoch.
     pub end_offset: Offset,
 }
 
@@ -77,30 +76,30 @@ pub struct SnapshotId {
     pub epoch: LeaderEpoch,
 }
 
-/// A transaction that a reader of committed records must skip.
+/// An aborted transaction, whose records a `read_committed` consumer must skip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Whose.
+    /// The transaction's producer id.
     pub producer_id: ProducerId,
-    /// From where.
+    /// The offset of the transaction's first record.
     pub first_offset: Offset,
 }
 
-/// Writes an answer front to back: topics, after each its partitions, after each partition's head
-/// its records. Counts stand in front, so they must be known when a topic begins.
+/// Encodes a response sequentially: each topic, then its partitions with their records. Array
+/// lengths precede their elements, so the caller declares the counts in advance.
 pub struct FetchEncoder<'a> {
     buffer: &'a mut BytesMut,
     api_version: i16,
     topics: Topics,
-    /// Where in the buffer a range of a file is to be put, in rising order.
+    /// The file ranges, each with the buffer position at which it is inserted, in ascending order.
     files: Vec<(usize, FileRange)>,
     file_bytes: usize,
 }
 
 impl<'a> FetchEncoder<'a> {
-    /// Begins an answer with this many topics in `buffer`, whose contents are thrown away and
-    /// whose memory is taken along by the answer (and comes back once that is written). The error
-    /// code is the session's; it and the session are sent from version 7.
+    /// Starts a response with `topics` topics. `buffer` is cleared; the response takes its memory,
+    /// which the buffer can reclaim once the response has been sent. `session` is the top-level
+    /// error code and the session id, both sent from version 7.
     ///
     /// # Errors
     /// [`ProtocolError::UnsupportedVersion`] outside 4 to 18.
@@ -119,7 +118,7 @@ impl<'a> FetchEncoder<'a> {
             });
         }
         let flexible = api_version >= FLEXIBLE_FROM;
-        begin_answer(buffer, 64, correlation_id, flexible);
+        begin_response(buffer, 64, correlation_id, flexible);
         buffer.put_i32(throttle_time_ms);
         if api_version >= 7 {
             buffer.put_i16(session.0.code());
@@ -135,17 +134,17 @@ impl<'a> FetchEncoder<'a> {
         })
     }
 
-    /// Begins a topic with this many partitions.
+    /// Starts a topic with this many partitions.
     ///
     /// # Errors
-    /// [`ProtocolError::Unencodable`] if the one before is not complete, or the key does not fit
-    /// the version.
+    /// [`ProtocolError::Unencodable`] if the previous topic is incomplete, or the version requires
+    /// the other kind of key.
     pub fn topic(&mut self, topic: &TopicKey, partitions: usize) -> Result<(), ProtocolError> {
         self.topics.begin(self.buffer, topic, partitions)
     }
 
-    /// Writes a partition without records. They are empty, never null: librdkafka 2.0 stops
-    /// reading a partition whose records are null.
+    /// Writes a partition without records. The records field is empty rather than null, because
+    /// librdkafka 2.0 stops fetching a partition whose records are null.
     ///
     /// # Errors
     /// [`ProtocolError::Unencodable`] if there are more partitions than announced.
@@ -169,10 +168,9 @@ impl<'a> FetchEncoder<'a> {
         Ok(())
     }
 
-    /// Writes a partition whose records `read` appends to the answer's buffer, with no copy in
-    /// between. `expected` is how many bytes it will be; another number is put right at the cost
-    /// of moving them. If reading fails, the answer holds no records and `fallback` is the head
-    /// that is written instead.
+    /// Writes a partition whose records `read` appends directly to the response buffer. `expected`
+    /// is their expected size; a different size is corrected, which may move the records. If `read`
+    /// fails, the partition is written without records and with the head that `fallback` returns.
     ///
     /// # Errors
     /// [`ProtocolError::Unencodable`] if there are more partitions than announced.
@@ -206,7 +204,7 @@ impl<'a> FetchEncoder<'a> {
         Ok(())
     }
 
-    /// Writes a partition whose records stay in their files until the socket takes them.
+    /// Writes a partition whose records are sent from their files without being read here.
     ///
     /// # Errors
     /// [`ProtocolError::Unencodable`] if there are more partitions than announced.
@@ -219,8 +217,10 @@ impl<'a> FetchEncoder<'a> {
         let first = self.files.len();
         let ranges = ranges.into_iter().filter(|range| range.length > 0);
         self.files.extend(ranges.map(|range| (0, range)));
-        let length = self.files[first..].iter().map(|(_, range)| range.length);
-        let length = length.fold(0usize, usize::saturating_add);
+        let length = self.files[first..]
+            .iter()
+            .map(|(_, range)| range.length)
+            .fold(0usize, usize::saturating_add);
         put_count(self.buffer, self.topics.flexible, length)?;
         for (place, _) in &mut self.files[first..] {
             *place = self.buffer.len();
@@ -230,30 +230,31 @@ impl<'a> FetchEncoder<'a> {
         Ok(())
     }
 
-    /// The bytes of records and fields written so far, for the limit of the whole answer.
+    /// Returns the size of the response so far, including file ranges.
     pub fn len(&self) -> usize {
         self.buffer.len() + self.file_bytes
     }
 
-    /// Never: an answer has a head.
+    /// Always false, because a response has a header.
     pub fn is_empty(&self) -> bool {
         false
     }
 
-    /// Ends the answer. The endpoints are those of the leaders told, from version 16.
+    /// Completes the response. `endpoints` are the addresses of the leaders named in it, sent from
+    /// version 16.
     ///
     /// # Errors
-    /// [`ProtocolError::Unencodable`] if topics or partitions are missing, or the answer is larger
-    /// than a frame can be.
+    /// [`ProtocolError::Unencodable`] if topics or partitions are missing, or the response exceeds
+    /// the maximum frame size.
     pub fn finish(mut self, endpoints: &[NodeEndpoint]) -> Result<Response, ProtocolError> {
         self.topics.finish(self.buffer)?;
         if self.topics.flexible {
-            let told = if self.api_version >= 16 {
+            let sent = if self.api_version >= 16 {
                 endpoints
             } else {
                 &[]
             };
-            put_endpoints_field(self.buffer, told)?;
+            put_endpoints_field(self.buffer, sent)?;
         }
         put_size(self.buffer, self.file_bytes)?;
         let mut taken = 0;
@@ -282,7 +283,7 @@ impl<'a> FetchEncoder<'a> {
         self.put_fields(head)
     }
 
-    /// Everything of a partition that stands before its records.
+    /// Writes the partition's fields that precede its records.
     fn put_fields(&mut self, head: &PartitionHead<'_>) -> Result<(), ProtocolError> {
         let flexible = self.topics.flexible;
         let buffer = &mut *self.buffer;
@@ -313,7 +314,7 @@ impl<'a> FetchEncoder<'a> {
         Ok(())
     }
 
-    /// The tagged fields, which stand after the records.
+    /// Writes the partition's tagged fields, which follow its records.
     fn put_tail(&mut self, head: &PartitionHead<'_>) {
         if !self.topics.flexible {
             return;
@@ -339,8 +340,8 @@ impl<'a> FetchEncoder<'a> {
         }
     }
 
-    /// Puts another length in front of records already written, moving them if it is wider or
-    /// narrower than the one announced.
+    /// Replaces the length prefix of records already written, moving them if the prefix changes its
+    /// width.
     fn rewrite_length(
         &mut self,
         length_at: usize,

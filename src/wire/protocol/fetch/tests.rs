@@ -1,4 +1,5 @@
-//! The hand-written Fetch against the codec crate, every version, and a few bytes by eye.
+//! Compares the hand-written Fetch codec with the generated one in every version, and with fixed
+//! bytes.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -134,7 +135,7 @@ fn assert_same(ours: &FetchRequest, theirs: &messages::FetchRequest, version: i1
 }
 
 #[test]
-fn requests_are_read_as_the_codec_crate_reads_them() {
+fn request_decoding_matches_the_generated_codec() {
     let mut sample = Sample::new(1);
     for version in VERSIONS {
         for _ in 0..50 {
@@ -142,7 +143,7 @@ fn requests_are_read_as_the_codec_crate_reads_them() {
             let body = request
                 .encode_to_bytes(ApiVersion::new(version))
                 .expect("encodes");
-            // Older versions leave fields out; what is left is what the crate reads back.
+            // Older versions omit fields, so compare with the generated decoder's result.
             let theirs = decode_body(body.clone(), version).expect("reads");
             let ours = FetchRequest::decode(body, version).expect("reads");
             assert_same(&ours, &theirs, version);
@@ -151,7 +152,7 @@ fn requests_are_read_as_the_codec_crate_reads_them() {
 }
 
 #[test]
-fn damaged_requests_are_accepted_and_refused_as_the_codec_crate_does() {
+fn mutated_request_decoding_matches_the_generated_codec() {
     let mut sample = Sample::new(2);
     let mut accepted = 0;
     for version in VERSIONS {
@@ -179,7 +180,7 @@ fn damaged_requests_are_accepted_and_refused_as_the_codec_crate_does() {
     assert!(accepted > 1000, "{accepted}: most damage is to numbers");
 }
 
-/// A file of bytes in memory.
+/// An in-memory file.
 struct InMemory(Bytes);
 
 impl RangeSource for InMemory {
@@ -220,7 +221,8 @@ fn random_head<'a>(
         head.preferred_read_replica = BrokerId(sample.next() as i32);
     }
     if version >= 12 {
-        let (epoch, end_offset) = (LeaderEpoch(3), Offset(sample.next() as i64));
+        let epoch = LeaderEpoch(3);
+        let end_offset = Offset(sample.next() as i64);
         head.diverging_epoch = sample
             .flag()
             .then_some(EpochEndOffset { epoch, end_offset });
@@ -268,7 +270,7 @@ fn wire_partition(head: &PartitionHead<'_>, records: &Bytes) -> wire::PartitionD
     partition
 }
 
-/// Gives the encoder a partition in one of the four ways there are.
+/// Writes a partition with one of the encoder's four methods, chosen at random.
 fn put(encoder: &mut FetchEncoder<'_>, sample: &mut Sample, head: &PartitionHead<'_>) -> Bytes {
     let records = sample.bytes();
     match sample.below(4) {
@@ -279,7 +281,7 @@ fn put(encoder: &mut FetchEncoder<'_>, sample: &mut Sample, head: &PartitionHead
         1 => encoder.partition_bytes(head, &records),
         2 => encoder.partition_files(head, ranges(&records)),
         _ => {
-            // Sometimes other than expected, by so much that the length takes another width.
+            // Sometimes so wrong that the length prefix changes its width.
             let expected = [records.len(), 1, 100_000][sample.below(3)];
             let read = |buffer: &mut BytesMut| {
                 buffer.extend_from_slice(&records);
@@ -293,7 +295,7 @@ fn put(encoder: &mut FetchEncoder<'_>, sample: &mut Sample, head: &PartitionHead
 }
 
 #[test]
-fn answers_are_written_as_the_codec_crate_writes_them() {
+fn response_encoding_matches_the_generated_codec() {
     let mut sample = Sample::new(3);
     let mut buffer = BytesMut::new();
     let aborted = [AbortedTransaction {
@@ -360,7 +362,7 @@ fn answers_are_written_as_the_codec_crate_writes_them() {
     }
 }
 
-fn random_answer(sample: &mut Sample, version: i16) -> messages::FetchResponse {
+fn random_response(sample: &mut Sample, version: i16) -> messages::FetchResponse {
     let aborted = [AbortedTransaction {
         producer_id: ProducerId(9),
         first_offset: Offset(77),
@@ -384,7 +386,7 @@ fn random_answer(sample: &mut Sample, version: i16) -> messages::FetchResponse {
     })
 }
 
-fn assert_same_answer(ours: &FetchResponse, theirs: &messages::FetchResponse) {
+fn assert_same_response(ours: &FetchResponse, theirs: &messages::FetchResponse) {
     let known = |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
     assert_eq!(
         (ours.error_code, ours.session_id),
@@ -432,23 +434,23 @@ fn assert_same_answer(ours: &FetchResponse, theirs: &messages::FetchResponse) {
 }
 
 #[test]
-fn answers_are_read_as_the_codec_crate_reads_them_damaged_or_not() {
+fn response_decoding_matches_the_generated_codec() {
     let mut sample = Sample::new(5);
     let mut accepted = 0;
     for version in TOPIC_IDS_FROM..=*VERSIONS.end() {
         for _ in 0..40 {
-            let answer = random_answer(&mut sample, version);
-            let body = answer
+            let response = random_response(&mut sample, version);
+            let body = response
                 .encode_to_bytes(ApiVersion::new(version))
                 .expect("encodes");
             let ours = FetchResponse::decode(body.clone(), version).expect("reads");
-            assert_same_answer(&ours, &answer);
+            assert_same_response(&ours, &response);
             for _ in 0..20 {
                 let damaged = sample.mutate(&body);
                 let ours = FetchResponse::decode(damaged.clone(), version);
                 let theirs = decode_body::<messages::FetchResponse>(damaged, version);
                 if let (Ok(ours), Ok(theirs)) = (ours, theirs) {
-                    assert_same_answer(&ours, &theirs);
+                    assert_same_response(&ours, &theirs);
                     accepted += 1;
                 }
             }
@@ -458,14 +460,14 @@ fn answers_are_read_as_the_codec_crate_reads_them_damaged_or_not() {
 }
 
 #[test]
-fn records_of_an_answer_share_its_frame() {
+fn decoded_records_are_slices_of_the_frame() {
     let mut sample = Sample::new(6);
-    let mut answer = random_answer(&mut sample, 18);
+    let mut response = random_response(&mut sample, 18);
     let records = Some(Bytes::from(vec![7; 20 << 20]));
-    answer.responses = vec![message!(wire::FetchableTopicResponse {
+    response.responses = vec![message!(wire::FetchableTopicResponse {
         partitions: vec![message!(wire::PartitionData { records: records })],
     })];
-    let body = answer
+    let body = response
         .encode_to_bytes(ApiVersion::new(18))
         .expect("encodes");
     let read = FetchResponse::decode(body.clone(), 18).expect("reads");
@@ -483,7 +485,7 @@ fn head(index: i32) -> PartitionHead<'static> {
 }
 
 #[test]
-fn an_answer_with_only_small_records_is_one_piece_and_files_stay_files() {
+fn small_records_give_one_segment_and_file_ranges_are_not_copied() {
     let key = TopicKey::Name(StrBytes::from("t"));
     let mut buffer = BytesMut::with_capacity(10_000);
     let records = Bytes::from(vec![1; 500]);
@@ -508,7 +510,7 @@ fn an_answer_with_only_small_records_is_one_piece_and_files_stay_files() {
     assert!(matches!(&pieces[..], [Segment::Bytes(_)]), "{pieces:?}");
     let first = pieces[0].len();
     drop(pieces);
-    // The memory of the answer comes back to the buffer once it was written.
+    // The buffer reclaims the response's memory once the response is dropped.
     buffer.reserve(10_000);
     assert!(buffer.capacity() >= 10_000 && first > 1000);
 
@@ -531,7 +533,7 @@ fn an_answer_with_only_small_records_is_one_piece_and_files_stay_files() {
 }
 
 #[test]
-fn records_that_cannot_be_read_become_an_error_of_their_partition() {
+fn read_failure_becomes_a_partition_error() {
     let mut buffer = BytesMut::new();
     let mut encoder =
         FetchEncoder::new(&mut buffer, 1, 4, (ErrorCode::None, 0), 0, 1).expect("served");
@@ -565,7 +567,7 @@ fn records_that_cannot_be_read_become_an_error_of_their_partition() {
 }
 
 #[test]
-fn the_request_of_a_session_without_changes_allocates_no_list() {
+fn incremental_request_without_changes_has_no_partitions() {
     let request = message!(messages::FetchRequest {
         session_id: 5,
         session_epoch: 9

@@ -1,8 +1,8 @@
-//! Produce, versions 3 to 13, decoded and encoded by hand.
+//! The hand-written codec for Produce, versions 3 to 13.
 //!
-//! Every batch a client sends passes here, so decoding makes two small lists and copies nothing:
-//! the records are slices of the frame. Versions: 3 to 8 plain, flexible from 9, leader and
-//! endpoints in answers from 10 (KIP-951), topics by id from 13 (KIP-516).
+//! Every produced batch passes through it, so decoding allocates only two small lists, and records
+//! are slices of the frame. Versions: flexible encoding from 9, leader and endpoints in responses
+//! from 10 (KIP-951), topic ids from 13 (KIP-516).
 
 mod outbound;
 mod request;
@@ -14,7 +14,7 @@ pub use outbound::{OutboundProduce, OutboundTopic};
 pub use request::{PartitionData, ProduceRequest, TopicData};
 pub use response::{PartitionAnswer, ProduceEncoder, RecordError};
 
-/// The first version whose fields are compact.
+/// The first flexible version.
 const FLEXIBLE_FROM: i16 = 9;
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;

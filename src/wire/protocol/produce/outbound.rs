@@ -1,4 +1,4 @@
-//! Writing a Produce request, for clients.
+//! Encodes Produce requests for the producer.
 
 use std::sync::Arc;
 
@@ -10,36 +10,36 @@ use crate::protocol::api_key;
 use crate::protocol::error::ProtocolError;
 use crate::protocol::writer::{put_count, put_nullable_string, put_string};
 
-/// A Produce request to be sent. The batches go out as they are and are not copied.
+/// A Produce request to send. Encoding it does not copy the batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutboundProduce {
-    /// Whose transaction it belongs to, if to one.
+    /// The transactional id, if the producer has one.
     pub transactional_id: Option<Arc<str>>,
-    /// 0, 1, or -1 for all replicas in sync.
+    /// 0, 1, or -1 for all in-sync replicas.
     pub acks: i16,
     /// How long the broker may wait for replicas.
     pub timeout_ms: i32,
-    /// What is written where.
+    /// The batches, by topic.
     pub topics: Vec<OutboundTopic>,
 }
 
 /// A topic with its partitions and a batch for each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutboundTopic {
-    /// By which versions up to 12 know it.
+    /// The topic name, used up to version 12.
     pub name: Arc<str>,
-    /// By which later ones do; a topic without one cannot be in them.
+    /// The topic id, required from version 13.
     pub id: TopicId,
-    /// Index and batch.
+    /// Pairs of partition index and batch.
     pub partitions: Vec<(i32, Bytes)>,
 }
 
 impl OutboundProduce {
-    /// The body of the request, in pieces.
+    /// Encodes the request body as a sequence of buffers.
     ///
     /// # Errors
-    /// [`ProtocolError::UnsupportedVersion`] for a version that is not served here, and
-    /// [`ProtocolError::Unencodable`] if a name or a batch is longer than the version can say.
+    /// [`ProtocolError::UnsupportedVersion`] outside 3 to 13, and [`ProtocolError::Unencodable`] if
+    /// a name or a batch exceeds the version's length limit.
     pub fn encode(&self, api_version: i16) -> Result<Vec<Bytes>, ProtocolError> {
         if !VERSIONS.contains(&api_version) {
             return Err(ProtocolError::UnsupportedVersion {
@@ -48,15 +48,17 @@ impl OutboundProduce {
             });
         }
         let flexible = api_version >= FLEXIBLE_FROM;
-        let (mut pieces, mut buffer) = (Vec::new(), BytesMut::with_capacity(128));
+        let mut pieces = Vec::new();
+        let mut buffer = BytesMut::with_capacity(128);
         put_nullable_string(&mut buffer, flexible, self.transactional_id.as_deref())?;
         buffer.put_i16(self.acks);
         buffer.put_i32(self.timeout_ms);
         put_count(&mut buffer, flexible, self.topics.len())?;
         for topic in &self.topics {
-            match api_version >= TOPIC_IDS_FROM {
-                true => buffer.put_slice(&topic.id.0),
-                false => put_string(&mut buffer, flexible, &topic.name)?,
+            if api_version >= TOPIC_IDS_FROM {
+                buffer.put_slice(&topic.id.0);
+            } else {
+                put_string(&mut buffer, flexible, &topic.name)?;
             }
             put_count(&mut buffer, flexible, topic.partitions.len())?;
             for (index, batch) in &topic.partitions {

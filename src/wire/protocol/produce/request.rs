@@ -1,4 +1,4 @@
-//! Reading a Produce request.
+//! Decodes Produce requests.
 
 use std::ops::Range;
 
@@ -10,13 +10,14 @@ use crate::protocol::messages::StrBytes;
 use crate::protocol::reader::Reader;
 use crate::protocol::{TopicKey, api_key};
 
-/// A decoded Produce request. Partitions stand in one list, of which every topic has a range.
+/// A decoded Produce request. All partitions are in one list, and each topic has a range of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProduceRequest {
-    /// The transactional producer, if it is one.
+    /// The transactional id, if the producer has one.
     pub transactional_id: Option<StrBytes>,
-    /// 0: no answer, 1: the leader's append, -1: all in-sync replicas. Anything else is an error
-    /// of each partition, not of the frame.
+    /// 0: no response, 1: after the leader's append, -1: after all in-sync replicas have the
+    /// records. Any other value is reported as an error for each partition, not as a decoding
+    /// error.
     pub acks: i16,
     /// How long to wait for the replicas, in milliseconds.
     pub timeout_ms: i32,
@@ -24,20 +25,20 @@ pub struct ProduceRequest {
     partitions: Vec<PartitionData>,
 }
 
-/// A topic of the request; its partitions are asked of the request.
+/// A topic of a request. Its partitions are returned by [`ProduceRequest::topics`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicData {
-    /// By name or by id.
+    /// The topic's name or id.
     pub topic: TopicKey,
     partitions: Range<usize>,
 }
 
-/// What is to be appended to one partition.
+/// The records for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionData {
-    /// The partition.
+    /// The partition index.
     pub index: i32,
-    /// The batches, a slice of the frame; null is a fault of the client that `api` answers.
+    /// The batches, as a slice of the frame. Null is a client error, which `api` reports.
     pub records: Option<Bytes>,
 }
 
@@ -46,11 +47,11 @@ const TOPIC_BYTES_MIN: usize = 3;
 const PARTITION_BYTES_MIN: usize = 6;
 
 impl ProduceRequest {
-    /// Reads the body of a request.
+    /// Decodes the body of a request.
     ///
     /// # Errors
     /// [`ProtocolError::UnsupportedVersion`] outside 3 to 13, [`ProtocolError::Malformed`] if the
-    /// body is not well-formed . Bytes left over are ignored, as Kafka does.
+    /// body is not well-formed. As in Kafka, trailing bytes are ignored.
     pub fn decode(body: Bytes, api_version: i16) -> Result<ProduceRequest, ProtocolError> {
         if !VERSIONS.contains(&api_version) {
             return Err(ProtocolError::UnsupportedVersion {
@@ -81,20 +82,20 @@ impl ProduceRequest {
         })
     }
 
-    /// The topics in the order of the request, each with its partitions.
+    /// Returns the topics in request order, each with its partitions.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = (&TopicKey, &[PartitionData])> {
         self.topics
             .iter()
             .map(|topic| (&topic.topic, &self.partitions[topic.partitions.clone()]))
     }
 
-    /// How many partitions the request names, over all topics.
+    /// Returns the total number of partitions in the request.
     pub fn partition_count(&self) -> usize {
         self.partitions.len()
     }
 
-    /// Takes the records of all partitions out, in the order in which [`topics`](Self::topics)
-    /// lists them, so that they can be handed on while the request stays for the answer.
+    /// Moves the records of all partitions out, in the order of [`topics`](Self::topics). The rest
+    /// of the request remains available for building the response.
     pub fn take_records(&mut self) -> impl Iterator<Item = Option<Bytes>> + '_ {
         self.partitions
             .iter_mut()

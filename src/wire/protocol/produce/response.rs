@@ -1,4 +1,4 @@
-//! Writing the answer to a Produce request.
+//! Encodes Produce responses.
 
 use bytes::{BufMut, BytesMut};
 
@@ -8,33 +8,33 @@ use crate::protocol::error::ProtocolError;
 use crate::protocol::response::Response;
 use crate::protocol::topics::Topics;
 use crate::protocol::writer::{
-    begin_answer, put_count, put_endpoints_field, put_leader_field, put_nullable_string, put_size,
+    begin_response, put_count, put_endpoints_field, put_leader_field, put_nullable_string, put_size,
 };
 use crate::protocol::{CurrentLeader, NodeEndpoint, TopicKey, api_key};
 
-/// What became of one partition's batch.
+/// The result for one partition of a Produce request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionAnswer {
-    /// The partition.
+    /// The partition index.
     pub index: i32,
     /// [`ErrorCode::None`] if the batch was appended.
     pub error_code: ErrorCode,
     /// The offset of the first record, [`Offset::NONE`] on an error.
     pub base_offset: Offset,
-    /// When the broker appended, if the topic has log-append time, else [`Timestamp::NONE`].
+    /// The time of the append if the topic uses `LogAppendTime`, otherwise [`Timestamp::NONE`].
     pub log_append_time: Timestamp,
-    /// Where the log begins, [`Offset::NONE`] if unknown. Sent from version 5.
+    /// The log start offset, or [`Offset::NONE`] if unknown. Sent from version 5.
     pub log_start_offset: Offset,
-    /// Which records caused the batch to be refused. Sent from version 8.
+    /// The records that caused the batch to be rejected. Sent from version 8.
     pub record_errors: Vec<RecordError>,
-    /// What went wrong, for a person. Sent from version 8.
+    /// A description of the error. Sent from version 8.
     pub error_message: Option<String>,
-    /// Who leads the partition, told with a leadership error. Sent from version 10.
+    /// The current leader, set with a leadership error. Sent from version 10.
     pub current_leader: Option<CurrentLeader>,
 }
 
 impl PartitionAnswer {
-    /// An answer that tells of an error and nothing else.
+    /// Creates a result with only an error.
     pub fn failed(index: i32, error_code: ErrorCode, error_message: Option<String>) -> Self {
         PartitionAnswer {
             index,
@@ -49,16 +49,16 @@ impl PartitionAnswer {
     }
 }
 
-/// A record that was refused (KIP-467).
+/// The error of one rejected record (KIP-467).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordError {
-    /// Its place in the batch.
+    /// The record's index in the batch.
     pub batch_index: i32,
-    /// Why, for a person.
+    /// A description of the error.
     pub message: Option<String>,
 }
 
-/// Writes an answer front to back: topics, and after each its partitions, as many as announced.
+/// Encodes a response sequentially: each topic, then exactly as many partitions as it declared.
 pub struct ProduceEncoder<'a> {
     buffer: &'a mut BytesMut,
     api_version: i16,
@@ -66,8 +66,8 @@ pub struct ProduceEncoder<'a> {
 }
 
 impl<'a> ProduceEncoder<'a> {
-    /// Begins an answer with this many topics in `buffer`, whose contents are thrown away and
-    /// whose memory is taken along by the answer (and comes back once that is written).
+    /// Starts a response with `topics` topics. `buffer` is cleared; the response takes its memory,
+    /// which the buffer can reclaim once the response has been sent.
     ///
     /// # Errors
     /// [`ProtocolError::UnsupportedVersion`] outside 3 to 13.
@@ -85,7 +85,7 @@ impl<'a> ProduceEncoder<'a> {
         }
         let flexible = api_version >= FLEXIBLE_FROM;
         let expected = 64 + 96 * topics.min(1024);
-        begin_answer(buffer, expected, correlation_id, flexible);
+        begin_response(buffer, expected, correlation_id, flexible);
         let by_id = api_version >= TOPIC_IDS_FROM;
         Ok(ProduceEncoder {
             topics: Topics::announce(buffer, flexible, by_id, topics)?,
@@ -94,20 +94,20 @@ impl<'a> ProduceEncoder<'a> {
         })
     }
 
-    /// Begins a topic with this many partitions.
+    /// Starts a topic with this many partitions.
     ///
     /// # Errors
-    /// [`ProtocolError::Unencodable`] if the one before is not complete, or the key does not fit
-    /// the version.
+    /// [`ProtocolError::Unencodable`] if the previous topic is incomplete, or the version requires
+    /// the other kind of key.
     pub fn topic(&mut self, topic: &TopicKey, partitions: usize) -> Result<(), ProtocolError> {
         self.topics.begin(self.buffer, topic, partitions)
     }
 
-    /// Writes what became of a partition of the topic begun last.
+    /// Writes the result for a partition of the current topic.
     ///
     /// # Errors
-    /// [`ProtocolError::Unencodable`] if there are more partitions than announced, or a text is
-    /// longer than the version can say.
+    /// [`ProtocolError::Unencodable`] if there are more partitions than announced, or a message
+    /// exceeds the version's length limit.
     pub fn partition(&mut self, answer: &PartitionAnswer) -> Result<(), ProtocolError> {
         self.topics.partition()?;
         let flexible = self.topics.flexible;
@@ -141,11 +141,12 @@ impl<'a> ProduceEncoder<'a> {
         Ok(())
     }
 
-    /// Ends the answer. The endpoints are those of the leaders told, from version 10.
+    /// Completes the response. `endpoints` are the addresses of the leaders named in it, sent from
+    /// version 10.
     ///
     /// # Errors
-    /// [`ProtocolError::Unencodable`] if topics or partitions are missing, or the answer is larger
-    /// than a frame can be.
+    /// [`ProtocolError::Unencodable`] if topics or partitions are missing, or the response exceeds
+    /// the maximum frame size.
     pub fn finish(
         mut self,
         throttle_time_ms: i32,
@@ -154,12 +155,12 @@ impl<'a> ProduceEncoder<'a> {
         self.topics.finish(self.buffer)?;
         self.buffer.put_i32(throttle_time_ms);
         if self.topics.flexible {
-            let told = if self.api_version >= 10 {
+            let sent = if self.api_version >= 10 {
                 endpoints
             } else {
                 &[]
             };
-            put_endpoints_field(self.buffer, told)?;
+            put_endpoints_field(self.buffer, sent)?;
         }
         put_size(self.buffer, 0)?;
         Ok(Response::from_bytes(self.buffer.split().freeze()))

@@ -1,4 +1,5 @@
-//! The hand-written Produce against the codec crate, every version, and a few bytes by eye.
+//! Compares the hand-written Produce codec with the generated one in every version, and with fixed
+//! bytes.
 
 use std::sync::Arc;
 
@@ -44,7 +45,7 @@ fn random_request(sample: &mut Sample, version: i16) -> messages::ProduceRequest
     })
 }
 
-/// What the hand-written decoder should make of a request.
+/// Asserts that the hand-written and the generated decoder agree.
 fn assert_same(ours: &ProduceRequest, theirs: &messages::ProduceRequest, version: i16) {
     assert_eq!(ours.transactional_id, theirs.transactional_id);
     assert_eq!(
@@ -60,14 +61,17 @@ fn assert_same(ours: &ProduceRequest, theirs: &messages::ProduceRequest, version
         };
         assert_eq!(*topic, key);
         let ours: Vec<_> = partitions.iter().map(|p| (p.index, &p.records)).collect();
-        let theirs = expected.partition_data.iter();
-        let theirs: Vec<_> = theirs.map(|p| (p.index, &p.records)).collect();
+        let theirs: Vec<_> = expected
+            .partition_data
+            .iter()
+            .map(|p| (p.index, &p.records))
+            .collect();
         assert_eq!(ours, theirs);
     }
 }
 
 #[test]
-fn requests_are_read_as_the_codec_crate_reads_them() {
+fn request_decoding_matches_the_generated_codec() {
     let mut sample = Sample::new(1);
     for version in VERSIONS {
         for _ in 0..50 {
@@ -82,7 +86,7 @@ fn requests_are_read_as_the_codec_crate_reads_them() {
 }
 
 #[test]
-fn damaged_requests_are_accepted_and_refused_as_the_codec_crate_does() {
+fn mutated_request_decoding_matches_the_generated_codec() {
     let mut sample = Sample::new(2);
     let mut accepted = 0;
     for version in VERSIONS {
@@ -137,7 +141,7 @@ fn records_are_slices_of_the_frame_and_can_be_taken_out() {
 }
 
 #[test]
-fn versions_that_are_not_served_are_refused() {
+fn unsupported_versions_are_rejected() {
     for api_version in [-1, 2, 14] {
         assert_eq!(
             ProduceRequest::decode(Bytes::new(), api_version),
@@ -151,7 +155,7 @@ fn versions_that_are_not_served_are_refused() {
 }
 
 #[test]
-fn requests_are_written_as_the_codec_crate_writes_them() {
+fn request_encoding_matches_the_generated_codec() {
     let mut sample = Sample::new(4);
     for version in VERSIONS {
         for _ in 0..50 {
@@ -248,7 +252,7 @@ fn wire_endpoint(endpoint: &NodeEndpoint) -> wire::NodeEndpoint {
 }
 
 #[test]
-fn answers_are_written_as_the_codec_crate_writes_them() {
+fn response_encoding_matches_the_generated_codec() {
     let mut sample = Sample::new(3);
     let mut buffer = BytesMut::new();
     for version in VERSIONS {
@@ -297,7 +301,7 @@ fn answers_are_written_as_the_codec_crate_writes_them() {
 }
 
 #[test]
-fn an_answer_of_one_partition_is_these_bytes() {
+fn single_partition_response_has_the_expected_bytes() {
     let mut buffer = BytesMut::new();
     let mut encoder = ProduceEncoder::new(&mut buffer, 5, 9, 1).expect("served");
     encoder
@@ -329,7 +333,7 @@ fn an_answer_of_one_partition_is_these_bytes() {
 }
 
 #[test]
-fn an_answer_with_more_or_less_than_announced_is_not_sent() {
+fn encoder_rejects_counts_that_differ_from_the_announced_ones() {
     let key = TopicKey::Name(StrBytes::from("t"));
     let answer = PartitionAnswer::failed(0, ErrorCode::None, None);
     let mut buffer = BytesMut::new();

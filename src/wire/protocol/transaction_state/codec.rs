@@ -1,4 +1,4 @@
-//! Records to bytes and back.
+//! Encodes and decodes `__transaction_state` records.
 
 use std::sync::Arc;
 
@@ -16,14 +16,13 @@ const PREVIOUS_PRODUCER_ID: u32 = 0;
 const NEXT_PRODUCER_ID: u32 = 1;
 const CLIENT_VERSION: u32 = 2;
 const NEXT_PRODUCER_EPOCH: u32 = 3;
-/// A field of our own, which Kafka passes over.
+/// A Milena-specific tag, which Kafka ignores.
 const LAST_PRODUCER_EPOCH: u32 = 10_000;
 
-/// Encodes a record as a broker of Kafka 4.4 does. Fails when a name is longer than the format can
-/// say: 32,767 bytes of a transactional id.
+/// Encodes a record as Kafka 4.4 does.
 ///
 /// # Errors
-/// See above.
+/// If the transactional id is longer than 32,767 bytes.
 pub fn encode(record: &Record) -> Result<EncodedRecord, ProtocolError> {
     let mut buffer = BytesMut::with_capacity(128);
     buffer.put_i16(KEY_VERSION);
@@ -43,7 +42,7 @@ fn encode_value(mut buffer: BytesMut, value: &TransactionValue) -> Result<Bytes,
     buffer.put_i32(value.timeout_ms);
     buffer.put_i8(value.state as i8);
     if value.state == TransactionState::Empty {
-        // Null.
+        // A null partition list.
         buffer.put_u8(0);
     } else {
         put_partitions(&mut buffer, &value.partitions)?;
@@ -65,7 +64,7 @@ fn put_partitions(buffer: &mut BytesMut, partitions: &Partitions) -> Result<(), 
     Ok(())
 }
 
-/// Those that are not at their defaults.
+/// Writes the tagged fields that differ from their defaults.
 fn put_tagged_fields(buffer: &mut BytesMut, value: &TransactionValue) {
     let id = |id: ProducerId| (id != ProducerId::NONE).then(|| id.0.to_be_bytes().to_vec());
     let level = value.client_version.level();
@@ -82,11 +81,11 @@ fn put_tagged_fields(buffer: &mut BytesMut, value: &TransactionValue) {
         (NEXT_PRODUCER_EPOCH, epoch(value.next_producer_epoch)),
         (LAST_PRODUCER_EPOCH, epoch(value.last_producer_epoch)),
     ];
-    let fields = fields.into_iter();
     let fields: Vec<_> = fields
+        .into_iter()
         .filter_map(|(tag, field)| Some((tag, field?)))
         .collect();
-    // Five at the most, of eight bytes at the most.
+    // The casts cannot overflow: at most five fields of at most eight bytes.
     put_varint(buffer, fields.len() as u32);
     for (tag, field) in fields {
         put_varint(buffer, tag);
@@ -95,11 +94,11 @@ fn put_tagged_fields(buffer: &mut BytesMut, value: &TransactionValue) {
     }
 }
 
-/// Decodes a record, of any version there ever was; `None` is one with another kind of key, which is to
-/// be passed over.
+/// Decodes a record of any version. Returns `None` for an unknown key type, which the caller should
+/// skip.
 ///
 /// # Errors
-/// When the bytes are not what their schema says.
+/// If the bytes violate their schema.
 pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, ProtocolError> {
     let mut cursor = Cursor::new(key);
     if cursor.i16()? != KEY_VERSION {
@@ -150,16 +149,15 @@ fn decode_value(bytes: &[u8]) -> Result<TransactionValue, ProtocolError> {
 
 fn state(cursor: &mut Cursor<'_>) -> Result<TransactionState, ProtocolError> {
     let number = cursor.i8()?;
-    let known = usize::try_from(number)
+    usize::try_from(number)
         .ok()
-        .and_then(|number| TransactionState::ALL.get(number));
-    known
+        .and_then(|number| TransactionState::ALL.get(number))
         .copied()
         .ok_or_else(|| cursor.malformed(&format!("transaction state {number}")))
 }
 
 fn partitions(cursor: &mut Cursor<'_>, flexible: bool) -> Result<Partitions, ProtocolError> {
-    // A name and a count, both empty.
+    // An empty name and an empty array.
     let topic_bytes_min = if flexible { 3 } else { 6 };
     let topics = cursor.nullable_count(flexible, topic_bytes_min)?;
     let mut partitions = Partitions::new();

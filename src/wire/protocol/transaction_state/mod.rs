@@ -1,10 +1,9 @@
-//! The records of `__transaction_state`, in Kafka's own schema: what a transaction coordinator writes
-//! and loads.
+//! The records of `__transaction_state`, in Kafka's schema (`TransactionLogKey.json`,
+//! `TransactionLogValue.json`).
 //!
-//! The key is a transactional id, the value all that is known of it (`TransactionLogKey.json`,
-//! `TransactionLogValue.json`). `coordination::transaction` plans and replays them. Invariant: whatever
-//! Kafka wrote can be read here, and what is written here Kafka's `TransactionLogMessageFormatter`
-//! reads.
+//! The key is a transactional id, and the value is its complete state. `coordination::transaction`
+//! generates and replays them. Invariant: everything that Kafka writes can be read, and Kafka's
+//! `TransactionLogMessageFormatter` can read everything that is written here.
 
 mod codec;
 #[cfg(test)]
@@ -18,53 +17,57 @@ pub use codec::{decode, encode};
 
 use crate::model::{ProducerEpoch, ProducerId, Timestamp};
 
-/// One record. `value: None` is a tombstone: the transactional id is forgotten.
+/// A transaction coordinator record. `value: None` is a tombstone, which deletes the transactional
+/// id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// The transactional id.
     pub id: Arc<str>,
-    /// All that is known of it.
+    /// The complete state of the transactional id.
     pub value: Option<TransactionValue>,
 }
 
 /// Partitions by topic.
 pub type Partitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
 
-/// See [`Record::value`].
+/// The persistent state of a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionValue {
     /// The producer id in use.
     pub producer_id: ProducerId,
-    /// The one before it, by which a producer is known that has not heard of the change.
+    /// The previous producer id, which identifies a producer that has not yet learned of the
+    /// change.
     pub previous_producer_id: ProducerId,
-    /// The one that is in use when the transaction has ended, [`ProducerId::NONE`] if it stays. Of an open
-    /// transaction that another producer has kept: that producer (KIP-939).
+    /// The producer id to use after the transaction ends, or [`ProducerId::NONE`] if it does not
+    /// change. For a prepared transaction that a new producer has kept, this is the new producer's
+    /// id (KIP-939).
     pub next_producer_id: ProducerId,
-    /// The epoch of the next producer id; [`ProducerEpoch::NONE`] is its first.
+    /// The epoch of the next producer id; [`ProducerEpoch::NONE`] means its initial epoch.
     pub next_producer_epoch: ProducerEpoch,
-    /// The producer's epoch; the one of the markers while the transaction is ending.
+    /// The producer epoch. While the transaction is ending, this is the epoch of its markers.
     pub producer_epoch: ProducerEpoch,
-    /// The epoch that the same producer had before, [`ProducerEpoch::NONE`] if another one had it. In
-    /// Kafka's records it is not there, and is forgotten with the coordinator.
+    /// The same producer's previous epoch, or [`ProducerEpoch::NONE`] if that epoch belonged to
+    /// another producer. Kafka does not persist this field and loses it when the coordinator
+    /// changes.
     pub last_producer_epoch: ProducerEpoch,
     /// How long a transaction may stay open, in milliseconds.
     pub timeout_ms: i32,
-    /// Where the transaction stands.
+    /// The state of the current or last transaction.
     pub state: TransactionState,
-    /// What it has written to.
+    /// The partitions in the transaction.
     pub partitions: Partitions,
-    /// When this was written.
+    /// The time of the last update.
     pub updated: Timestamp,
     /// When the transaction began, [`Timestamp::NONE`] before the first one.
     pub started: Timestamp,
-    /// By which rules the producer goes.
+    /// The transaction protocol version of the producer.
     pub client_version: ClientVersion,
 }
 
-/// Kafka's `TransactionState`, but for the two that are never stored.
+/// Kafka's `TransactionState`, without the two states that are never stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TransactionState {
-    /// Nothing was written yet.
+    /// No transaction has started.
     Empty,
     /// Open.
     Ongoing,
@@ -72,14 +75,14 @@ pub enum TransactionState {
     PrepareCommit,
     /// Aborted; markers are being written.
     PrepareAbort,
-    /// Committed, and every partition knows.
+    /// Committed; all markers are written.
     CompleteCommit,
-    /// Aborted, and every partition knows.
+    /// Aborted; all markers are written.
     CompleteAbort,
 }
 
 impl TransactionState {
-    /// All, by their numbers in the records.
+    /// All states, indexed by their id in the records.
     pub const ALL: [TransactionState; 6] = [
         TransactionState::Empty,
         TransactionState::Ongoing,
@@ -89,7 +92,7 @@ impl TransactionState {
         TransactionState::CompleteAbort,
     ];
 
-    /// As requests and tools name it.
+    /// Returns the name used in requests and by tools.
     pub fn name(self) -> &'static str {
         match self {
             TransactionState::Empty => "Empty",
@@ -108,20 +111,21 @@ impl fmt::Display for TransactionState {
     }
 }
 
-/// The rules by which a producer goes. They follow the version of its requests, whatever level of
-/// `transaction.version` is finalized.
+/// The transaction protocol that a producer uses. It follows from the version of its requests,
+/// regardless of the finalized `transaction.version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ClientVersion {
-    /// It names partitions before it writes to them, and keeps its epoch from one transaction to the
-    /// next (levels 0 and 1 of `transaction.version`).
+    /// The producer adds partitions before it writes to them, and keeps its epoch across
+    /// transactions (levels 0 and 1 of `transaction.version`).
     V1,
-    /// Its partitions are added by their leaders, and each transaction has an epoch of its own (level
+    /// Partition leaders add their partitions, and the epoch is bumped with each transaction (level
     /// 2, KIP-890).
     V2,
 }
 
 impl ClientVersion {
-    /// The level of `transaction.version` that stands for it in records and markers.
+    /// Returns the `transaction.version` level that represents this protocol in records and
+    /// markers.
     pub fn level(self) -> i16 {
         match self {
             ClientVersion::V1 => 0,

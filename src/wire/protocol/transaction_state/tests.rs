@@ -29,7 +29,7 @@ fn round_trip(value: Option<TransactionValue>) {
 }
 
 #[test]
-fn a_record_is_read_as_it_was_written_in_every_state() {
+fn records_round_trip_in_every_state() {
     round_trip(None);
     for state in TransactionState::ALL {
         let partitions = match state {
@@ -53,7 +53,7 @@ fn a_record_is_read_as_it_was_written_in_every_state() {
 }
 
 #[test]
-fn the_bytes_are_those_of_kafkas_schema() {
+fn encoding_matches_kafkas_schema() {
     let record = Record {
         id: Arc::from("id"),
         value: Some(TransactionValue {
@@ -81,7 +81,7 @@ fn the_bytes_are_those_of_kafkas_schema() {
 }
 
 #[test]
-fn values_of_the_first_version_are_read() {
+fn version_0_values_are_decoded() {
     let bytes: Vec<u8> = [
         &[0, 0][..],
         &7i64.to_be_bytes(),
@@ -101,7 +101,7 @@ fn values_of_the_first_version_are_read() {
 }
 
 #[test]
-fn bytes_that_are_no_record_are_refused_and_other_keys_passed_over() {
+fn malformed_records_are_rejected_and_unknown_keys_skipped() {
     assert_eq!(decode(b"\0\x01\0\x02id", None), Ok(None));
     assert!(decode(b"\0", None).is_err());
     let encoded = encode(&Record {

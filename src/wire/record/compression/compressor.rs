@@ -1,7 +1,7 @@
-//! Compressing records behind a header that is already in place.
+//! Compresses records into a buffer that already has space for the batch header.
 //!
-//! Called by the builder and by recompression. Invariant: what it writes is what Kafka's Java client
-//! reads: gzip, xerial snappy, LZ4 frames of independent 64 KiB blocks, zstd frames.
+//! Called by the builder and by recompression. Invariant: Kafka's Java client can read the output:
+//! gzip, xerial snappy, LZ4 frames of independent 64 KiB blocks, or zstd frames.
 
 use std::io::Write;
 
@@ -12,13 +12,13 @@ use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use super::super::attributes::Codec;
 use super::snappy::SnappyWriter;
 
-/// Collects compressed bytes behind those it was given.
+/// A streaming compressor that appends to a buffer.
 #[allow(
     clippy::large_enum_variant,
     reason = "one at a time, on the stack of the one function that uses it"
 )]
 pub(crate) enum Compressor {
-    /// As they are.
+    /// No compression.
     None(Vec<u8>),
     /// One gzip member.
     Gzip(GzEncoder<Vec<u8>>),
@@ -31,17 +31,18 @@ pub(crate) enum Compressor {
 }
 
 impl Compressor {
-    /// A compressor that appends to `out`. `level` None is the codec's own default; gzip takes -1
-    /// (its default) and 1 to 9, zstd what the library takes, the others ignore it: the LZ4 library
-    /// knows one level only.
+    /// Creates a compressor that appends to `out`. A `level` of `None` selects the codec's default.
+    /// gzip accepts -1 (default) and 1 to 9, and zstd accepts the library's range. Snappy and LZ4
+    /// ignore it; the LZ4 library has only one level.
     pub(crate) fn new(codec: Codec, level: Option<i32>, out: Vec<u8>) -> Result<Self, String> {
         Ok(match codec {
             Codec::None => Compressor::None(out),
             Codec::Gzip => {
-                let level = level.and_then(|level| u32::try_from(level).ok());
-                let level = level.map_or(Compression::default(), |level| {
-                    Compression::new(level.clamp(1, 9))
-                });
+                let level = level
+                    .and_then(|level| u32::try_from(level).ok())
+                    .map_or(Compression::default(), |level| {
+                        Compression::new(level.clamp(1, 9))
+                    });
                 Compressor::Gzip(GzEncoder::new(out, level))
             }
             Codec::Snappy => Compressor::Snappy(SnappyWriter::new(out)),
@@ -59,7 +60,7 @@ impl Compressor {
         })
     }
 
-    /// Bytes that came out so far, those it was given included; more may be on their way.
+    /// Returns the current length of the buffer. The codec may still hold unflushed output.
     pub(crate) fn written(&self) -> usize {
         match self {
             Compressor::None(out) => out.len(),
@@ -70,7 +71,6 @@ impl Compressor {
         }
     }
 
-    /// Takes the next bytes.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
         match self {
             Compressor::None(out) => {
@@ -84,7 +84,7 @@ impl Compressor {
         }
     }
 
-    /// Ends the stream and hands out all bytes.
+    /// Ends the stream and returns the buffer.
     pub(crate) fn finish(self) -> Result<Vec<u8>, String> {
         match self {
             Compressor::None(out) => Ok(out),

@@ -1,9 +1,8 @@
-//! LZ4 frames, held to what Kafka's Java client reads.
+//! Decompresses LZ4 frames, restricted to those that Kafka's Java client can read.
 //!
-//! Called by the decompressor. Kafka's `Lz4BlockInputStream` wants version 1, independent blocks, no
-//! dictionary and an end mark; a batch without them would be stored here and stop every Java
-//! consumer. Invariant: the frame was walked, block by block, to the last byte of the input before
-//! any of it is decompressed.
+//! Kafka's `Lz4BlockInputStream` requires version 1, independent blocks, no dictionary and an end
+//! mark. Storing any other frame would block every Java consumer. Invariant: the block structure of
+//! the whole input is checked before any of it is decompressed.
 
 use std::io::Read;
 
@@ -24,7 +23,6 @@ pub(crate) struct Lz4Reader<'a> {
 }
 
 impl<'a> Lz4Reader<'a> {
-    /// A reader over `input`.
     pub(super) fn new(input: &'a [u8]) -> Self {
         Lz4Reader {
             decoder: FrameDecoder::new(input),
@@ -39,7 +37,7 @@ impl<'a> Lz4Reader<'a> {
             self.checked = true;
         }
         let count = self.decoder.read(out).map_err(|error| error.to_string())?;
-        // A block of nothing looks like an end to the decoder.
+        // The decoder reports an empty block as the end of the stream.
         if count == 0 && !self.decoder.get_ref().is_empty() {
             return Err("a block is empty".to_owned());
         }
@@ -47,12 +45,12 @@ impl<'a> Lz4Reader<'a> {
     }
 }
 
-/// Walks over the blocks of a frame without looking into them.
+/// Checks the frame's flags and block structure without decompressing it.
 fn check_frame(input: &[u8]) -> Result<(), &'static str> {
     let rest = input.strip_prefix(&MAGIC).ok_or("it is not a frame")?;
-    let &flags = rest.first().ok_or("the frame is cut short")?;
+    let &flags = rest.first().ok_or("the frame is truncated")?;
     if flags & FLAGS_MASK != FLAGS_WANTED {
-        return Err("only frames of version 1 with independent blocks are served");
+        return Err("only frames of version 1 with independent blocks are supported");
     }
     let content_size = if flags & CONTENT_SIZE == 0 { 0 } else { 8 };
     let block_checksum = if flags & BLOCK_CHECKSUMS == 0 { 0 } else { 4 };
@@ -60,21 +58,21 @@ fn check_frame(input: &[u8]) -> Result<(), &'static str> {
     // Flags, block size and header checksum.
     let mut rest = rest
         .get(3 + content_size..)
-        .ok_or("the frame is cut short")?;
+        .ok_or("the frame is truncated")?;
     loop {
-        let (size, behind) = rest
+        let (size, tail) = rest
             .split_first_chunk()
             .ok_or("the frame has no end mark")?;
-        // The top bit tells an uncompressed block.
+        // The top bit marks an uncompressed block.
         let size = (u32::from_le_bytes(*size) & 0x7fff_ffff) as usize;
         if size == 0 {
-            return match behind.len() == content_checksum {
-                true => Ok(()),
-                false => Err("bytes follow the frame, or its checksum is missing"),
-            };
+            if tail.len() != content_checksum {
+                return Err("bytes follow the frame, or its checksum is missing");
+            }
+            return Ok(());
         }
-        rest = behind
+        rest = tail
             .get(size + block_checksum..)
-            .ok_or("a block is cut short")?;
+            .ok_or("a block is truncated")?;
     }
 }

@@ -1,8 +1,8 @@
-//! The codecs of record batches: decompressing as a stream, compressing in one go.
+//! The compression codecs of record batches.
 //!
-//! Called by the reader, by validation and by the builder of this module. Invariant: no codec makes
-//! more than it is asked for at once, and what a frame claims about its size decides no allocation
-//! that the compressed bytes could not justify.
+//! Used by the record reader, validation and the builder. Invariant: decompression is streamed, and
+//! a size declared in a frame never causes a larger allocation than the compressed bytes could
+//! fill.
 
 mod compressor;
 mod lz4;
@@ -22,21 +22,22 @@ use lz4::Lz4Reader;
 use snappy::SnappyReader;
 use zstd_stream::ZstdReader;
 
-/// What is kept of the buffers after an unusually large batch; more is given back.
+/// A snappy block buffer larger than this is released between batches.
 const BLOCK_BYTES_KEPT_MAX: usize = 1 << 20;
-/// What a zstd context may hold to be kept: windows of up to 8 MiB, which the usual levels need.
+/// A zstd context larger than this is released between batches. The common levels need windows of
+/// up to 8 MiB.
 const ZSTD_BYTES_KEPT_MAX: usize = 16 << 20;
 
-/// The buffers the codecs use again from batch to batch.
+/// Codec buffers that are reused across batches.
 #[derive(Default)]
 pub(super) struct CodecScratch {
-    /// The block of snappy that is being lent.
+    /// The current decompressed snappy block.
     block: Vec<u8>,
     zstd: Option<DCtx<'static>>,
 }
 
 impl CodecScratch {
-    /// Gives back what only an unusual batch needed.
+    /// Releases buffers that have grown unusually large.
     pub(super) fn trim(&mut self) {
         if self.block.capacity() > BLOCK_BYTES_KEPT_MAX {
             self.block = Vec::new();
@@ -64,7 +65,8 @@ pub(super) enum Decompressor<'a> {
 }
 
 impl<'a> Decompressor<'a> {
-    /// A stream over `input`; `bytes_max` bounds what a block may claim. None for `Codec::None`.
+    /// Creates a stream over `input`, or returns `None` for `Codec::None`. `bytes_max` limits the
+    /// declared size of a block.
     pub(super) fn new(
         codec: Codec,
         input: &'a [u8],
@@ -85,8 +87,8 @@ impl<'a> Decompressor<'a> {
         })
     }
 
-    /// Decompresses the next bytes into `out`, which is not empty. 0 is the end: of the stream, and
-    /// of the compressed bytes with it.
+    /// Decompresses the next bytes into `out`, which must not be empty. Returns 0 only when the
+    /// stream has ended and all input is consumed.
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, RecordFault> {
         match self {
             Decompressor::Gzip(gzip) => gzip.read(out).map_err(|error| fault(Codec::Gzip, error)),

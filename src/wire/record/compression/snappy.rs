@@ -1,9 +1,8 @@
 //! Snappy as Kafka's clients use it: the xerial framing of the Java client, or one raw block.
 //!
-//! Called by the decompressor and the compressor. The framing (of the Java library's
-//! `SnappyOutputStream`): eight bytes of magic, two versions, then blocks with their compressed
-//! length in front. Invariant: a block is decompressed only when its claimed size is one that its
-//! compressed bytes can have.
+//! The xerial framing (`SnappyOutputStream` in snappy-java) is eight bytes of magic, two version
+//! numbers, and then length-prefixed blocks. Invariant: a block is decompressed only if its
+//! declared size is possible for its compressed length.
 
 use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
@@ -11,11 +10,11 @@ use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 const XERIAL_HEADER: [u8; 16] = [
     0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1,
 ];
-/// Only the magic is looked at when reading.
+/// The reader checks only the magic, not the versions.
 const XERIAL_MAGIC_BYTES: usize = 8;
-/// Uncompressed bytes of a block written here, as the Java client's.
+/// The uncompressed size of written blocks, the same as in the Java client.
 const BLOCK_BYTES: usize = 32 * 1024;
-/// The densest element of the format makes 64 bytes of 3.
+/// The maximum compression ratio: the densest element expands 3 bytes to 64.
 const RATIO_MAX: usize = 22;
 
 /// Reads either framing.
@@ -29,7 +28,7 @@ pub(crate) struct SnappyReader<'a> {
 }
 
 impl<'a> SnappyReader<'a> {
-    /// A reader that decompresses blocks into `block`, none of more than `bytes_max`.
+    /// Creates a reader that decompresses into `block` and rejects blocks larger than `bytes_max`.
     pub(super) fn new(input: &'a [u8], bytes_max: usize, block: &'a mut Vec<u8>) -> Self {
         let xerial = input.starts_with(&XERIAL_HEADER[..XERIAL_MAGIC_BYTES]);
         let blocks = if xerial {
@@ -69,11 +68,11 @@ impl<'a> SnappyReader<'a> {
         let (length, rest) = self
             .input
             .split_first_chunk()
-            .ok_or("a block length is cut short")?;
+            .ok_or("a block length is truncated")?;
         let length = usize::try_from(i32::from_be_bytes(*length)).ok();
         let (block, rest) = length
             .and_then(|length| rest.split_at_checked(length))
-            .ok_or("a block length is beyond the bytes")?;
+            .ok_or("a block length is beyond the end of the input")?;
         self.input = rest;
         Ok(block)
     }
@@ -102,7 +101,7 @@ pub(crate) struct SnappyWriter {
 }
 
 impl SnappyWriter {
-    /// A writer behind what `out` holds already.
+    /// Creates a writer that appends to `out`.
     pub(super) fn new(mut out: Vec<u8>) -> Self {
         out.extend_from_slice(&XERIAL_HEADER);
         SnappyWriter {
@@ -117,7 +116,7 @@ impl SnappyWriter {
         self.out.len()
     }
 
-    /// Compresses `bytes`, whole blocks at once.
+    /// Buffers `bytes` and compresses each block as it fills.
     pub(super) fn write(&mut self, mut bytes: &[u8]) -> Result<(), String> {
         while !bytes.is_empty() {
             let room = (BLOCK_BYTES - self.pending.len()).min(bytes.len());
@@ -131,7 +130,7 @@ impl SnappyWriter {
         Ok(())
     }
 
-    /// Compresses what is left and hands out everything.
+    /// Compresses the last partial block and returns the output.
     pub(super) fn finish(mut self) -> Result<Vec<u8>, String> {
         if !self.pending.is_empty() {
             self.flush()?;

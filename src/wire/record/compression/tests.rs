@@ -1,11 +1,12 @@
-//! Framings as other people's clients write them, and streams that are none.
+//! Tests the framings that other clients write, and malformed streams.
 
 use super::*;
 
 fn decompress(codec: Codec, input: &[u8]) -> Result<Vec<u8>, RecordFault> {
     let mut scratch = CodecScratch::default();
     let mut stream = Decompressor::new(codec, input, 1 << 20, &mut scratch).unwrap();
-    let (mut all, mut part) = (Vec::new(), [0; 1000]);
+    let mut all = Vec::new();
+    let mut part = [0; 1000];
     loop {
         match stream.read(&mut part)? {
             0 => return Ok(all),
@@ -27,13 +28,13 @@ fn text() -> Vec<u8> {
 }
 
 #[test]
-fn snappy_comes_raw_and_in_xerial_frames() {
+fn snappy_is_read_raw_and_xerial_framed() {
     let text = text();
     let raw = snap::raw::Encoder::new().compress_vec(&text).unwrap();
     assert_eq!(decompress(Codec::Snappy, &raw).unwrap(), text);
     let framed = compress(Codec::Snappy, &text);
     assert_eq!(framed[..16], *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01");
-    // Two blocks: the first length leads to the second.
+    // The output has exactly two length-prefixed blocks.
     assert!(text.len() > 32 * 1024 && text.len() < 64 * 1024);
     let first = u32::from_be_bytes(framed[16..20].try_into().unwrap()) as usize;
     let second = u32::from_be_bytes(framed[20 + first..24 + first].try_into().unwrap()) as usize;
@@ -42,19 +43,19 @@ fn snappy_comes_raw_and_in_xerial_frames() {
 }
 
 #[test]
-fn a_snappy_block_that_claims_more_than_it_can_hold_is_not_believed() {
-    // A length of 4 GiB - 1, and little behind it.
+fn snappy_block_with_an_impossible_size_is_rejected() {
+    // A declared length of 4 GiB - 1, followed by two bytes.
     let claim = [0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0];
     let error = decompress(Codec::Snappy, &claim).unwrap_err().to_string();
     assert!(error.contains("claims 4294967295 bytes"), "{error}");
     let mut framed = compress(Codec::Snappy, b"");
     framed.extend_from_slice(&i32::MIN.to_be_bytes());
     let error = decompress(Codec::Snappy, &framed).unwrap_err().to_string();
-    assert!(error.contains("beyond the bytes"), "{error}");
+    assert!(error.contains("beyond the end of the input"), "{error}");
 }
 
 #[test]
-fn lz4_frames_have_independent_blocks_as_the_java_client_wants_them() {
+fn lz4_output_has_independent_64_kib_blocks() {
     let framed = compress(Codec::Lz4, &text());
     assert_eq!(framed[..4], 0x184d_2204u32.to_le_bytes());
     assert_eq!(framed[4] >> 6, 1, "version");
@@ -63,7 +64,7 @@ fn lz4_frames_have_independent_blocks_as_the_java_client_wants_them() {
 }
 
 #[test]
-fn lz4_frames_that_the_java_client_cannot_read_are_refused() {
+fn lz4_frames_that_the_java_client_cannot_read_are_rejected() {
     use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
     let encode = |frame: FrameInfo| {
         let frame = frame.block_size(BlockSize::Max64KB);
@@ -71,13 +72,13 @@ fn lz4_frames_that_the_java_client_cannot_read_are_refused() {
         std::io::Write::write_all(&mut encoder, &text().repeat(10)).unwrap();
         encoder.finish().unwrap()
     };
-    let refused = |bytes: &[u8]| decompress(Codec::Lz4, bytes).unwrap_err().to_string();
+    let rejected = |bytes: &[u8]| decompress(Codec::Lz4, bytes).unwrap_err().to_string();
     let linked = encode(FrameInfo::new().block_mode(BlockMode::Linked));
-    assert!(refused(&linked).contains("independent blocks"));
+    assert!(rejected(&linked).contains("independent blocks"));
     let plain = encode(FrameInfo::new());
-    assert!(refused(&plain[..plain.len() - 4]).contains("no end mark"));
-    assert!(refused(&plain[..plain.len() - 5]).contains("a block is cut short"));
-    assert!(refused(&plain[1..]).contains("not a frame"));
+    assert!(rejected(&plain[..plain.len() - 4]).contains("no end mark"));
+    assert!(rejected(&plain[..plain.len() - 5]).contains("a block is truncated"));
+    assert!(rejected(&plain[1..]).contains("not a frame"));
     let size = text().len() as u64 * 10;
     let rich = FrameInfo::new()
         .content_size(Some(size))
@@ -85,7 +86,7 @@ fn lz4_frames_that_the_java_client_cannot_read_are_refused() {
         .block_checksums(true);
     let rich = encode(rich);
     assert_eq!(decompress(Codec::Lz4, &rich).unwrap(), text().repeat(10));
-    assert!(refused(&rich[..rich.len() - 1]).contains("checksum is missing"));
+    assert!(rejected(&rich[..rich.len() - 1]).contains("checksum is missing"));
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn several_gzip_members_and_zstd_frames_are_one_stream() {
 }
 
 #[test]
-fn a_stream_cut_short_or_followed_by_others_is_an_error_or_lacks_bytes() {
+fn truncated_streams_and_trailing_bytes_are_detected() {
     let text = text();
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let whole = compress(codec, &text);
@@ -115,7 +116,7 @@ fn a_stream_cut_short_or_followed_by_others_is_an_error_or_lacks_bytes() {
 }
 
 #[test]
-fn a_zstd_context_forgets_a_stream_it_did_not_finish() {
+fn zstd_context_is_reset_after_an_unfinished_stream() {
     let mut scratch = CodecScratch::default();
     let whole = compress(Codec::Zstd, &text());
     let mut out = [0; 100_000];

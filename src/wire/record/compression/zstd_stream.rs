@@ -1,7 +1,7 @@
-//! Zstandard frames as a stream, with a context that is used again.
+//! Streaming Zstandard decompression with a reusable context.
 //!
-//! Called by the decompressor. Invariant: the end is reached only at the end of a whole frame and of
-//! the input; the library itself refuses windows beyond 128 MiB.
+//! Invariant: the stream ends only where both a frame and the input end. The library rejects
+//! windows larger than 128 MiB.
 
 use zstd::zstd_safe::{self, DCtx, InBuffer, OutBuffer, ResetDirective};
 
@@ -15,7 +15,7 @@ pub(crate) struct ZstdReader<'a> {
 }
 
 impl<'a> ZstdReader<'a> {
-    /// A reader over `input`; whatever `context` was doing is forgotten.
+    /// Creates a reader over `input`. The first read resets `context`.
     pub(super) fn new(input: &'a [u8], context: &'a mut DCtx<'static>) -> Self {
         ZstdReader {
             input,
@@ -42,14 +42,15 @@ impl<'a> ZstdReader<'a> {
                 .context
                 .decompress_stream(&mut output, &mut input)
                 .map_err(describe)?;
-            let (consumed, produced) = (input.pos(), output.pos());
+            let consumed = input.pos();
+            let produced = output.pos();
             self.input = &self.input[consumed..];
             self.between_frames = hint == 0;
             if produced > 0 {
                 return Ok(produced);
             }
             if consumed == 0 && !(self.between_frames && self.input.is_empty()) {
-                return Err("the frame is cut short".to_owned());
+                return Err("the frame is truncated".to_owned());
             }
         }
     }
